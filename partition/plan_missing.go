@@ -1,6 +1,9 @@
 package partition
 
-import "slices"
+import (
+	"cmp"
+	"slices"
+)
 
 // addMissing adds replicas to partitions that have too few. Avoided nodes, and then zones
 // at their limit, get only replicas that no other node can take.
@@ -14,15 +17,18 @@ func (p *plan) addMissing() {
 }
 
 // addBeyondZoneLimit adds a replica although its zone is at the limit, in the zone that has
-// the fewest replicas of the partition.
+// the fewest replicas of the partition. There, a replica that trimExcess has removed comes
+// back first. Otherwise each plan would only exchange it for another one.
 func (p *plan) addBeyondZoneLimit(id ID) bool {
-	best, fewest := -1, 0
+	isBetter := func(a, b int) bool {
+		order := cmp.Or(p.countInZone(id, p.zone[a])-p.countInZone(id, p.zone[b]), p.moveCost(id, a)-p.moveCost(id, b))
+		return order < 0 || order == 0 && p.hasMoreExcess(b, a)
+	}
+	best := -1
 	for n := range p.nodes {
-		if !p.accepts[n] || slices.Contains(p.current[id], n) || slices.Contains(p.planned[id], n) {
-			continue
-		}
-		if count := p.countInZone(id, p.zone[n]); best < 0 || count < fewest || count == fewest && p.hasMoreExcess(best, n) {
-			best, fewest = n, count
+		canHold := p.accepts[n] || slices.Contains(p.current[id], n)
+		if canHold && !slices.Contains(p.planned[id], n) && (best < 0 || isBetter(n, best)) {
+			best = n
 		}
 	}
 	if best < 0 {

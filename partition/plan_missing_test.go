@@ -63,6 +63,20 @@ func TestMissingReplicaMayExceedZoneLimit(t *testing.T) {
 	checkBalanced(t, end)
 }
 
+// A partition lacks a replica, and has too many in the only zone with room. It keeps those, and gets another one.
+func TestMissingReplicaIsAddedToZoneAboveLimit(t *testing.T) {
+	t.Parallel()
+	m := placeMap(t, nodesIn("a", "a", "a", "a"), settings(1, 4))
+	m.Partitions[0].Replicas = m.Partitions[0].Replicas[:3]
+	m.Partitions[0].Primary = m.Partitions[0].Replicas[0].Node
+	last := m.Nodes[3].ID
+	m.Nodes = nodesIn("a", "a", "a", "a", "b", "b")
+	moves := Plan(m, PlanOptions{IsFull: func(id NodeID) bool { return id > last }})
+	if len(moves) != 1 || moves[0].From != "" || moves[0].To != last {
+		t.Errorf("got %v, want only another replica on %s", moves, last)
+	}
+}
+
 // While some nodes stay full, repeated plans come to an end. No partition then lacks a
 // replica that a node with room could take.
 func TestPlansWithFullNodesConverge(t *testing.T) {
