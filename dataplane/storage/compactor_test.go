@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-io/holdfast/partition"
@@ -37,53 +38,43 @@ func smallDisk(size int64) func(dir string) (int64, error) {
 // space by themselves, and must fit into the disk reserve meanwhile.
 func TestDeletesFreeFullDisk(t *testing.T) {
 	t.Parallel()
-	const reserve = 24 << 20
-	o := smallOptions(t.TempDir())
-	o.MemtableSize, o.LogRetention, o.DiskReserve, o.ScrubRate, o.CompactRate = 1<<20, 1<<20, reserve, -1, 0
-	o.FreeSpace = smallDisk(64 << 20)
-	f := open(t, o)
-	partitions := map[partition.ID]*Partition{1: f.CreatePartition(1, lineage), 2: f.CreatePartition(2, lineage), 3: f.CreatePartition(3, lineage)}
-	count := uint64(0)
-	// The engine notices the full disk a little later, and log truncation may free space in
-	// between.
-	eventuallyWithin(t, time.Minute, "the disk is full", func() bool {
-		if free, err := o.FreeSpace(o.Dir); err != nil || free < reserve {
-			return f.DiskFull()
-		}
+	synctest.Test(t, func(t *testing.T) {
+		const reserve = 24 << 20
+		o := smallOptions(t.TempDir())
+		o.MemtableSize, o.LogRetention, o.DiskReserve, o.ScrubRate, o.CompactRate = 1<<20, 1<<20, reserve, -1, 0
+		o.FreeSpace = smallDisk(64 << 20)
+		f := open(t, o)
+		partitions := map[partition.ID]*Partition{1: f.CreatePartition(1, lineage), 2: f.CreatePartition(2, lineage), 3: f.CreatePartition(3, lineage)}
+		count := uint64(0)
+		// The engine notices the full disk a little later, and log truncation may free space in
+		// between.
+		eventually(t, "the disk is full", func() bool {
+			if free, err := o.FreeSpace(o.Dir); err != nil || free < reserve {
+				return f.DiskFull()
+			}
+			for id, p := range partitions {
+				f.write(id, p, puts(count+1, count+250, 1000)...)
+			}
+			count += 250
+			return false
+		})
 		for id, p := range partitions {
-			f.write(id, p, puts(count+1, count+250, 1000)...)
+			f.write(id, p, removes(count+1, count)...)
 		}
-		count += 250
-		return false
-	})
-	for id, p := range partitions {
-		f.write(id, p, removes(count+1, count)...)
-	}
-	lowest := int64(1 << 40)
-	eventuallyWithin(t, time.Minute, "the disk has free space again", func() bool {
-		free, _ := o.FreeSpace(o.Dir)
-		lowest = min(lowest, free)
-		return !f.DiskFull()
-	})
-	if lowest < 0 {
-		t.Errorf("free space fell to %d bytes, want at least 0", lowest)
-	}
-	for _, p := range partitions {
-		wantValue(t, p, fmt.Sprintf("key-%06d", count), fmt.Sprintf("%01000d", count), count)
-		wantAbsent(t, p, fmt.Sprintf("key-%06d", count-1))
-	}
-}
-
-// eventuallyWithin is eventually with another deadline.
-func eventuallyWithin(t *testing.T, d time.Duration, what string, holds func() bool) {
-	t.Helper()
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for deadline := time.Now().Add(d); !holds(); <-tick.C {
-		if time.Now().After(deadline) {
-			t.Fatalf("after %v still waiting until %s", d, what)
+		lowest := int64(1 << 40)
+		eventually(t, "the disk has free space again", func() bool {
+			free, _ := o.FreeSpace(o.Dir)
+			lowest = min(lowest, free)
+			return !f.DiskFull()
+		})
+		if lowest < 0 {
+			t.Errorf("free space fell to %d bytes, want at least 0", lowest)
 		}
-	}
+		for _, p := range partitions {
+			wantValue(t, p, fmt.Sprintf("key-%06d", count), fmt.Sprintf("%01000d", count), count)
+			wantAbsent(t, p, fmt.Sprintf("key-%06d", count-1))
+		}
+	})
 }
 
 // TestRequestedCompaction requests a compaction. It must compact every file that is worth it and
@@ -105,7 +96,7 @@ func TestRequestedCompaction(t *testing.T) {
 		if !asked.Running || f.Compact().Number != asked.Number {
 			t.Errorf("Compact returns %+v, want a running compaction that a second call joins", asked)
 		}
-		eventuallyWithin(t, time.Minute, "the compaction is done", func() bool { return !f.CompactionStatus().Running })
+		eventually(t, "the compaction is done", func() bool { return !f.CompactionStatus().Running })
 		return f.CompactionStatus()
 	}
 	if got := done(); got.Files != 1 || got.Candidates != 1 || got.Skipped != 0 || got.BytesBefore-got.BytesAfter < n*700 {

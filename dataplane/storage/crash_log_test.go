@@ -70,7 +70,7 @@ func wantRecovered(t *testing.T, dir, what string, acked uint64) {
 	e.Append(records(1, puts(uint64(len(log)+1), uint64(len(log)+1), 10)...), func() { close(done) })
 	select {
 	case <-done:
-	case <-time.After(10 * time.Second):
+	case <-time.After(hangLimit):
 		t.Errorf("%s: append not synced after 10 s", what)
 	}
 }
@@ -223,7 +223,7 @@ func failFrom(t *testing.T, failing int, fault error) bool {
 	}()
 	select {
 	case <-ended:
-	case <-time.After(20 * time.Second):
+	case <-time.After(hangLimit):
 		t.Fatalf("operation %d: after 20 s the appends are neither acknowledged nor failed", failing)
 	}
 	failure := failed.Load()

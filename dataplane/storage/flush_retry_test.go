@@ -6,6 +6,7 @@ import (
 	"io"
 	"syscall"
 	"testing"
+	"testing/synctest"
 
 	"go.etcd.io/bbolt"
 	bboltErrors "go.etcd.io/bbolt/errors"
@@ -84,33 +85,35 @@ func TestFlushRetryAfterFullDisk(t *testing.T) {
 // flusher must flush the other partition meanwhile, and retry.
 func TestFlusherRetriesFailedFlush(t *testing.T) {
 	t.Parallel()
-	o := smallOptions(t.TempDir())
-	o.MemtableSize, o.ScrubRate = 64<<10, -1
-	f := open(t, o)
-	one, two := f.CreatePartition(1, lineage), f.CreatePartition(2, lineage)
-	f.write(1, one, put(1, "a", "1"))
-	if err := f.flush(1, true); err != nil {
-		t.Fatal(err)
-	}
-	undo := failWritesWithNoSpace(one.file)
-	f.write(1, one, puts(2, 101, 1000)...)
-	f.write(2, two, puts(1, 60, 1000)...)
-	flushed := func(p *Partition, to uint64) func() bool {
-		return func() bool {
-			p.mu.RLock()
-			defer p.mu.RUnlock()
-			return p.flushed.Sequence == to
+	synctest.Test(t, func(t *testing.T) {
+		o := smallOptions(t.TempDir())
+		o.MemtableSize, o.ScrubRate = 64<<10, -1
+		f := open(t, o)
+		one, two := f.CreatePartition(1, lineage), f.CreatePartition(2, lineage)
+		f.write(1, one, put(1, "a", "1"))
+		if err := f.flush(1, true); err != nil {
+			t.Fatal(err)
 		}
-	}
-	eventually(t, "the other partition is flushed", flushed(two, 60))
-	if flushed(one, 101)() {
-		t.Fatal("the flush of partition 1 succeeded on a full disk")
-	}
-	h := f.handles[1]
-	h.fileMu.Lock()
-	undo()
-	h.fileMu.Unlock()
-	eventually(t, "the failed flush is retried", flushed(one, 101))
+		undo := failWritesWithNoSpace(one.file)
+		f.write(1, one, puts(2, 101, 1000)...)
+		f.write(2, two, puts(1, 60, 1000)...)
+		flushed := func(p *Partition, to uint64) func() bool {
+			return func() bool {
+				p.mu.RLock()
+				defer p.mu.RUnlock()
+				return p.flushed.Sequence == to
+			}
+		}
+		eventually(t, "the other partition is flushed", flushed(two, 60))
+		if flushed(one, 101)() {
+			t.Fatal("the flush of partition 1 succeeded on a full disk")
+		}
+		h := f.handles[1]
+		h.fileMu.Lock()
+		undo()
+		h.fileMu.Unlock()
+		eventually(t, "the failed flush is retried", flushed(one, 101))
+	})
 }
 
 // TestReplicaReplacedDuringFlush retires a partition during its flush. The engine must not fail.

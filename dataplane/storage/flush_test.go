@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -120,50 +121,54 @@ func TestUncommittedEntriesAreRewritten(t *testing.T) {
 // LogRetention. The log must stay within a multiple of their size while another partition writes.
 func TestLogOfUncommittedEntriesIsBounded(t *testing.T) {
 	t.Parallel()
-	o := smallOptions(t.TempDir())
-	o.LogRetention, o.ScrubRate = 64<<10, -1
-	f := open(t, o)
-	const stuck, each = 8, 20 << 10
-	for id := partition.ID(1); id <= stuck; id++ {
-		f.CreatePartition(id, lineage)
-		f.sync(records(id, puts(1, 20, each/20)...)...)
-	}
-	busy := f.CreatePartition(100, lineage)
-	largest := int64(0)
-	for n := uint64(1); n <= 1000; n++ {
-		f.write(100, busy, put(n, "key", fmt.Sprintf("%05000d", n)))
-		if n%20 == 0 { // the flusher needs time between its steps
-			eventually(t, "the log is truncated", func() bool { return f.retention.bytes() < 4*stuck*each })
+	synctest.Test(t, func(t *testing.T) {
+		o := smallOptions(t.TempDir())
+		o.LogRetention, o.ScrubRate = 64<<10, -1
+		f := open(t, o)
+		const stuck, each = 8, 20 << 10
+		for id := partition.ID(1); id <= stuck; id++ {
+			f.CreatePartition(id, lineage)
+			f.sync(records(id, puts(1, 20, each/20)...)...)
 		}
-		largest = max(largest, f.retention.bytes())
-	}
-	t.Logf("at most %d KiB of log for %d KiB of uncommitted entries", largest>>10, stuck*each>>10)
-	f.flusher.stop()
-	dir := crashImage(t, f.dir)
-	g := open(t, smallOptions(dir))
-	for id := partition.ID(1); id <= stuck; id++ {
-		if got := len(g.recovered(id).Log); got != 20 {
-			t.Errorf("%v has %d entries, want 20", id, got)
+		busy := f.CreatePartition(100, lineage)
+		largest := int64(0)
+		for n := uint64(1); n <= 1000; n++ {
+			f.write(100, busy, put(n, "key", fmt.Sprintf("%05000d", n)))
+			if n%20 == 0 { // the flusher needs time between its steps
+				eventually(t, "the log is truncated", func() bool { return f.retention.bytes() < 4*stuck*each })
+			}
+			largest = max(largest, f.retention.bytes())
 		}
-	}
+		t.Logf("at most %d KiB of log for %d KiB of uncommitted entries", largest>>10, stuck*each>>10)
+		f.flusher.stop()
+		dir := crashImage(t, f.dir)
+		g := open(t, smallOptions(dir))
+		for id := partition.ID(1); id <= stuck; id++ {
+			if got := len(g.recovered(id).Log); got != 20 {
+				t.Errorf("%v has %d entries, want 20", id, got)
+			}
+		}
+	})
 }
 
 // TestIdleRecordProtectsLastBatch corrupts the last batch with entries after the log was idle.
 // The idle record after it must make that visible.
 func TestIdleRecordProtectsLastBatch(t *testing.T) {
 	t.Parallel()
-	f := open(t, smallOptions(t.TempDir()))
-	f.write(1, f.CreatePartition(1, lineage), puts(1, 1, 10)...)
-	before := f.writer.durable.Load()
-	eventually(t, "an idle record is written", func() bool { return f.writer.lastIdle.Load() > before })
-	if got := f.writer.durable.Load(); got != before+1 {
-		t.Errorf("%d batches written while idle, want 1", got-before)
-	}
-	dir := crashImage(t, f.dir)
-	path := segments(t, dir)[0]
-	all := batchOffsets(t, dir, path)
-	editFile(t, path, flipBit(all[len(all)-2][1]-20))
-	wantOpenRefused(t, dir, filepath.Base(path))
+	synctest.Test(t, func(t *testing.T) {
+		f := open(t, smallOptions(t.TempDir()))
+		f.write(1, f.CreatePartition(1, lineage), puts(1, 1, 10)...)
+		before := f.writer.durable.Load()
+		eventually(t, "an idle record is written", func() bool { return f.writer.lastIdle.Load() > before })
+		if got := f.writer.durable.Load(); got != before+1 {
+			t.Errorf("%d batches written while idle, want 1", got-before)
+		}
+		dir := crashImage(t, f.dir)
+		path := segments(t, dir)[0]
+		all := batchOffsets(t, dir, path)
+		editFile(t, path, flipBit(all[len(all)-2][1]-20))
+		wantOpenRefused(t, dir, filepath.Base(path))
+	})
 }
 
 // TestReadsDuringFlush reads keys while they are applied and flushed. Each read must find the

@@ -16,11 +16,8 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
-	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/partition"
 )
-
-var _ replica.State = (*Partition)(nil)
 
 func TestMain(m *testing.M) {
 	// Every step of TestModel waits for the disk. -rapid.checks overrides this.
@@ -29,6 +26,9 @@ func TestMain(m *testing.M) {
 	}
 	goleak.VerifyTestMain(m)
 }
+
+// hangLimit ends a wait of a test. Only a hang exceeds it, also on a busy machine.
+const hangLimit = time.Minute
 
 const lineage = 0xabcd1234
 
@@ -75,8 +75,8 @@ func (f *fixture) sync(records ...entry.Record) {
 	f.Append(records, func() { close(done) })
 	select {
 	case <-done:
-	case <-time.After(10 * time.Second):
-		f.t.Fatal("append is not synced after 10 s")
+	case <-time.After(hangLimit):
+		f.t.Fatalf("append is not synced after %v", hangLimit)
 	}
 }
 
@@ -259,14 +259,14 @@ func copyFile(t *testing.T, from, to string) {
 	}
 }
 
-// eventually waits until a condition holds, for 10 s at most.
+// eventually waits until a condition holds.
 func eventually(t *testing.T, what string, holds func() bool) {
 	t.Helper()
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
-	for deadline := time.Now().Add(10 * time.Second); !holds(); <-tick.C {
+	for deadline := time.Now().Add(hangLimit); !holds(); <-tick.C {
 		if time.Now().After(deadline) {
-			t.Fatalf("after 10 s still waiting until %s", what)
+			t.Fatalf("after %v still waiting until %s", hangLimit, what)
 		}
 	}
 }

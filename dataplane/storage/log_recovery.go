@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -126,11 +127,9 @@ func (l *sharedLog) cleanTail(path string, content []byte, scan *segmentScan) er
 // zeroTail overwrites everything from an offset on with zeros, and syncs the file. content is
 // what the file has.
 func zeroTail(path string, content []byte, from int) (cleared int, err error) {
-	for end := len(content); end > from; end-- {
-		if content[end-1] != 0 {
-			cleared = end - from
-			break
-		}
+	// Usually all of the tail is zero. Count sees that many times faster than TrimRight.
+	if tail := content[min(from, len(content)):]; bytes.Count(tail, []byte{0}) < len(tail) {
+		cleared = len(bytes.TrimRight(tail, "\x00"))
 	}
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
 	if err != nil {

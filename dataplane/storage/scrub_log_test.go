@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"github.com/hashicorp/raft-wal/metadb"
 	"github.com/prometheus/client_golang/prometheus"
@@ -34,47 +35,49 @@ func TestScrubRepairsCorruptLog(t *testing.T) {
 	} {
 		t.Run(what, func(t *testing.T) {
 			t.Parallel()
-			registry := prometheus.NewRegistry()
-			o := smallOptions(t.TempDir())
-			logged := &logBuffer{}
-			o.Registerer, o.ScrubRate, o.Logger = registry, -1, slog.New(slog.NewTextHandler(logged, nil))
-			f := open(t, o)
-			for id := range partition.ID(3) { // half of partition 2 is not committed and cannot be flushed
-				p := f.CreatePartition(id, lineage)
-				for _, e := range puts(1, 40, 700) {
-					if id == 2 && e.Sequence > 20 {
-						f.sync(records(id, e)...)
-					} else {
-						f.write(id, p, e)
+			synctest.Test(t, func(t *testing.T) {
+				registry := prometheus.NewRegistry()
+				o := smallOptions(t.TempDir())
+				logged := &logBuffer{}
+				o.Registerer, o.ScrubRate, o.Logger = registry, -1, slog.New(slog.NewTextHandler(logged, nil))
+				f := open(t, o)
+				for id := range partition.ID(3) { // half of partition 2 is not committed and cannot be flushed
+					p := f.CreatePartition(id, lineage)
+					for _, e := range puts(1, 40, 700) {
+						if id == 2 && e.Sequence > 20 {
+							f.sync(records(id, e)...)
+						} else {
+							f.write(id, p, e)
+						}
 					}
 				}
-			}
-			s := f.scrubber()
-			if !s.scrubLog() || counterValue(t, registry, "holdfast_storage_scrub_faults_total") != 0 {
-				t.Fatal("scrub of a valid log reports corruption")
-			}
-			files := segments(t, f.dir)
-			if len(files) < 4 {
-				t.Fatalf("%d segments, want at least 4", len(files))
-			}
-			damage(t, f.dir, files)
-			if !s.scrubLog() || counterValue(t, registry, "holdfast_storage_scrub_faults_total") != 1 {
-				t.Fatal("scrub of the corrupt log does not report one fault")
-			}
-			eventually(t, "the log is repaired", func() bool {
-				state, err := f.log.loadSegments()
-				return err == nil && logged.has("log repaired") && len(state.Segments) == len(segments(t, f.dir))
-			})
-			if !s.scrubLog() || counterValue(t, registry, "holdfast_storage_scrub_faults_total") != 1 {
-				t.Error("scrub of the repaired log reports corruption")
-			}
-			g := open(t, smallOptions(crashImage(t, f.dir)))
-			for id := range partition.ID(3) {
-				r := g.recovered(id)
-				if end := r.Applied.Sequence + uint64(len(r.Log)); end != 40 {
-					t.Errorf("%s: recovered entries up to %d, want 40", id, end)
+				s := f.scrubber()
+				if !s.scrubLog() || counterValue(t, registry, "holdfast_storage_scrub_faults_total") != 0 {
+					t.Fatal("scrub of a valid log reports corruption")
 				}
-			}
+				files := segments(t, f.dir)
+				if len(files) < 4 {
+					t.Fatalf("%d segments, want at least 4", len(files))
+				}
+				damage(t, f.dir, files)
+				if !s.scrubLog() || counterValue(t, registry, "holdfast_storage_scrub_faults_total") != 1 {
+					t.Fatal("scrub of the corrupt log does not report one fault")
+				}
+				eventually(t, "the log is repaired", func() bool {
+					state, err := f.log.loadSegments()
+					return err == nil && logged.has("log repaired") && len(state.Segments) == len(segments(t, f.dir))
+				})
+				if !s.scrubLog() || counterValue(t, registry, "holdfast_storage_scrub_faults_total") != 1 {
+					t.Error("scrub of the repaired log reports corruption")
+				}
+				g := open(t, smallOptions(crashImage(t, f.dir)))
+				for id := range partition.ID(3) {
+					r := g.recovered(id)
+					if end := r.Applied.Sequence + uint64(len(r.Log)); end != 40 {
+						t.Errorf("%s: recovered entries up to %d, want 40", id, end)
+					}
+				}
+			})
 		})
 	}
 }

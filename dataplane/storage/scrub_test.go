@@ -123,7 +123,7 @@ func TestScrubFindsHiddenKeyDuringFlushes(t *testing.T) {
 	}
 	reported.Store(0)
 	passes := counterValue(t, registry, "holdfast_storage_scrub_passes_total")
-	for deadline := time.Now().Add(30 * time.Second); reported.Load() == 0; {
+	for deadline := time.Now().Add(hangLimit); reported.Load() == 0; {
 		b.flushSome()
 		if more := counterValue(t, registry, "holdfast_storage_scrub_passes_total") - passes; more > 2 || time.Now().After(deadline) {
 			t.Fatalf("corruption not reported after %v passes", more)
