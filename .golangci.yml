@@ -127,6 +127,11 @@ linters:
           list-mode: lax
           files: ["**/transport/memnet/*.go", "!$test"]
           deny: *project
+        memhttp:
+          list-mode: lax
+          files: ["**/transport/memnet/memhttp/*.go", "!$test"]
+          deny: *project
+          allow: [github.com/holdfast-io/holdfast/transport/memnet$]
         datadir:
           list-mode: lax
           files: ["**/coordinator/datadir/*.go", "!$test"]
@@ -145,7 +150,7 @@ linters:
               desc: only tests compare servers with the OpenAPI document
         memnet-users:
           list-mode: lax
-          files: ["!**/coordinator/coordinatortest/*.go", "!**/scripts/wholenode/*.go", "!$test"]
+          files: ["!**/coordinator/coordinatortest/*.go", "!**/memhttp/*.go", "!**/scripts/wholenode/*.go", "!$test"]
           deny:
             - pkg: github.com/holdfast-io/holdfast/transport/memnet
               desc: only tests run on a network in memory
@@ -321,7 +326,7 @@ linters:
           deny: *project
           allow:
             - github.com/holdfast-io/holdfast/partition
-            - github.com/holdfast-io/holdfast/transport/memnet$
+            - github.com/holdfast-io/holdfast/transport/memnet
             - github.com/holdfast-io/holdfast/dataplane/client$
         dataplane:
           list-mode: lax

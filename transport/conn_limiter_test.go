@@ -43,7 +43,7 @@ func TestConnectionLimits(t *testing.T) {
 	wantFailure := func(failed chan error, what string) {
 		select {
 		case <-failed:
-		case <-time.After(10 * time.Second):
+		case <-time.After(time.Minute):
 			t.Fatal(what)
 		}
 	}

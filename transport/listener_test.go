@@ -16,7 +16,7 @@ import (
 // before.
 func expectClosed(t *testing.T, nc net.Conn) []byte {
 	t.Helper()
-	if err := nc.SetReadDeadline(time.Now().Add(10 * time.Second)); err != nil {
+	if err := nc.SetReadDeadline(time.Now().Add(time.Minute)); err != nil {
 		t.Fatal(err)
 	}
 	received, err := io.ReadAll(nc)

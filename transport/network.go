@@ -44,12 +44,15 @@ func (n network) DialStream(ctx context.Context, addr string, kind byte, certifi
 	return openStream(ctx, raw, addr, kind, certificates, verify)
 }
 
-type tcp struct{}
-
-func (tcp) Listen(addr string) (net.Listener, error) {
+// ListenTCP accepts plain TCP connections on addr, "host:port". Port 0 selects a free port.
+func ListenTCP(addr string) (net.Listener, error) {
 	var c net.ListenConfig
 	return c.Listen(context.Background(), "tcp", addr)
 }
+
+type tcp struct{}
+
+func (tcp) Listen(addr string) (net.Listener, error) { return ListenTCP(addr) }
 
 func (tcp) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	var d net.Dialer

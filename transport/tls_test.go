@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-io/holdfast/transport/certs"
@@ -26,8 +27,11 @@ var testAuthority = func() *authority.Authority {
 	return a
 }()
 
+var testAuthorityBegins = time.Now()
+
 func writeCertificates(t testing.TB, dir, node string, lifetime time.Duration) {
 	t.Helper()
+	<-time.After(time.Until(testAuthorityBegins)) // virtual time begins in the year 2000
 	i := certs.Identity{Cluster: "shop", Role: certs.Node, Name: node}
 	if _, err := testAuthority.Write(dir, i, nil, lifetime, true); err != nil {
 		t.Fatal(err)
@@ -189,80 +193,86 @@ func TestConnectionsPerPeerAreLimited(t *testing.T) {
 // A connection whose certificate ends is replaced before, and no call fails.
 func TestConnectionIsReplacedBeforeItsCertificateEnds(t *testing.T) {
 	t.Parallel()
-	store, dir := newStoreIn(t, "n2", 4*time.Second)
-	p := newTCPPair(t)
-	var waiting atomic.Pointer[func([]byte)]
-	p.serverSide.onRequest = func(_ Conn, body []byte, reply func([]byte)) {
-		if string(body) == "slow" {
-			waiting.Store(&reply)
-			return
+	synctest.Test(t, func(t *testing.T) {
+		store, dir := newStoreIn(t, "n2", 4*time.Second)
+		network, p := newMemoryPair(t)
+		network.Delay("client", "server", 2*time.Millisecond) // so calls are in flight during the replacement
+		var waiting atomic.Pointer[func([]byte)]
+		p.serverSide.onRequest = func(_ Conn, body []byte, reply func([]byte)) {
+			if string(body) == "slow" {
+				waiting.Store(&reply)
+				return
+			}
+			reply(body)
 		}
-		reply(body)
-	}
-	p.connect(Options{Certificates: newStore(t, "n1")}, Options{Certificates: store})
-	slow := make(chan error, 1)
-	p.link.Call([]byte("slow"), time.Minute, func(_ []byte, err error) { slow <- err })
-	writeCertificates(t, dir, "n2", time.Hour)
-	if err := store.Reload(); err != nil {
-		t.Fatal(err)
-	}
-	// An old connection without requests would end after minRetirement.
-	var replacedAt time.Time
-	for replacedAt.IsZero() || time.Since(replacedAt) < 2*minRetirement {
+		p.connect(Options{Certificates: newStore(t, "n1")}, Options{Certificates: store})
+		slow := make(chan error, 1)
+		p.link.Call([]byte("slow"), time.Minute, func(_ []byte, err error) { slow <- err })
+		writeCertificates(t, dir, "n2", time.Hour)
+		if err := store.Reload(); err != nil {
+			t.Fatal(err)
+		}
+		// An old connection without requests would end after minRetirement.
+		var replacedAt time.Time
+		for replacedAt.IsZero() || time.Since(replacedAt) < 2*minRetirement {
+			if _, err := callAndWait(p.link, "x", time.Minute); err != nil {
+				t.Fatalf("call during the replacement: %v", err)
+			}
+			if replacedAt.IsZero() && count(p.clientSide.eventList(), "up") == 2 {
+				replacedAt = time.Now()
+			}
+		}
+		if got := p.clientSide.eventList(); count(got, "down") > 0 {
+			t.Errorf("got events %q, want that the old connection waits for its reply", got)
+		}
+		(*waiting.Load())(nil)
+		if err := <-slow; err != nil {
+			t.Errorf("call that began before the replacement: %v", err)
+		}
+		p.clientSide.waitDowns(t, 1)
+		p.serverSide.waitDowns(t, 1)
+		if !p.link.Connected() || p.link.Err() != nil {
+			t.Errorf("after the end of the old connection: got %v, want the new one", p.link.Err())
+		}
 		if _, err := callAndWait(p.link, "x", time.Minute); err != nil {
-			t.Fatalf("call during the replacement: %v", err)
+			t.Error(err)
 		}
-		if replacedAt.IsZero() && count(p.clientSide.eventList(), "up") == 2 {
-			replacedAt = time.Now()
-		}
-	}
-	if got := p.clientSide.eventList(); count(got, "down") > 0 {
-		t.Errorf("got events %q, want that the old connection waits for its reply", got)
-	}
-	(*waiting.Load())(nil)
-	if err := <-slow; err != nil {
-		t.Errorf("call that began before the replacement: %v", err)
-	}
-	p.clientSide.waitDowns(t, 1)
-	p.serverSide.waitDowns(t, 1)
-	if !p.link.Connected() || p.link.Err() != nil {
-		t.Errorf("after the end of the old connection: got %v, want the new one", p.link.Err())
-	}
-	if _, err := callAndWait(p.link, "x", time.Minute); err != nil {
-		t.Error(err)
-	}
+	})
 }
 
 // The dialing side does not see that the other side has a new certificate. The other side asks it for
 // another connection, and closes streams.
 func TestConnectionsAreReplacedAfterChangeOfListener(t *testing.T) {
 	t.Parallel()
-	server, dir := newStoreIn(t, "n1", time.Hour)
-	client := newStore(t, "n2")
-	p := newTCPPair(t)
-	p.serverSide.onRequest = func(_ Conn, body []byte, reply func([]byte)) { reply(body) }
-	streams := make(chan net.Conn, 1)
-	p.connect(Options{Certificates: server, Streams: map[byte]func(net.Conn, *certs.Peer){'R': func(nc net.Conn, _ *certs.Peer) { streams <- nc }}}, Options{Certificates: client})
-	stream, err := TCP().DialStream(t.Context(), p.addr, 'R', client, anyPeer)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer stream.Close()
-	defer (<-streams).Close()
-	writeCertificates(t, dir, "n1", time.Hour)
-	if err := server.Reload(); err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, "the end of the old connection", func() bool {
-		if _, err := callAndWait(p.link, "x", time.Minute); err != nil {
-			t.Fatalf("call during the replacement: %v", err)
+	synctest.Test(t, func(t *testing.T) {
+		server, dir := newStoreIn(t, "n1", time.Hour)
+		client := newStore(t, "n2")
+		network, p := newMemoryPair(t)
+		network.Delay("client", "server", 2*time.Millisecond) // so calls are in flight during the replacement
+		p.serverSide.onRequest = func(_ Conn, body []byte, reply func([]byte)) { reply(body) }
+		streams := make(chan net.Conn, 1)
+		p.connect(Options{Certificates: server, Streams: map[byte]func(net.Conn, *certs.Peer){'R': func(nc net.Conn, _ *certs.Peer) { streams <- nc }}}, Options{Certificates: client})
+		stream, err := p.client.DialStream(t.Context(), p.addr, 'R', client, anyPeer)
+		if err != nil {
+			t.Fatal(err)
 		}
-		return count(p.clientSide.eventList(), "down") == 1
+		defer stream.Close()
+		defer (<-streams).Close()
+		writeCertificates(t, dir, "n1", time.Hour)
+		if err := server.Reload(); err != nil {
+			t.Fatal(err)
+		}
+		eventually(t, "the end of the old connection", func() bool {
+			if _, err := callAndWait(p.link, "x", time.Minute); err != nil {
+				t.Fatalf("call during the replacement: %v", err)
+			}
+			return count(p.clientSide.eventList(), "down") == 1
+		})
+		if !p.link.Connected() {
+			t.Errorf("got %v, want a new connection", p.link.Err())
+		}
+		expectClosed(t, stream)
 	})
-	if !p.link.Connected() {
-		t.Errorf("got %v, want a new connection", p.link.Err())
-	}
-	expectClosed(t, stream)
 }
 
 type revoked struct{}
@@ -271,28 +281,30 @@ func (revoked) Revoked(p *certs.Peer) bool { return p.Subject == "node/n2" }
 
 func TestRevokedPeerIsDisconnected(t *testing.T) {
 	t.Parallel()
-	server := newStore(t, "n1")
-	p := newTCPPair(t)
-	streams := make(chan net.Conn, 1)
-	client := newStore(t, "n2")
-	p.connect(Options{Certificates: server, Streams: map[byte]func(net.Conn, *certs.Peer){'R': func(nc net.Conn, _ *certs.Peer) { streams <- nc }}}, Options{Certificates: client})
-	stream, err := TCP().DialStream(t.Context(), p.addr, 'R', client, anyPeer)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer stream.Close()
-	defer (<-streams).Close()
-	began := time.Now()
-	server.SetRevocations(revoked{})
-	if err := p.serverSide.firstDown(t); !strings.Contains(err.Error(), "revoked") {
-		t.Errorf("got %v, want that the certificate is revoked", err)
-	}
-	expectClosed(t, stream)
-	if took := time.Since(began); took > 2*time.Second {
-		t.Errorf("the connections ended after %v, want at most 2s", took)
-	}
-	eventually(t, "an error that says where to look", func() bool {
-		err := p.link.Err()
-		return err != nil && strings.Contains(err.Error(), "its log says why")
+	synctest.Test(t, func(t *testing.T) {
+		server := newStore(t, "n1")
+		_, p := newMemoryPair(t)
+		streams := make(chan net.Conn, 1)
+		client := newStore(t, "n2")
+		p.connect(Options{Certificates: server, Streams: map[byte]func(net.Conn, *certs.Peer){'R': func(nc net.Conn, _ *certs.Peer) { streams <- nc }}}, Options{Certificates: client})
+		stream, err := p.client.DialStream(t.Context(), p.addr, 'R', client, anyPeer)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer stream.Close()
+		defer (<-streams).Close()
+		began := time.Now()
+		server.SetRevocations(revoked{})
+		if err := p.serverSide.firstDown(t); !strings.Contains(err.Error(), "revoked") {
+			t.Errorf("got %v, want that the certificate is revoked", err)
+		}
+		expectClosed(t, stream)
+		if took := time.Since(began); took > 2*time.Second {
+			t.Errorf("the connections ended after %v, want at most 2s", took)
+		}
+		eventually(t, "an error that says where to look", func() bool {
+			err := p.link.Err()
+			return err != nil && strings.Contains(err.Error(), "its log says why")
+		})
 	})
 }

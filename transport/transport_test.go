@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -118,7 +119,8 @@ func TestOversizedMessageBreaksConnection(t *testing.T) {
 
 func TestCallTimeout(t *testing.T) {
 	t.Parallel()
-	forEachNetwork(t, func(t *testing.T, p *connPair) {
+	synctest.Test(t, func(t *testing.T) {
+		_, p := newMemoryPair(t)
 		held := make(chan func([]byte), 1)
 		p.serverSide.onRequest = func(_ Conn, body []byte, reply func([]byte)) {
 			if string(body) == "hold" {
@@ -134,7 +136,7 @@ func TestCallTimeout(t *testing.T) {
 		if _, err := callAndWait(p.link, "hold", 30*time.Millisecond); !errors.Is(err, ErrTimeout) {
 			t.Fatalf("got %v, want ErrTimeout", err)
 		}
-		if took := time.Since(start); took < 30*time.Millisecond || took > 5*time.Second {
+		if took := time.Since(start); took != 30*time.Millisecond {
 			t.Fatalf("timed out after %s, want 30ms", took)
 		}
 		(<-held)([]byte("late")) // must not reach the next call, which reuses the slot
@@ -223,10 +225,13 @@ func TestLinkReconnects(t *testing.T) {
 			p.serverSide.waitUps(t, i+2)
 		}
 		want := []string{"up", "down", "up", "down", "up", "down", "up"}
-		for _, side := range []*recorder{p.clientSide, p.serverSide} {
-			if got := side.eventList(); !slices.Equal(got, want) {
-				t.Fatalf("got events %q, want %q", got, want)
-			}
+		if got := p.clientSide.eventList(); !slices.Equal(got, want) {
+			t.Fatalf("got events %q, want %q", got, want)
+		}
+		// The listener orders only the events of one connection.
+		p.serverSide.waitDowns(t, 3)
+		if got := p.serverSide.eventList(); count(got, "up") != 4 || count(got, "down") != 3 {
+			t.Fatalf("the listener got events %q, want 4 connections and the end of 3", got)
 		}
 		if got, err := callAndWait(p.link, "x", time.Minute); got != "x" || err != nil {
 			t.Fatalf("got %q, %v", got, err)

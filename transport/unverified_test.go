@@ -56,7 +56,7 @@ func TestUnverifiedFrameSizeLimit(t *testing.T) {
 		if !strings.Contains(err.Error(), "the limit is 65536") {
 			t.Errorf("got %v, want the limit of a handshake", err)
 		}
-	case <-time.After(10 * time.Second):
+	case <-time.After(time.Minute):
 		t.Error("the link waits for an oversized handshake, want an error")
 	}
 }

@@ -3,77 +3,80 @@ package httpguard
 import (
 	"crypto/tls"
 	"log/slog"
-	"net"
 	"net/http"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/holdfast-io/holdfast/transport/certs"
 	"github.com/holdfast-io/holdfast/transport/certs/authority"
+	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
 
 // After a server has got a new certificate, its connections end after their next response. That includes
 // those of clients without a certificate.
 func TestConnectionsWithOldCertificateEnd(t *testing.T) {
 	t.Parallel()
-	must := func(errs ...error) {
-		t.Helper()
-		for _, err := range errs {
-			if err != nil {
-				t.Fatal(err)
+	synctest.Test(t, func(t *testing.T) {
+		must := func(errs ...error) {
+			t.Helper()
+			for _, err := range errs {
+				if err != nil {
+					t.Fatal(err)
+				}
 			}
 		}
-	}
-	a, err := authority.New("shop", time.Hour)
-	must(err)
-	dir, registry := t.TempDir(), prometheus.NewRegistry()
-	replace := func() error {
-		_, err := a.Write(dir, certs.Identity{Cluster: "shop", Role: certs.Node, Name: "n1"}, nil, time.Hour, true)
-		return err
-	}
-	must(replace())
-	store, err := certs.Open(certs.Config{Dir: dir, Cluster: "shop", Role: certs.Node, Registerer: registry})
-	must(err)
-	defer store.Close()
-	server := http.Server{ConnContext: ConnContext, ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if refusal := CheckCertificate(w, r); refusal != nil {
-			t.Errorf("got %v, want no refusal", refusal)
+		a, err := authority.New("shop", time.Hour)
+		must(err)
+		dir, registry := t.TempDir(), prometheus.NewRegistry()
+		replace := func() error {
+			_, err := a.Write(dir, certs.Identity{Cluster: "shop", Role: certs.Node, Name: "n1"}, nil, time.Hour, true)
+			return err
 		}
-	})}
-	raw, err := net.Listen("tcp", "127.0.0.1:0")
-	must(err)
-	l := Secure(LimitListener(raw, 10, slog.New(slog.DiscardHandler)), SecureOptions{Certificates: store, Timeout: time.Minute, Logger: slog.New(slog.DiscardHandler)})
-	ended := make(chan error, 1)
-	go func() { ended <- server.Serve(l) }()
-	defer func() { server.Close(); <-ended }()
-	client := http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
-	defer client.CloseIdleConnections()
-	isLast := func() bool {
-		response, err := client.Get("https://" + l.Addr().String())
-		must(err, response.Body.Close())
-		return response.Close
-	}
-	if isLast() {
-		t.Error("the first connection ends after one response")
-	}
-	metrics, err := registry.Gather()
-	must(err)
-	for _, m := range metrics {
-		if got := m.GetMetric()[0].GetGauge().GetValue(); m.GetName() == "holdfast_certificate_connections" && got != 1 {
-			t.Errorf("got %v connections, want 1", got)
+		must(replace())
+		store, err := certs.Open(certs.Config{Dir: dir, Cluster: "shop", Role: certs.Node, Registerer: registry})
+		must(err)
+		defer store.Close()
+		server := http.Server{ConnContext: ConnContext, ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if refusal := CheckCertificate(w, r); refusal != nil {
+				t.Errorf("got %v, want no refusal", refusal)
+			}
+		})}
+		raw, err := memhttp.Listen("")
+		must(err)
+		l := Secure(LimitListener(raw, 10, slog.New(slog.DiscardHandler)), SecureOptions{Certificates: store, Timeout: time.Minute, Logger: slog.New(slog.DiscardHandler)})
+		ended := make(chan error, 1)
+		go func() { ended <- server.Serve(l) }()
+		defer func() { server.Close(); <-ended }()
+		client := http.Client{Transport: &http.Transport{DialContext: memhttp.Dial, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}}
+		defer client.CloseIdleConnections()
+		isLast := func() bool {
+			response, err := client.Get("https://" + l.Addr().String())
+			must(err, response.Body.Close())
+			return response.Close
 		}
-	}
-	must(replace(), store.Reload())
-	tick := time.NewTicker(10 * time.Millisecond)
-	defer tick.Stop()
-	for began := time.Now(); !isLast(); <-tick.C {
-		if time.Since(began) > 20*time.Second {
-			t.Fatal("the connection with the old certificate stays open")
+		if isLast() {
+			t.Error("the first connection ends after one response")
 		}
-	}
-	if isLast() {
-		t.Error("the next connection ends after one response")
-	}
+		metrics, err := registry.Gather()
+		must(err)
+		for _, m := range metrics {
+			if got := m.GetMetric()[0].GetGauge().GetValue(); m.GetName() == "holdfast_certificate_connections" && got != 1 {
+				t.Errorf("got %v connections, want 1", got)
+			}
+		}
+		must(replace(), store.Reload())
+		tick := time.NewTicker(10 * time.Millisecond)
+		defer tick.Stop()
+		for began := time.Now(); !isLast(); <-tick.C {
+			if time.Since(began) > 20*time.Second {
+				t.Fatal("the connection with the old certificate stays open")
+			}
+		}
+		if isLast() {
+			t.Error("the next connection ends after one response")
+		}
+	})
 }
