@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator"
@@ -22,94 +23,98 @@ import (
 // must not apply a command that comes with a token which was revoked since.
 func TestRestartedCoordinatorPassesOnNoCommandsOfRevokedTokens(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 3)
-	g.Settings = partition.Settings{Partitions: 4, ReplicationFactor: 1}
-	g.Configure = func(c *coordinator.Config) {
-		c.Authorization.Enabled, c.SnapshotEntries, c.Timings.RaftSnapshotInterval = true, 2, 5*time.Millisecond
-	}
-	g.Start()
-	leader := g.Leader()
-	follower := g.IDs[0]
-	if follower == leader.ID() {
-		follower = g.IDs[1]
-	}
-	token, text := access.NewToken(access.TokenRandomness{7})
-	secret, _ := token.Secret.MarshalText()
-	created := changeAccess(t, leader, "/v1/tokens", fmt.Sprintf(`{"id":%q,"secret_sha256":%q,"role":"admin"}`, token.ID, secret))
-	for i := range 5 { // so that a snapshot is due
-		changeAccess(t, leader, fmt.Sprintf("/v1/users/other%d", i), `{"role":"viewer"}`)
-	}
-	coordinatortest.Eventually(t, "a snapshot with the token", func() bool {
-		snapshots, _ := os.ReadDir(filepath.Join(g.DataDir(follower), "snapshots"))
-		for _, s := range snapshots { // TERM-INDEX-TIME
-			if parts := strings.Split(s.Name(), "-"); len(parts) == 3 {
-				if index, err := strconv.ParseUint(parts[1], 10, 64); err == nil && index >= created.Version {
-					return true
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 3)
+		g.Settings = partition.Settings{Partitions: 4, ReplicationFactor: 1}
+		g.Configure = func(c *coordinator.Config) {
+			c.Authorization.Enabled, c.SnapshotEntries, c.Timings.RaftSnapshotInterval = true, 2, 5*time.Millisecond
+		}
+		g.Start()
+		leader := g.Leader()
+		follower := g.IDs[0]
+		if follower == leader.ID() {
+			follower = g.IDs[1]
+		}
+		token, text := access.NewToken(access.TokenRandomness{7})
+		secret, _ := token.Secret.MarshalText()
+		created := changeAccess(t, leader, "/v1/tokens", fmt.Sprintf(`{"id":%q,"secret_sha256":%q,"role":"admin"}`, token.ID, secret))
+		for i := range 5 { // so that a snapshot is due
+			changeAccess(t, leader, fmt.Sprintf("/v1/users/other%d", i), `{"role":"viewer"}`)
+		}
+		coordinatortest.Eventually(t, "a snapshot with the token", func() bool {
+			snapshots, _ := os.ReadDir(filepath.Join(g.DataDir(follower), "snapshots"))
+			for _, s := range snapshots { // TERM-INDEX-TIME
+				if parts := strings.Split(s.Name(), "-"); len(parts) == 3 {
+					if index, err := strconv.ParseUint(parts[1], 10, 64); err == nil && index >= created.Version {
+						return true
+					}
 				}
 			}
-		}
-		return false
-	})
-	g.Stop(follower)
-	changeAccess(t, leader, "/v1/tokens/"+token.ID+"/revoke?timeout=2s", "")
-	isolate(g, follower)
-	g.Start(follower)
-	restarted := g.Coordinator(follower)
-	if status, got := requestWithToken(t, restarted, text, http.MethodGet, "/v1/plan"); status != http.StatusOK {
-		t.Fatalf("got %d %s, want that the coordinator does not know of the revocation yet", status, got)
-	}
-	var requests sync.WaitGroup
-	for i := range 50 {
-		requests.Go(func() {
-			var got string
-			status := requestWith(t, restarted, http.MethodPost, fmt.Sprintf("/v1/users/evil%d?timeout=10s", i), `{"role":"admin"}`, &got, func(r *http.Request) *http.Request {
-				r.Header.Set("Authorization", "Bearer "+text)
-				return r
-			})
-			if status != http.StatusUnauthorized {
-				t.Errorf("command with a revoked token: got %d %s, want 401", status, got)
-			}
+			return false
 		})
-	}
-	<-time.After(50 * time.Millisecond) // most of them wait for a leader
-	g.Heal()
-	requests.Wait()
-	var users string
-	if requestAsAdmin(t, leader, http.MethodGet, "/v1/users", "", &users); strings.Contains(users, "evil") {
-		t.Errorf("the leader has applied commands of a revoked token: %s", users)
-	}
+		g.Stop(follower)
+		changeAccess(t, leader, "/v1/tokens/"+token.ID+"/revoke?timeout=2s", "")
+		isolate(g, follower)
+		g.Start(follower)
+		restarted := g.Coordinator(follower)
+		if status, got := requestWithToken(t, restarted, text, http.MethodGet, "/v1/plan"); status != http.StatusOK {
+			t.Fatalf("got %d %s, want that the coordinator does not know of the revocation yet", status, got)
+		}
+		var requests sync.WaitGroup
+		for i := range 50 {
+			requests.Go(func() {
+				var got string
+				status := requestWith(t, restarted, http.MethodPost, fmt.Sprintf("/v1/users/evil%d?timeout=10s", i), `{"role":"admin"}`, &got, func(r *http.Request) *http.Request {
+					r.Header.Set("Authorization", "Bearer "+text)
+					return r
+				})
+				if status != http.StatusUnauthorized {
+					t.Errorf("command with a revoked token: got %d %s, want 401", status, got)
+				}
+			})
+		}
+		<-time.After(50 * time.Millisecond) // most of them wait for a leader
+		g.Heal()
+		requests.Wait()
+		var users string
+		if requestAsAdmin(t, leader, http.MethodGet, "/v1/users", "", &users); strings.Contains(users, "evil") {
+			t.Errorf("the leader has applied commands of a revoked token: %s", users)
+		}
+	})
 }
 
 // The leader accepts what an older table than its own allows, unless a caller has lost a right since. Otherwise
 // commands at other coordinators would wait while many users are added.
 func TestForwardedCommandsWaitForLostRights(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 3)
-	g.Settings = partition.Settings{Partitions: 4, ReplicationFactor: 1}
-	g.Configure = func(c *coordinator.Config) { c.Authorization.Enabled = true }
-	g.Start()
-	leader := g.Leader()
-	other := g.IDs[0]
-	if other == leader.ID() {
-		other = g.IDs[1]
-	}
-	forward := func(version uint64) protocol.Code {
-		drain := protocol.Encode(protocol.AdminCommand{Action: protocol.DrainNode, Node: "absent", Operation: "drain-1"})
-		reply, _ := call(t, g, leader, protocol.Handshake{Role: protocol.RoleCoordinator, Name: other}, protocol.ForwardedRequest{
-			Timeout: coordinatortest.Timeout, Request: drain, AccessVersion: version,
-		}).(protocol.Reply)
-		return reply.Code
-	}
-	first := changeAccess(t, leader, "/v1/users/ann", `{"role":"admin"}`).Version
-	changeAccess(t, leader, "/v1/users/bob", `{"role":"admin"}`)
-	if code := forward(first); code != protocol.Refused {
-		t.Errorf("after a new user: got code %v, want the answer that there is no such node", code)
-	}
-	last := changeAccess(t, leader, "/v1/users/ann", `{"role":"viewer"}`).Version
-	if code := forward(last - 1); code != protocol.Retry {
-		t.Errorf("after a user has lost rights: got code %v, want Retry", code)
-	}
-	if code := forward(last); code != protocol.Refused {
-		t.Errorf("with the newest table: got code %v, want the answer that there is no such node", code)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 3)
+		g.Settings = partition.Settings{Partitions: 4, ReplicationFactor: 1}
+		g.Configure = func(c *coordinator.Config) { c.Authorization.Enabled = true }
+		g.Start()
+		leader := g.Leader()
+		other := g.IDs[0]
+		if other == leader.ID() {
+			other = g.IDs[1]
+		}
+		forward := func(version uint64) protocol.Code {
+			drain := protocol.Encode(protocol.AdminCommand{Action: protocol.DrainNode, Node: "absent", Operation: "drain-1"})
+			reply, _ := call(t, g, leader, protocol.Handshake{Role: protocol.RoleCoordinator, Name: other}, protocol.ForwardedRequest{
+				Timeout: coordinatortest.Timeout, Request: drain, AccessVersion: version,
+			}).(protocol.Reply)
+			return reply.Code
+		}
+		first := changeAccess(t, leader, "/v1/users/ann", `{"role":"admin"}`).Version
+		changeAccess(t, leader, "/v1/users/bob", `{"role":"admin"}`)
+		if code := forward(first); code != protocol.Refused {
+			t.Errorf("after a new user: got code %v, want the answer that there is no such node", code)
+		}
+		last := changeAccess(t, leader, "/v1/users/ann", `{"role":"viewer"}`).Version
+		if code := forward(last - 1); code != protocol.Retry {
+			t.Errorf("after a user has lost rights: got code %v, want Retry", code)
+		}
+		if code := forward(last); code != protocol.Refused {
+			t.Errorf("with the newest table: got code %v, want the answer that there is no such node", code)
+		}
+	})
 }

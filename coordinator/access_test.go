@@ -14,6 +14,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"github.com/go-chi/chi/v5"
 
@@ -139,199 +140,211 @@ func changeAccess(t *testing.T, c *coordinator.Coordinator, path, body string) (
 // not connected.
 func TestAccessChangeWaitsForNodes(t *testing.T) {
 	t.Parallel()
-	g := startAccessGroup(t)
-	var n1, n2 accessStore
-	leaving := joinWithAccess(t, g, 1, 1, &n1)
-	joinWithAccess(t, g, 2, 1, &n2)
-	join(t, g, 3, 1) // a server that judges no clients
-	for _, id := range g.IDs {
-		coordinatortest.Eventually(t, id+" to have the cluster", func() bool { return g.Coordinator(id).Map().ClusterID != "" })
-		result := changeAccess(t, g.Coordinator(id), "/v1/users/ci-"+id, `{"role":"viewer"}`)
-		for _, s := range []*accessStore{&n1, &n2} {
-			if got := s.newest(); len(result.MissingNodes) > 0 || got == nil || got.Version != result.Version {
-				t.Errorf("%s: got %+v, and a node with %+v, want the same version and no missing node", id, result, got)
+	synctest.Test(t, func(t *testing.T) {
+		g := startAccessGroup(t)
+		var n1, n2 accessStore
+		leaving := joinWithAccess(t, g, 1, 1, &n1)
+		joinWithAccess(t, g, 2, 1, &n2)
+		join(t, g, 3, 1) // a server that judges no clients
+		for _, id := range g.IDs {
+			coordinatortest.Eventually(t, id+" to have the cluster", func() bool { return g.Coordinator(id).Map().ClusterID != "" })
+			result := changeAccess(t, g.Coordinator(id), "/v1/users/ci-"+id, `{"role":"viewer"}`)
+			for _, s := range []*accessStore{&n1, &n2} {
+				if got := s.newest(); len(result.MissingNodes) > 0 || got == nil || got.Version != result.Version {
+					t.Errorf("%s: got %+v, and a node with %+v, want the same version and no missing node", id, result, got)
+				}
 			}
 		}
-	}
-	n2.setFull(true)
-	result := changeAccess(t, g.Leader(), "/v1/users/ci-c1/delete?timeout=1s", `{}`)
-	if !slices.Equal(result.MissingNodes, []string{"n2"}) || n1.newest().Version != result.Version {
-		t.Errorf("got %+v, want n2 missing", result)
-	}
-	n2.setFull(false)
-	coordinatortest.Eventually(t, "n2 to store the change", func() bool { return n2.newest().Version == result.Version })
-	leaving.Close(context.Background())
-	coordinatortest.Eventually(t, "a change to name the node that has gone", func() bool {
-		return slices.Equal(changeAccess(t, g.Leader(), "/v1/users/ci-c1", `{"role":"viewer"}`).MissingNodes, []string{"n1"})
+		n2.setFull(true)
+		result := changeAccess(t, g.Leader(), "/v1/users/ci-c1/delete?timeout=1s", `{}`)
+		if !slices.Equal(result.MissingNodes, []string{"n2"}) || n1.newest().Version != result.Version {
+			t.Errorf("got %+v, want n2 missing", result)
+		}
+		n2.setFull(false)
+		coordinatortest.Eventually(t, "n2 to store the change", func() bool { return n2.newest().Version == result.Version })
+		leaving.Close(context.Background())
+		coordinatortest.Eventually(t, "a change to name the node that has gone", func() bool {
+			return slices.Equal(changeAccess(t, g.Leader(), "/v1/users/ci-c1", `{"role":"viewer"}`).MissingNodes, []string{"n1"})
+		})
+		var n4 accessStore
+		joinWithAccess(t, g, 4, 1, &n4)
+		coordinatortest.Eventually(t, "a new node to get the table", func() bool { s := n4.newest(); return s != nil && s.Version > result.Version })
 	})
-	var n4 accessStore
-	joinWithAccess(t, g, 4, 1, &n4)
-	coordinatortest.Eventually(t, "a new node to get the table", func() bool { s := n4.newest(); return s != nil && s.Version > result.Version })
 }
 
 func TestAccessCommands(t *testing.T) {
 	t.Parallel()
-	g := startAccessGroup(t)
-	leader := g.Leader()
-	secret := strings.Repeat("ab", 32)
-	for _, test := range []struct {
-		path, body, code, detail string
-		status                   int
-	}{
-		{"/v1/tokens", `{"id":"a","role":"reader","secret_sha256":"` + secret + `"}`, "unknown-role", "want one of admin, operator, viewer", 422},
-		{"/v1/roles/reader", `{"capability":"view","grants":[{"prefix":"a/","verbs":["read","list"]},{"prefix":"team1","verbs":["read"]}]}`, "", "", 200},
-		{"/v1/tokens", `{"id":"a","role":"reader","secret_sha256":"` + secret + `","ttl":"720h"}`, "", "", 200},
-		{"/v1/tokens", `{"id":"a","role":"reader","secret_sha256":"` + secret + `"}`, "refused", "exists already", 409},
-		{"/v1/tokens", `{"id":"b","role":"reader"}`, "bad-request", "secret_sha256", 400},
-		{"/v1/tokens", `{"id":"b","role":"reader","secret_sha256":"` + secret + `","ttl":"30d"}`, "bad-request", "720h", 400},
-		{"/v1/tokens", `{"id":"b","role":"reader","secret_sha256":"00"}`, "bad-request", "64", 400},
-		{"/v1/users/ci", `{"role":"reader"}`, "", "", 200},
-		{"/v1/users/ci", `{"role":"readr"}`, "unknown-role", "reader", 422},
-		{"/v1/users/admin", `{"role":"reader"}`, "refused", "admin", 409},
-		{"/v1/roles/reader/delete", ``, "refused", "2; force", 409},
-		{"/v1/roles/writer", `{"grants":[{"verbs":["write"]}]}`, "bad-request", "prefix", 400},
-		{"/v1/roles/writer", `{"grants":[{"prefix":"","verbs":["writ"]}]}`, "bad-request", "want read, write, list or watch", 400},
-		{"/v1/certificates/revoke", `{"subject":"client/ci"}`, "", "", 200},
-		{"/v1/certificates/accept", `{"subject":"client/ci"}`, "", "", 200},
-		{"/v1/certificates/revoke", `{"subject":"coordinator/c2"}`, "refused", "serial number", 409}, // with another one, there would be no majority
-		{"/v1/certificates/revoke", `{"subject":"coordinator/c9"}`, "", "", 200}, {"/v1/certificates/accept", `{"subject":"coordinator/c9"}`, "", "", 200},
-		{"/v1/certificates/revoke", `{"subject":"c1"}`, "bad-request", "coordinator/c1", 400}, // it is also a hexadecimal number
-		{"/v1/certificates/accept", `{"subject":"c1"}`, "bad-request", "coordinator/c1", 400},
-		{"/v1/certificates/revoke", `{"subject":"0xc1"}`, "", "", 200},
-		{"/v1/tokens/none/revoke", ``, "refused", "not found", 409},
-	} {
-		var p problem
-		if status := requestAsAdmin(t, leader, http.MethodPost, test.path, test.body, &p); status != test.status || p.Code != test.code || !strings.Contains(p.Detail, test.detail) {
-			t.Errorf("%s %s: got %d %+v, want %d %s with %q", test.path, test.body, status, p, test.status, test.code, test.detail)
+	synctest.Test(t, func(t *testing.T) {
+		g := startAccessGroup(t)
+		leader := g.Leader()
+		secret := strings.Repeat("ab", 32)
+		for _, test := range []struct {
+			path, body, code, detail string
+			status                   int
+		}{
+			{"/v1/tokens", `{"id":"a","role":"reader","secret_sha256":"` + secret + `"}`, "unknown-role", "want one of admin, operator, viewer", 422},
+			{"/v1/roles/reader", `{"capability":"view","grants":[{"prefix":"a/","verbs":["read","list"]},{"prefix":"team1","verbs":["read"]}]}`, "", "", 200},
+			{"/v1/tokens", `{"id":"a","role":"reader","secret_sha256":"` + secret + `","ttl":"720h"}`, "", "", 200},
+			{"/v1/tokens", `{"id":"a","role":"reader","secret_sha256":"` + secret + `"}`, "refused", "exists already", 409},
+			{"/v1/tokens", `{"id":"b","role":"reader"}`, "bad-request", "secret_sha256", 400},
+			{"/v1/tokens", `{"id":"b","role":"reader","secret_sha256":"` + secret + `","ttl":"30d"}`, "bad-request", "720h", 400},
+			{"/v1/tokens", `{"id":"b","role":"reader","secret_sha256":"00"}`, "bad-request", "64", 400},
+			{"/v1/users/ci", `{"role":"reader"}`, "", "", 200},
+			{"/v1/users/ci", `{"role":"readr"}`, "unknown-role", "reader", 422},
+			{"/v1/users/admin", `{"role":"reader"}`, "refused", "admin", 409},
+			{"/v1/roles/reader/delete", ``, "refused", "2; force", 409},
+			{"/v1/roles/writer", `{"grants":[{"verbs":["write"]}]}`, "bad-request", "prefix", 400},
+			{"/v1/roles/writer", `{"grants":[{"prefix":"","verbs":["writ"]}]}`, "bad-request", "want read, write, list or watch", 400},
+			{"/v1/certificates/revoke", `{"subject":"client/ci"}`, "", "", 200},
+			{"/v1/certificates/accept", `{"subject":"client/ci"}`, "", "", 200},
+			{"/v1/certificates/revoke", `{"subject":"coordinator/c2"}`, "refused", "serial number", 409}, // with another one, there would be no majority
+			{"/v1/certificates/revoke", `{"subject":"coordinator/c9"}`, "", "", 200}, {"/v1/certificates/accept", `{"subject":"coordinator/c9"}`, "", "", 200},
+			{"/v1/certificates/revoke", `{"subject":"c1"}`, "bad-request", "coordinator/c1", 400}, // it is also a hexadecimal number
+			{"/v1/certificates/accept", `{"subject":"c1"}`, "bad-request", "coordinator/c1", 400},
+			{"/v1/certificates/revoke", `{"subject":"0xc1"}`, "", "", 200},
+			{"/v1/tokens/none/revoke", ``, "refused", "not found", 409},
+		} {
+			var p problem
+			if status := requestAsAdmin(t, leader, http.MethodPost, test.path, test.body, &p); status != test.status || p.Code != test.code || !strings.Contains(p.Detail, test.detail) {
+				t.Errorf("%s %s: got %d %+v, want %d %s with %q", test.path, test.body, status, p, test.status, test.code, test.detail)
+			}
 		}
-	}
-	for path, want := range map[string]string{
-		"/v1/users": `{"users":[{"name":"ci","role":"reader"}]}`, "/v1/tokens": `"id":"a","role":"reader","created_at":"2`, "/v1/roles": `"grants":[{"prefix":"a/","verbs":["read","list"]}`,
-		"/v1/certificates": `{"revoked":[{"subject":"0xc1",`,
-	} {
+		for path, want := range map[string]string{
+			"/v1/users": `{"users":[{"name":"ci","role":"reader"}]}`, "/v1/tokens": `"id":"a","role":"reader","created_at":"2`, "/v1/roles": `"grants":[{"prefix":"a/","verbs":["read","list"]}`,
+			"/v1/certificates": `{"revoked":[{"subject":"0xc1",`,
+		} {
+			var got string
+			if requestAsAdmin(t, leader, http.MethodGet, path, "", &got); !strings.Contains(got, want) || strings.Contains(got, secret) {
+				t.Errorf("%s: got %s, want %s in it, and no secret", path, got, want)
+			}
+		}
+		if result := changeAccess(t, leader, "/v1/roles/open", `{"grants":[{"prefix":"team1","verbs":["read"]}]}`); len(result.Warnings) != 1 || !strings.Contains(result.Warnings[0], `"team10"`) {
+			t.Errorf("a prefix without a separator: got warnings %q, want one that names team10", result.Warnings)
+		}
+		changeAccess(t, leader, "/v1/roles/reader/delete", `{"force":true}`)
+		changeAccess(t, leader, "/v1/roles/reader", `{"grants":[{"prefix":"","verbs":["read"]}]}`)
 		var got string
-		if requestAsAdmin(t, leader, http.MethodGet, path, "", &got); !strings.Contains(got, want) || strings.Contains(got, secret) {
-			t.Errorf("%s: got %s, want %s in it, and no secret", path, got, want)
+		if requestAsAdmin(t, leader, http.MethodGet, "/v1/tokens", "", &got); !strings.Contains(got, `"tokens":[]`) {
+			t.Errorf("tokens of a role that was deleted and made again: got %s, want none", got)
 		}
-	}
-	if result := changeAccess(t, leader, "/v1/roles/open", `{"grants":[{"prefix":"team1","verbs":["read"]}]}`); len(result.Warnings) != 1 || !strings.Contains(result.Warnings[0], `"team10"`) {
-		t.Errorf("a prefix without a separator: got warnings %q, want one that names team10", result.Warnings)
-	}
-	changeAccess(t, leader, "/v1/roles/reader/delete", `{"force":true}`)
-	changeAccess(t, leader, "/v1/roles/reader", `{"grants":[{"prefix":"","verbs":["read"]}]}`)
-	var got string
-	if requestAsAdmin(t, leader, http.MethodGet, "/v1/tokens", "", &got); !strings.Contains(got, `"tokens":[]`) {
-		t.Errorf("tokens of a role that was deleted and made again: got %s, want none", got)
-	}
+	})
 }
 
 // Each route requires the right that the OpenAPI document names. A new route needs it there, and a row in
 // routeRights.
 func TestRightsOfRoutes(t *testing.T) {
 	t.Parallel()
-	g := startAccessGroup(t)
-	leader := g.Leader()
-	capabilities, tokens := []string{"none", "view", "operate"}, []string{}
-	for i, capability := range capabilities {
-		token, text := access.NewToken(access.TokenRandomness{byte(i)})
-		secret, _ := token.Secret.MarshalText()
-		changeAccess(t, leader, "/v1/roles/"+capability, fmt.Sprintf(`{"capability":%q}`, capability))
-		changeAccess(t, leader, "/v1/tokens", fmt.Sprintf(`{"id":%q,"secret_sha256":%q,"role":%q}`, token.ID, secret, capability))
-		tokens = append(tokens, text)
-	}
-	routes, needed := 0, map[string]int{"none": 0, "any": 0, "view": 1, "operate": 2, "admin": 3}
-	err := chi.Walk(leader.Handler().(chi.Routes), func(method, route string, _ http.Handler, _ ...func(http.Handler) http.Handler) error {
-		routes++
-		right := openapitest.RightOf(t, method, route)
-		path := strings.NewReplacer("{id}", "1", "{profile}", "goroutine", "*", "a").Replace(route)
-		var got string
-		if status := requestWith(t, leader, method, path, "", &got, func(r *http.Request) *http.Request { return r }); (status == http.StatusUnauthorized) != (right != "none") {
-			t.Errorf("%s %s without a credential: got %d %s, and it needs %s", method, route, status, got, right)
+	synctest.Test(t, func(t *testing.T) {
+		g := startAccessGroup(t)
+		leader := g.Leader()
+		capabilities, tokens := []string{"none", "view", "operate"}, []string{}
+		for i, capability := range capabilities {
+			token, text := access.NewToken(access.TokenRandomness{byte(i)})
+			secret, _ := token.Secret.MarshalText()
+			changeAccess(t, leader, "/v1/roles/"+capability, fmt.Sprintf(`{"capability":%q}`, capability))
+			changeAccess(t, leader, "/v1/tokens", fmt.Sprintf(`{"id":%q,"secret_sha256":%q,"role":%q}`, token.ID, secret, capability))
+			tokens = append(tokens, text)
 		}
-		for i, token := range tokens {
-			status, got := requestWithToken(t, leader, token, method, path)
-			if isRefused := status == http.StatusForbidden && strings.Contains(got, "needs the capability"); isRefused != (i < needed[right]) {
-				t.Errorf("%s %s needs %s: got %d %s with the capability %s", method, route, right, status, got, capabilities[i])
+		routes, needed := 0, map[string]int{"none": 0, "any": 0, "view": 1, "operate": 2, "admin": 3}
+		err := chi.Walk(leader.Handler().(chi.Routes), func(method, route string, _ http.Handler, _ ...func(http.Handler) http.Handler) error {
+			routes++
+			right := openapitest.RightOf(t, method, route)
+			path := strings.NewReplacer("{id}", "1", "{profile}", "goroutine", "*", "a").Replace(route)
+			var got string
+			if status := requestWith(t, leader, method, path, "", &got, func(r *http.Request) *http.Request { return r }); (status == http.StatusUnauthorized) != (right != "none") {
+				t.Errorf("%s %s without a credential: got %d %s, and it needs %s", method, route, status, got, right)
 			}
+			for i, token := range tokens {
+				status, got := requestWithToken(t, leader, token, method, path)
+				if isRefused := status == http.StatusForbidden && strings.Contains(got, "needs the capability"); isRefused != (i < needed[right]) {
+					t.Errorf("%s %s needs %s: got %d %s with the capability %s", method, route, right, status, got, capabilities[i])
+				}
+			}
+			return nil
+		})
+		if err != nil || routes < 30 {
+			t.Errorf("got %d routes and error %v, want at least 30", routes, err)
 		}
-		return nil
 	})
-	if err != nil || routes < 30 {
-		t.Errorf("got %d routes and error %v, want at least 30", routes, err)
-	}
 }
 
 // A new token is valid at once at every coordinator, and a revoked one at none.
 func TestTokenIsKnownEverywhere(t *testing.T) {
 	t.Parallel()
-	g := startAccessGroup(t)
-	leader := g.Leader()
-	coordinatortest.Eventually(t, "all coordinators to be ready", func() bool {
-		return !slices.ContainsFunc(g.IDs, func(id string) bool { return g.Coordinator(id).Ready() != nil })
+	synctest.Test(t, func(t *testing.T) {
+		g := startAccessGroup(t)
+		leader := g.Leader()
+		coordinatortest.Eventually(t, "all coordinators to be ready", func() bool {
+			return !slices.ContainsFunc(g.IDs, func(id string) bool { return g.Coordinator(id).Ready() != nil })
+		})
+		for i := range 5 {
+			token, text := access.NewToken(access.TokenRandomness{byte(i)})
+			secret, _ := token.Secret.MarshalText()
+			changeAccess(t, leader, "/v1/tokens", fmt.Sprintf(`{"id":%q,"secret_sha256":%q,"role":"viewer"}`, token.ID, secret))
+			for _, id := range g.IDs {
+				if status, got := requestWithToken(t, g.Coordinator(id), text, http.MethodGet, "/v1/plan"); status == http.StatusUnauthorized {
+					t.Errorf("%s after the creation: got %d %s, want the token known", id, status, got)
+				}
+			}
+			changeAccess(t, leader, "/v1/tokens/"+token.ID+"/revoke", "")
+			for _, id := range g.IDs {
+				if status, got := requestWithToken(t, g.Coordinator(id), text, http.MethodGet, "/v1/plan"); status != http.StatusUnauthorized {
+					t.Errorf("%s after the revocation: got %d %s, want 401", id, status, got)
+				}
+			}
+		}
 	})
-	for i := range 5 {
-		token, text := access.NewToken(access.TokenRandomness{byte(i)})
-		secret, _ := token.Secret.MarshalText()
-		changeAccess(t, leader, "/v1/tokens", fmt.Sprintf(`{"id":%q,"secret_sha256":%q,"role":"viewer"}`, token.ID, secret))
-		for _, id := range g.IDs {
-			if status, got := requestWithToken(t, g.Coordinator(id), text, http.MethodGet, "/v1/plan"); status == http.StatusUnauthorized {
-				t.Errorf("%s after the creation: got %d %s, want the token known", id, status, got)
-			}
-		}
-		changeAccess(t, leader, "/v1/tokens/"+token.ID+"/revoke", "")
-		for _, id := range g.IDs {
-			if status, got := requestWithToken(t, g.Coordinator(id), text, http.MethodGet, "/v1/plan"); status != http.StatusUnauthorized {
-				t.Errorf("%s after the revocation: got %d %s, want 401", id, status, got)
-			}
-		}
-	}
 }
 
 // Without authorization, any caller could create a token that is valid once it is switched on.
 func TestAccessCommandsNeedAuthorization(t *testing.T) {
 	t.Parallel()
-	_, leader := startUnreplicatedGroup(t)
-	got := sendCommand(t, leader, "op-1", "/v1/users/ci", `{"role":"admin"}`)
-	if got.status != http.StatusConflict || got.operation != "op-1" || !strings.Contains(got.Detail, "authorization is off") {
-		t.Errorf("got %+v, want 409 for op-1 because authorization is off", got)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		_, leader := startUnreplicatedGroup(t)
+		got := sendCommand(t, leader, "op-1", "/v1/users/ci", `{"role":"admin"}`)
+		if got.status != http.StatusConflict || got.operation != "op-1" || !strings.Contains(got.Detail, "authorization is off") {
+			t.Errorf("got %+v, want 409 for op-1 because authorization is off", got)
+		}
+	})
 }
 
 // Coordinators restored from a backup have an old table. A token that was revoked since must stay
 // revoked.
 func TestRestoredCoordinatorsTakeAccessTableFromNodes(t *testing.T) {
 	t.Parallel()
-	g := startAccessGroup(t)
-	var n1 accessStore
-	joinWithAccess(t, g, 1, 1, &n1)
-	changeAccess(t, g.Leader(), "/v1/users/ci", `{"role":"admin"}`)
-	g.Stop(g.IDs...)
-	backups := map[string]string{}
-	for _, id := range g.IDs {
-		backups[id] = t.TempDir()
-		if err := os.CopyFS(backups[id], os.DirFS(g.DataDir(id))); err != nil {
-			t.Fatal(err)
+	synctest.Test(t, func(t *testing.T) {
+		g := startAccessGroup(t)
+		var n1 accessStore
+		joinWithAccess(t, g, 1, 1, &n1)
+		changeAccess(t, g.Leader(), "/v1/users/ci", `{"role":"admin"}`)
+		g.Stop(g.IDs...)
+		backups := map[string]string{}
+		for _, id := range g.IDs {
+			backups[id] = t.TempDir()
+			if err := os.CopyFS(backups[id], os.DirFS(g.DataDir(id))); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	g.Start()
-	last := changeAccess(t, g.Leader(), "/v1/users/ci/delete", `{}`)
-	g.Stop(g.IDs...)
-	for _, id := range g.IDs {
-		g.RemoveDataDir(id)
-		if err := os.CopyFS(g.DataDir(id), os.DirFS(backups[id])); err != nil {
-			t.Fatal(err)
+		g.Start()
+		last := changeAccess(t, g.Leader(), "/v1/users/ci/delete", `{}`)
+		g.Stop(g.IDs...)
+		for _, id := range g.IDs {
+			g.RemoveDataDir(id)
+			if err := os.CopyFS(g.DataDir(id), os.DirFS(backups[id])); err != nil {
+				t.Fatal(err)
+			}
 		}
-	}
-	g.Start()
-	leader := g.Leader()
-	coordinatortest.Eventually(t, "the coordinators to take over the node's table", func() bool {
-		var users string
-		requestAsAdmin(t, leader, http.MethodGet, "/v1/users", "", &users)
-		return strings.Contains(users, `"users":[]`)
+		g.Start()
+		leader := g.Leader()
+		coordinatortest.Eventually(t, "the coordinators to take over the node's table", func() bool {
+			var users string
+			requestAsAdmin(t, leader, http.MethodGet, "/v1/users", "", &users)
+			return strings.Contains(users, `"users":[]`)
+		})
+		if got := n1.newest().Version; got != last.Version {
+			t.Errorf("got version %d on the node, want %d", got, last.Version)
+		}
 	})
-	if got := n1.newest().Version; got != last.Version {
-		t.Errorf("got version %d on the node, want %d", got, last.Version)
-	}
 }
 
 // accessListener records whether a connection gets an access table, and when it ends.
@@ -355,140 +368,152 @@ func (l *accessListener) Message(_ transport.Conn, body []byte) {
 // A follower of the map gets no access table, and is disconnected when it asks for one.
 func TestFollowerGetsNoAccessTable(t *testing.T) {
 	t.Parallel()
-	g := startAccessGroup(t)
-	for role, want := range map[protocol.Role]bool{protocol.RoleNode: true, protocol.RoleFollower: false} {
-		l := &accessListener{ended: make(chan struct{})}
-		link := g.Host("other").Dial(coordinatortest.PeerAddr(g.Leader().ID()), transport.Options{
-			Handshake: protocol.Handshake{Role: role, Name: "n9", Store: 9, Incarnation: numbered(1)}.Encode, Handler: l,
-		})
-		coordinatortest.Eventually(t, "a connection", link.Connected)
-		for _, m := range []protocol.Message{protocol.Follow{}, protocol.AccessVersion{}} {
-			if err := link.Send(protocol.Encode(m)); err != nil {
-				t.Fatal(err)
+	synctest.Test(t, func(t *testing.T) {
+		g := startAccessGroup(t)
+		for role, want := range map[protocol.Role]bool{protocol.RoleNode: true, protocol.RoleFollower: false} {
+			l := &accessListener{ended: make(chan struct{})}
+			link := g.Host("other").Dial(coordinatortest.PeerAddr(g.Leader().ID()), transport.Options{
+				Handshake: protocol.Handshake{Role: role, Name: "n9", Store: 9, Incarnation: numbered(1)}.Encode, Handler: l,
+			})
+			coordinatortest.Eventually(t, "a connection", link.Connected)
+			for _, m := range []protocol.Message{protocol.Follow{}, protocol.AccessVersion{}} {
+				if err := link.Send(protocol.Encode(m)); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if want {
+				coordinatortest.Eventually(t, "an access table", l.got.Load)
+			} else if <-l.ended; l.got.Load() {
+				t.Error("a follower got the access table")
+			}
+			if err := link.Close(); err != nil {
+				t.Error(err)
 			}
 		}
-		if want {
-			coordinatortest.Eventually(t, "an access table", l.got.Load)
-		} else if <-l.ended; l.got.Load() {
-			t.Error("a follower got the access table")
-		}
-		if err := link.Close(); err != nil {
-			t.Error(err)
-		}
-	}
+	})
 }
 
 // A removed node gets no access table any more, and its connections end, also if it sends nothing.
 func TestRemovedNodeIsDisconnected(t *testing.T) {
 	t.Parallel()
-	g := startAccessGroup(t)
-	var kept accessStore
-	joinWithAccess(t, g, 1, 1, &kept)
-	removed := join(t, g, 2, 1)
-	dial := func() (*accessListener, transport.Link) {
-		l := &accessListener{ended: make(chan struct{})}
-		link := g.Host("other").Dial(coordinatortest.PeerAddr(g.Leader().ID()), transport.Options{
-			Handshake: protocol.Handshake{Role: protocol.RoleNode, Name: "n2", Store: 102, Incarnation: numbered(1)}.Encode, Handler: l,
+	synctest.Test(t, func(t *testing.T) {
+		g := startAccessGroup(t)
+		var kept accessStore
+		joinWithAccess(t, g, 1, 1, &kept)
+		removed := join(t, g, 2, 1)
+		dial := func() (*accessListener, transport.Link) {
+			l := &accessListener{ended: make(chan struct{})}
+			link := g.Host("other").Dial(coordinatortest.PeerAddr(g.Leader().ID()), transport.Options{
+				Handshake: protocol.Handshake{Role: protocol.RoleNode, Name: "n2", Store: 102, Incarnation: numbered(1)}.Encode, Handler: l,
+			})
+			t.Cleanup(func() { _ = link.Close() })
+			coordinatortest.Eventually(t, "a connection", link.Connected)
+			return l, link
+		}
+		silent, _ := dial()
+		coordinatortest.Eventually(t, "n2 to be removed", func() bool {
+			var done json.RawMessage
+			requestAsAdmin(t, g.Leader(), http.MethodPost, "/v1/nodes/n2/remove", `{"lost": true, "confirm": true}`, &done)
+			_, known := g.Leader().Map().Node("n2")
+			return !known
 		})
-		t.Cleanup(func() { _ = link.Close() })
-		coordinatortest.Eventually(t, "a connection", link.Connected)
-		return l, link
-	}
-	silent, _ := dial()
-	coordinatortest.Eventually(t, "n2 to be removed", func() bool {
-		var done json.RawMessage
-		requestAsAdmin(t, g.Leader(), http.MethodPost, "/v1/nodes/n2/remove", `{"lost": true, "confirm": true}`, &done)
-		_, known := g.Leader().Map().Node("n2")
-		return !known
+		later, link := dial()
+		if err := link.Send(protocol.Encode(protocol.AccessVersion{})); err != nil {
+			t.Fatal(err)
+		}
+		<-silent.ended
+		if <-later.ended; later.got.Load() {
+			t.Error("a removed node got the access table")
+		}
+		coordinatortest.Eventually(t, "the removed node to end", func() bool { return removed.Fenced() != nil })
 	})
-	later, link := dial()
-	if err := link.Send(protocol.Encode(protocol.AccessVersion{})); err != nil {
-		t.Fatal(err)
-	}
-	<-silent.ended
-	if <-later.ended; later.got.Load() {
-		t.Error("a removed node got the access table")
-	}
-	coordinatortest.Eventually(t, "the removed node to end", func() bool { return removed.Fenced() != nil })
 }
 
 // The reason why a coordinator is not ready is for callers with the capability view.
 func TestReadinessReasons(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 3)
-	g.Configure = func(c *coordinator.Config) { c.Authorization.Enabled = true }
-	g.Start("c1")
-	var p problem
-	if request(t, g.Coordinator("c1"), http.MethodGet, "/readyz", "", &p); p.Code != "not-ready" || strings.Contains(p.Detail, "c2") {
-		t.Errorf("without a credential: got %+v, want no reason", p)
-	}
-	if requestAsAdmin(t, g.Coordinator("c1"), http.MethodGet, "/readyz", "", &p); !strings.Contains(p.Detail, "c2") {
-		t.Errorf("as admin: got %+v, want that c2 is missing", p)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 3)
+		g.Configure = func(c *coordinator.Config) { c.Authorization.Enabled = true }
+		g.Start("c1")
+		var p problem
+		if request(t, g.Coordinator("c1"), http.MethodGet, "/readyz", "", &p); p.Code != "not-ready" || strings.Contains(p.Detail, "c2") {
+			t.Errorf("without a credential: got %+v, want no reason", p)
+		}
+		if requestAsAdmin(t, g.Coordinator("c1"), http.MethodGet, "/readyz", "", &p); !strings.Contains(p.Detail, "c2") {
+			t.Errorf("as admin: got %+v, want that c2 is missing", p)
+		}
+	})
 }
 
 // Nodes may have a newer table than coordinators from a backup. So these change nothing before they have heard from
 // half of the nodes. Otherwise a revoked admin could raise the version, and stay admin.
 func TestAccessChangesNeedHalfOfNodes(t *testing.T) {
 	t.Parallel()
-	g := startAccessGroup(t)
-	stores := make([]accessStore, 3)
-	var nodes []*cluster.Client
-	for i := range stores {
-		nodes = append(nodes, joinWithAccess(t, g, i+1, 1, &stores[i]))
-	}
-	changeAccess(t, g.Leader(), "/v1/users/ci", `{"role":"viewer"}`)
-	for _, n := range nodes[1:] {
-		n.Close(context.Background())
-	}
-	coordinatortest.Eventually(t, "a change to be refused", func() bool {
-		var p problem
-		status := requestAsAdmin(t, g.Leader(), http.MethodPost, "/v1/certificates/revoke?timeout=100ms", `{"subject":"client/x"}`, &p)
-		return status == http.StatusServiceUnavailable && strings.Contains(p.Detail, "only 1 of 3 nodes")
+	synctest.Test(t, func(t *testing.T) {
+		g := startAccessGroup(t)
+		stores := make([]accessStore, 3)
+		var nodes []*cluster.Client
+		for i := range stores {
+			nodes = append(nodes, joinWithAccess(t, g, i+1, 1, &stores[i]))
+		}
+		changeAccess(t, g.Leader(), "/v1/users/ci", `{"role":"viewer"}`)
+		for _, n := range nodes[1:] {
+			n.Close(context.Background())
+		}
+		coordinatortest.Eventually(t, "a change to be refused", func() bool {
+			var p problem
+			status := requestAsAdmin(t, g.Leader(), http.MethodPost, "/v1/certificates/revoke?timeout=100ms", `{"subject":"client/x"}`, &p)
+			return status == http.StatusServiceUnavailable && strings.Contains(p.Detail, "only 1 of 3 nodes")
+		})
+		joinWithAccess(t, g, 2, 2, &stores[1])
+		changeAccess(t, g.Leader(), "/v1/certificates/revoke", `{"subject":"client/x"}`)
 	})
-	joinWithAccess(t, g, 2, 2, &stores[1])
-	changeAccess(t, g.Leader(), "/v1/certificates/revoke", `{"subject":"client/x"}`)
 }
 
 // Nodes with revoked certificates cannot connect. An operator who has revoked too many can still accept them again.
 func TestRevokedNodesCanBeAcceptedAgain(t *testing.T) {
 	t.Parallel()
-	g := startAccessGroup(t)
-	stores := make([]accessStore, 3)
-	var nodes []*cluster.Client
-	for i := range stores {
-		nodes = append(nodes, joinWithAccess(t, g, i+1, 1, &stores[i]))
-	}
-	for i, n := range nodes[:2] {
-		changeAccess(t, g.Leader(), "/v1/certificates/revoke", fmt.Sprintf(`{"subject":"node/n%d"}`, i+1))
-		n.Close(context.Background()) // as the end of its connections, without TLS
-	}
-	changeAccess(t, g.Leader(), "/v1/certificates/accept", `{"subject":"node/n2"}`)
+	synctest.Test(t, func(t *testing.T) {
+		g := startAccessGroup(t)
+		stores := make([]accessStore, 3)
+		var nodes []*cluster.Client
+		for i := range stores {
+			nodes = append(nodes, joinWithAccess(t, g, i+1, 1, &stores[i]))
+		}
+		for i, n := range nodes[:2] {
+			changeAccess(t, g.Leader(), "/v1/certificates/revoke", fmt.Sprintf(`{"subject":"node/n%d"}`, i+1))
+			n.Close(context.Background()) // as the end of its connections, without TLS
+		}
+		changeAccess(t, g.Leader(), "/v1/certificates/accept", `{"subject":"node/n2"}`)
+	})
 }
 
 // Coordinators that have lost all their directories get users and tokens back from the nodes, also if recover-map
 // runs at the first possible moment.
 func TestRecreatedCoordinatorsKeepUsers(t *testing.T) {
 	t.Parallel()
-	g := startAccessGroup(t)
-	stores := make([]accessStore, 2)
-	for i := range stores {
-		n := joinWithAccess(t, g, i+1, 1, &stores[i])
-		coordinatortest.Eventually(t, "the node to know all partitions", func() bool { return n.Map().Placed() })
-	}
-	changeAccess(t, g.Leader(), "/v1/users/ci", `{"role":"viewer"}`)
-	id := g.Leader().Map().ClusterID
-	g.Stop(g.IDs...)
-	for _, one := range g.IDs {
-		g.RemoveDataDir(one)
-	}
-	g.Configure = func(c *coordinator.Config) { c.Authorization.Enabled, c.ClusterID = true, id }
-	g.Start()
-	var answer string
-	coordinatortest.Eventually(t, "recover-map to be applied", func() bool {
-		return requestAsAdmin(t, g.Leader(), http.MethodPost, "/v1/recover-map", `{"confirm":true}`, &answer) == http.StatusOK
+	synctest.Test(t, func(t *testing.T) {
+		g := startAccessGroup(t)
+		stores := make([]accessStore, 2)
+		for i := range stores {
+			n := joinWithAccess(t, g, i+1, 1, &stores[i])
+			coordinatortest.Eventually(t, "the node to know all partitions", func() bool { return n.Map().Placed() })
+		}
+		changeAccess(t, g.Leader(), "/v1/users/ci", `{"role":"viewer"}`)
+		id := g.Leader().Map().ClusterID
+		g.Stop(g.IDs...)
+		for _, one := range g.IDs {
+			g.RemoveDataDir(one)
+		}
+		g.Configure = func(c *coordinator.Config) { c.Authorization.Enabled, c.ClusterID = true, id }
+		g.Start()
+		var answer string
+		coordinatortest.Eventually(t, "recover-map to be applied", func() bool {
+			return requestAsAdmin(t, g.Leader(), http.MethodPost, "/v1/recover-map", `{"confirm":true}`, &answer) == http.StatusOK
+		})
+		if requestAsAdmin(t, g.Leader(), http.MethodGet, "/v1/users", "", &answer); !strings.Contains(answer, `"ci"`) {
+			t.Errorf("after recover-map: got %s, want the user ci", answer)
+		}
 	})
-	if requestAsAdmin(t, g.Leader(), http.MethodGet, "/v1/users", "", &answer); !strings.Contains(answer, `"ci"`) {
-		t.Errorf("after recover-map: got %s, want the user ci", answer)
-	}
 }

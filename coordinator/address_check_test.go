@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
@@ -30,71 +31,69 @@ func answerAddressChecks(t *testing.T, g *coordinatortest.Group, addr string, st
 	t.Cleanup(func() { _ = l.Close() })
 }
 
-// serveHTTPAs starts an HTTP server that responds as a node, and returns its address.
-func serveHTTPAs(t *testing.T, node string) string {
-	t.Helper()
-	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Holdfast-Node", node) }))
-	t.Cleanup(s.Close)
-	return strings.TrimPrefix(s.URL, "http://")
-}
-
 // A node is accepted only when its advertised addresses lead to it.
 func TestNodeWithWrongAddressIsNotAccepted(t *testing.T) {
 	t.Parallel()
-	g, leader := startUnreplicatedGroup(t)
-	answerAddressChecks(t, g, "n2:1", 102, newIncarnation(1, 12))
-	ctx, stop := context.WithCancel(t.Context())
-	defer stop()
-	// joinRefused starts a node whose registration is refused, and returns the result of cluster.Join.
-	joinRefused := func(name, want string, change func(*cluster.Config)) (joined chan error) {
-		t.Helper()
-		c := nodeConfig(g, 4, newIncarnation(1, 14), partition.Incarnation{})
-		c.AnswersAddressChecks, c.HTTPAddr = true, serveHTTPAs(t, "n4")
-		reasons := make(chan string, 1)
-		var refusals atomic.Int64
-		c.OnRefused = func(r *cluster.RefusedError) {
-			if refusals.Add(1) == 1 {
-				reasons <- r.Reason
+	// Coordinators check HTTP addresses over TCP. A server inside the bubble would stop its time.
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Holdfast-Node", "n4") }))
+	defer server.Close()
+	httpAddr := server.Listener.Addr().String()
+	synctest.Test(t, func(t *testing.T) {
+		g, leader := startUnreplicatedGroup(t)
+		answerAddressChecks(t, g, "n2:1", 102, newIncarnation(1, 12))
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		// joinRefused starts a node whose registration is refused, and returns the result of cluster.Join.
+		joinRefused := func(name, want string, change func(*cluster.Config)) (joined chan error) {
+			t.Helper()
+			c := nodeConfig(g, 4, newIncarnation(1, 14), partition.Incarnation{})
+			c.AnswersAddressChecks, c.HTTPAddr = true, httpAddr
+			reasons := make(chan string, 1)
+			var refusals atomic.Int64
+			c.OnRefused = func(r *cluster.RefusedError) {
+				if refusals.Add(1) == 1 {
+					reasons <- r.Reason
+				}
+			}
+			t.Cleanup(func() {
+				if n, limit := refusals.Load(), 2*int64(coordinatortest.Timeout/time.Second); n > limit {
+					t.Errorf("%s: got %d registrations, want at most %d", name, n, limit)
+				}
+			})
+			change(&c)
+			joined = make(chan error, 1)
+			go func() {
+				n, err := cluster.Join(ctx, c)
+				if err == nil {
+					_ = n.Close(t.Context())
+				}
+				joined <- err
+			}()
+			select {
+			case got := <-reasons:
+				if !strings.Contains(got, want) {
+					t.Errorf("%s: got reason %q, want %q", name, got, want)
+				}
+			case err := <-joined:
+				t.Fatalf("%s: Join returned %v, want it to wait", name, err)
+			}
+			if _, known := leader.Map().Node(c.NodeID); known {
+				t.Errorf("%s: the node is in the map", name)
+			}
+			return joined
+		}
+		silent := joinRefused("the address of a node that is down", "its peer address n1:1 does not lead to it", func(c *cluster.Config) { c.NodeID, c.Store, c.PeerAddr = "n5", 105, "n1:1" })
+		taken := joinRefused("the address of another node", "its peer address n2:1 does not lead to it: another process answers there", func(c *cluster.Config) { c.NodeID, c.Store, c.PeerAddr = "n6", 106, "n2:1" })
+		late := joinRefused("its own address, before it listens", "its peer address n4:1 does not lead to it", func(*cluster.Config) {})
+		answerAddressChecks(t, g, "n4:1", 104, newIncarnation(1, 14))
+		if err := <-late; err != nil {
+			t.Errorf("when the node listens: %v", err)
+		}
+		stop()
+		for name, joined := range map[string]chan error{"n5": silent, "n6": taken} {
+			if err := <-joined; err == nil {
+				t.Errorf("%s joined with the address of another node", name)
 			}
 		}
-		t.Cleanup(func() {
-			if n, limit := refusals.Load(), 2*int64(coordinatortest.Timeout/time.Second); n > limit {
-				t.Errorf("%s: got %d registrations, want at most %d", name, n, limit)
-			}
-		})
-		change(&c)
-		joined = make(chan error, 1)
-		go func() {
-			n, err := cluster.Join(ctx, c)
-			if err == nil {
-				_ = n.Close(t.Context())
-			}
-			joined <- err
-		}()
-		select {
-		case got := <-reasons:
-			if !strings.Contains(got, want) {
-				t.Errorf("%s: got reason %q, want %q", name, got, want)
-			}
-		case err := <-joined:
-			t.Fatalf("%s: Join returned %v, want it to wait", name, err)
-		}
-		if _, known := leader.Map().Node(c.NodeID); known {
-			t.Errorf("%s: the node is in the map", name)
-		}
-		return joined
-	}
-	silent := joinRefused("the address of a node that is down", "its peer address n1:1 does not lead to it", func(c *cluster.Config) { c.NodeID, c.Store, c.PeerAddr = "n5", 105, "n1:1" })
-	taken := joinRefused("the address of another node", "its peer address n2:1 does not lead to it: another process answers there", func(c *cluster.Config) { c.NodeID, c.Store, c.PeerAddr = "n6", 106, "n2:1" })
-	late := joinRefused("its own address, before it listens", "its peer address n4:1 does not lead to it", func(*cluster.Config) {})
-	answerAddressChecks(t, g, "n4:1", 104, newIncarnation(1, 14))
-	if err := <-late; err != nil {
-		t.Errorf("when the node listens: %v", err)
-	}
-	stop()
-	for name, joined := range map[string]chan error{"n5": silent, "n6": taken} {
-		if err := <-joined; err == nil {
-			t.Errorf("%s joined with the address of another node", name)
-		}
-	}
+	})
 }

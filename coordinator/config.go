@@ -74,6 +74,8 @@ type Config struct {
 	Gatherer   prometheus.Gatherer   // for /metrics; nil: the coordinator's own metrics
 	Logger     *slog.Logger          // nil: no log
 
+	// ListenHTTP opens HTTPAddr. Default: over TCP. Tests use a network in memory.
+	ListenHTTP func(addr string) (net.Listener, error)
 	// WrapRaftStores replaces Raft's stores, for example in tests of failing disks. Default: the
 	// stores are used as they are.
 	WrapRaftStores func(RaftStores) RaftStores
@@ -94,7 +96,7 @@ type Timings struct {
 	DiskStallTimeout     time.Duration // how long a write of Raft's log may take before the leader gives up leadership; default 1 s
 	// FoundingDelay is how long coordinators with empty directories wait for nodes of an existing
 	// cluster to call, before they create a new one. It ends early when enough nodes without a cluster
-	// have called. Default 1.5 s.
+	// have called. Default 1.5 s; a negative value means no wait.
 	FoundingDelay time.Duration
 }
 
@@ -125,6 +127,9 @@ func (c Config) withDefaults() Config {
 	c.Authorization.Enabled = c.Authorization.Enabled || c.Certificates != nil
 	if c.Network == nil {
 		c.Network = transport.TCP()
+	}
+	if c.ListenHTTP == nil {
+		c.ListenHTTP = transport.ListenTCP
 	}
 	if c.SnapshotEntries == 0 {
 		c.SnapshotEntries = 4096

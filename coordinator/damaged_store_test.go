@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator"
@@ -65,25 +66,27 @@ func TestDamagedLogIsRefused(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			config := embedded(t, 1)
-			config.SnapshotEntries, config.Timings.RaftSnapshotInterval = 2, 5*time.Millisecond
-			c, err := coordinator.Start(t.Context(), config)
-			if err != nil {
-				t.Fatal(err)
-			}
-			coordinatortest.Eventually(t, "a snapshot", func() bool {
-				states, err := filepath.Glob(filepath.Join(config.DataDir, "snapshots", "*[0-9]", "state.bin"))
-				return err == nil && len(states) > 0
+			synctest.Test(t, func(t *testing.T) {
+				config := embedded(t, 1)
+				config.SnapshotEntries, config.Timings.RaftSnapshotInterval = 2, 5*time.Millisecond
+				c, err := coordinator.Start(t.Context(), config)
+				if err != nil {
+					t.Fatal(err)
+				}
+				coordinatortest.Eventually(t, "a snapshot", func() bool {
+					states, err := filepath.Glob(filepath.Join(config.DataDir, "snapshots", "*[0-9]", "state.bin"))
+					return err == nil && len(states) > 0
+				})
+				if err := c.Close(context.Background()); err != nil {
+					t.Fatal(err)
+				}
+				spoil(t, filepath.Join(config.DataDir, "raft.db"))
+				if _, err := coordinator.Start(t.Context(), config); err == nil || !strings.Contains(err.Error(), "raft.db") && !strings.Contains(err.Error(), "snapshots") {
+					t.Errorf("got error %v, want one that names the damaged file", err)
+				} else {
+					t.Log(err)
+				}
 			})
-			if err := c.Close(context.Background()); err != nil {
-				t.Fatal(err)
-			}
-			spoil(t, filepath.Join(config.DataDir, "raft.db"))
-			if _, err := coordinator.Start(t.Context(), config); err == nil || !strings.Contains(err.Error(), "raft.db") && !strings.Contains(err.Error(), "snapshots") {
-				t.Errorf("got error %v, want one that names the damaged file", err)
-			} else {
-				t.Log(err)
-			}
 		})
 	}
 }
@@ -91,58 +94,62 @@ func TestDamagedLogIsRefused(t *testing.T) {
 // Whichever page of the log is damaged, the coordinator either does not need it, or reports the damage.
 func TestAnyDamagedPage(t *testing.T) {
 	t.Parallel()
-	config := embedded(t, 1)
-	c, err := coordinator.Start(t.Context(), config)
-	if err != nil {
-		t.Fatal(err)
-	}
-	coordinatortest.Eventually(t, "the coordinator to be ready", func() bool { return c.Ready() == nil })
-	if err := c.Close(context.Background()); err != nil {
-		t.Fatal(err)
-	}
-	info, err := os.Stat(filepath.Join(config.DataDir, "raft.db"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	refused := 0
-	intact := os.DirFS(config.DataDir)
-	for page := range int(info.Size()) / pageSize {
-		config.DataDir = t.TempDir()
-		if err := os.CopyFS(config.DataDir, intact); err != nil {
+	synctest.Test(t, func(t *testing.T) {
+		config := embedded(t, 1)
+		c, err := coordinator.Start(t.Context(), config)
+		if err != nil {
 			t.Fatal(err)
 		}
-		damage(t, filepath.Join(config.DataDir, "raft.db"), page, page+1)
-		started, err := coordinator.Start(t.Context(), config)
+		coordinatortest.Eventually(t, "the coordinator to be ready", func() bool { return c.Ready() == nil })
+		if err := c.Close(context.Background()); err != nil {
+			t.Fatal(err)
+		}
+		info, err := os.Stat(filepath.Join(config.DataDir, "raft.db"))
 		if err != nil {
-			refused++
-			continue
+			t.Fatal(err)
 		}
-		coordinatortest.Eventually(t, "the coordinator to be ready or to stop", func() bool { return started.Ready() == nil || started.Err() != nil })
-		if started.Err() != nil {
-			refused++
+		refused := 0
+		intact := os.DirFS(config.DataDir)
+		for page := range int(info.Size()) / pageSize {
+			config.DataDir = t.TempDir()
+			if err := os.CopyFS(config.DataDir, intact); err != nil {
+				t.Fatal(err)
+			}
+			damage(t, filepath.Join(config.DataDir, "raft.db"), page, page+1)
+			started, err := coordinator.Start(t.Context(), config)
+			if err != nil {
+				refused++
+				continue
+			}
+			coordinatortest.Eventually(t, "the coordinator to be ready or to stop", func() bool { return started.Ready() == nil || started.Err() != nil })
+			if started.Err() != nil {
+				refused++
+			}
+			_ = started.Close(t.Context())
 		}
-		_ = started.Close(t.Context())
-	}
-	if refused == 0 {
-		t.Error("no damage was noticed")
-	}
+		if refused == 0 {
+			t.Error("no damage was noticed")
+		}
+	})
 }
 
 // If the log is damaged while the coordinator runs, the coordinator stops, and the process goes on.
 func TestDamageWhileCoordinatorRuns(t *testing.T) {
 	t.Parallel()
-	config := embedded(t, 1)
-	c, err := coordinator.Start(t.Context(), config)
-	if err != nil {
-		t.Fatal(err)
-	}
-	coordinatortest.Eventually(t, "the coordinator to be ready", func() bool { return c.Ready() == nil })
-	damage(t, filepath.Join(config.DataDir, "raft.db"), 2)
-	<-c.Done() // the leader writes a probe every 500 ms
-	if err := c.Err(); err == nil || !strings.Contains(err.Error(), "raft.db is damaged") {
-		t.Errorf("got error %v, want one that the file is damaged", err)
-	}
-	if err := c.Close(t.Context()); err != nil {
-		t.Log(err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		config := embedded(t, 1)
+		c, err := coordinator.Start(t.Context(), config)
+		if err != nil {
+			t.Fatal(err)
+		}
+		coordinatortest.Eventually(t, "the coordinator to be ready", func() bool { return c.Ready() == nil })
+		damage(t, filepath.Join(config.DataDir, "raft.db"), 2)
+		<-c.Done() // the leader writes a probe every 500 ms
+		if err := c.Err(); err == nil || !strings.Contains(err.Error(), "raft.db is damaged") {
+			t.Errorf("got error %v, want one that the file is damaged", err)
+		}
+		if err := c.Close(t.Context()); err != nil {
+			t.Log(err)
+		}
+	})
 }

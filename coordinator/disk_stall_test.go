@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -20,43 +21,47 @@ func noticeStallsSoon(c *coordinator.Config) { c.Timings.DiskStallTimeout = 200 
 // responds again, it follows the new leader.
 func TestLeaderWithStalledDiskGivesUpLeadership(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 3)
-	g.Configure = noticeStallsSoon
-	g.Start()
-	old := g.Leader()
-	g.Disk(old.ID()).Stall()
-	next := g.Leader(old.ID())
-	if old.Leading() {
-		t.Errorf("%s and %s both lead", old.ID(), next.ID())
-	}
-	var ready struct{ Detail string }
-	if status := request(t, old, http.MethodGet, "/readyz", "", &ready); status != http.StatusServiceUnavailable || !strings.Contains(ready.Detail, "disk") {
-		t.Errorf("/readyz of %s: got %d %q, want 503 because of the disk", old.ID(), status, ready.Detail)
-	}
-	g.Disk(old.ID()).Repair()
-	coordinatortest.Eventually(t, "the old leader to follow", func() bool {
-		return request(t, old, http.MethodGet, "/readyz", "", &ready) == http.StatusOK && old.Leader() != "" && old.Leader() == g.Leader().ID()
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 3)
+		g.Configure = noticeStallsSoon
+		g.Start()
+		old := g.Leader()
+		g.Disk(old.ID()).Stall()
+		next := g.Leader(old.ID())
+		if old.Leading() {
+			t.Errorf("%s and %s both lead", old.ID(), next.ID())
+		}
+		var ready struct{ Detail string }
+		if status := request(t, old, http.MethodGet, "/readyz", "", &ready); status != http.StatusServiceUnavailable || !strings.Contains(ready.Detail, "disk") {
+			t.Errorf("/readyz of %s: got %d %q, want 503 because of the disk", old.ID(), status, ready.Detail)
+		}
+		g.Disk(old.ID()).Repair()
+		coordinatortest.Eventually(t, "the old leader to follow", func() bool {
+			return request(t, old, http.MethodGet, "/readyz", "", &ready) == http.StatusOK && old.Leader() != "" && old.Leader() == g.Leader().ID()
+		})
 	})
 }
 
 // If all disks are slower than the timeout, one coordinator still keeps leadership.
 func TestOneCoordinatorLeadsWithSlowDisks(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 3)
-	g.Configure = func(c *coordinator.Config) {
-		c.Timings.DiskStallTimeout = 100 * time.Millisecond
-		c.WrapRaftStores = func(s coordinator.RaftStores) coordinator.RaftStores {
-			s.Log = slowLog{s.Log}
-			return s
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 3)
+		g.Configure = func(c *coordinator.Config) {
+			c.Timings.DiskStallTimeout = 100 * time.Millisecond
+			c.WrapRaftStores = func(s coordinator.RaftStores) coordinator.RaftStores {
+				s.Log = slowLog{s.Log}
+				return s
+			}
 		}
-	}
-	g.Start()
-	leader, since := "", time.Now()
-	coordinatortest.Eventually(t, "a coordinator to lead for two seconds", func() bool {
-		if now := g.Leader().ID(); now != leader {
-			leader, since = now, time.Now()
-		}
-		return time.Since(since) > 2*time.Second
+		g.Start()
+		leader, since := "", time.Now()
+		coordinatortest.Eventually(t, "a coordinator to lead for two seconds", func() bool {
+			if now := g.Leader().ID(); now != leader {
+				leader, since = now, time.Now()
+			}
+			return time.Since(since) > 2*time.Second
+		})
 	})
 }
 
@@ -70,34 +75,38 @@ func (l slowLog) StoreLogs(logs []*raft.Log) error {
 
 func TestSingleCoordinatorLeadsAgainAfterStall(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 1)
-	g.Configure = noticeStallsSoon
-	g.Start()
-	c := g.Leader()
-	g.Disk(c.ID()).Stall()
-	coordinatortest.Eventually(t, "the coordinator to notice the stall", func() bool { return !c.Leading() })
-	g.Disk(c.ID()).Repair()
-	g.Leader()
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 1)
+		g.Configure = noticeStallsSoon
+		g.Start()
+		c := g.Leader()
+		g.Disk(c.ID()).Stall()
+		coordinatortest.Eventually(t, "the coordinator to notice the stall", func() bool { return !c.Leading() })
+		g.Disk(c.ID()).Repair()
+		g.Leader()
+	})
 }
 
 // A follower with a stalled disk still answers heartbeats, but its log lags.
 func TestLeaderShowsLaggingFollower(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 3)
-	g.Configure = noticeStallsSoon
-	g.Start()
-	leader := g.Leader()
-	slow := others(g, leader.ID())[0]
-	waitForState := func(want string) {
-		t.Helper()
-		coordinatortest.Eventually(t, slow+" to be "+want, func() bool { return stateOf(t, leader, slow) == want })
-	}
-	waitForState("follower")
-	g.Disk(slow).Stall()
-	join(t, g, 1, 1) // changes the map
-	waitForState("lagging")
-	g.Disk(slow).Repair()
-	waitForState("follower")
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 3)
+		g.Configure = noticeStallsSoon
+		g.Start()
+		leader := g.Leader()
+		slow := others(g, leader.ID())[0]
+		waitForState := func(want string) {
+			t.Helper()
+			coordinatortest.Eventually(t, slow+" to be "+want, func() bool { return stateOf(t, leader, slow) == want })
+		}
+		waitForState("follower")
+		g.Disk(slow).Stall()
+		join(t, g, 1, 1) // changes the map
+		waitForState("lagging")
+		g.Disk(slow).Repair()
+		waitForState("follower")
+	})
 }
 
 // stateOf returns a coordinator's state in the view of another one.

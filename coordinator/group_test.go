@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
@@ -45,38 +46,44 @@ func waitSavedSettings(t *testing.T, g *coordinatortest.Group, id string) {
 
 func TestMembersStartInAnyOrder(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 3)
-	g.Start("c3", "c1", "c2")
-	id := waitSameCluster(t, g)
-	g.Stop("c1", "c2", "c3")
-	g.Start("c2", "c3") // from the second start on, a majority is enough
-	wantSameCluster(t, g, id)
-	g.Start("c1")
-	wantSameCluster(t, g, id)
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 3)
+		g.Start("c3", "c1", "c2")
+		id := waitSameCluster(t, g)
+		g.Stop("c1", "c2", "c3")
+		g.Start("c2", "c3") // from the second start on, a majority is enough
+		wantSameCluster(t, g, id)
+		g.Start("c1")
+		wantSameCluster(t, g, id)
+	})
 }
 
 func TestGroupIsFoundedByAllMembers(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 3)
-	g.Start("c1", "c2")
-	g.Stop("c1")
-	g.Start("c1")
-	if leader := g.Coordinator("c2").Leader(); leader != "" {
-		t.Errorf("got leader %s before c3 has started, want none", leader)
-	}
-	g.Start("c3")
-	waitSameCluster(t, g)
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 3)
+		g.Start("c1", "c2")
+		g.Stop("c1")
+		g.Start("c1")
+		if leader := g.Coordinator("c2").Leader(); leader != "" {
+			t.Errorf("got leader %s before c3 has started, want none", leader)
+		}
+		g.Start("c3")
+		waitSameCluster(t, g)
+	})
 }
 
 func TestSingleMember(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 1)
-	g.Settings.ReplicationFactor = 1
-	g.Start()
-	id := waitSameCluster(t, g)
-	g.Stop("c1")
-	g.Start("c1")
-	wantSameCluster(t, g, id)
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 1)
+		g.Settings.ReplicationFactor = 1
+		g.Start()
+		id := waitSameCluster(t, g)
+		g.Stop("c1")
+		g.Start("c1")
+		wantSameCluster(t, g, id)
+	})
 }
 
 // A member wrote the group to member.json and crashed, before or after it created Raft's files. When it
@@ -86,175 +93,193 @@ func TestCrashWhileGroupIsFounded(t *testing.T) {
 	for name, hasRaftFile := range map[string]bool{"before Raft's file": false, "after Raft's file": true} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			g := coordinatortest.New(t, 3)
-			g.Start()
-			waitSameCluster(t, g)
-			g.Stop("c2")
-			path := filepath.Join(g.DataDir("c2"), "member.json")
-			raw, err := os.ReadFile(path)
-			if err != nil {
-				t.Fatal(err)
-			}
-			founding := strings.Replace(string(raw), `"started": true,`, "", 1)
-			founding = founding[:strings.Index(founding, `"cluster_id"`)]
-			founding = strings.TrimRight(founding, " \n,") + "\n}\n"
-			if err := os.WriteFile(path, []byte(founding), 0o600); err != nil {
-				t.Fatal(err)
-			}
-			if !hasRaftFile {
-				if err := os.Remove(filepath.Join(g.DataDir("c2"), "raft.db")); err != nil {
+			synctest.Test(t, func(t *testing.T) {
+				g := coordinatortest.New(t, 3)
+				g.Start()
+				waitSameCluster(t, g)
+				g.Stop("c2")
+				path := filepath.Join(g.DataDir("c2"), "member.json")
+				raw, err := os.ReadFile(path)
+				if err != nil {
 					t.Fatal(err)
 				}
-			}
-			g.Start("c2")
-			waitSameCluster(t, g)
+				founding := strings.Replace(string(raw), `"started": true,`, "", 1)
+				founding = founding[:strings.Index(founding, `"cluster_id"`)]
+				founding = strings.TrimRight(founding, " \n,") + "\n}\n"
+				if err := os.WriteFile(path, []byte(founding), 0o600); err != nil {
+					t.Fatal(err)
+				}
+				if !hasRaftFile {
+					if err := os.Remove(filepath.Join(g.DataDir("c2"), "raft.db")); err != nil {
+						t.Fatal(err)
+					}
+				}
+				g.Start("c2")
+				waitSameCluster(t, g)
+			})
 		})
 	}
 }
 
 func TestEmptiedMemberIsRefused(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 3)
-	g.Start()
-	waitSameCluster(t, g)
-	g.Stop("c3")
-	g.RemoveDataDir("c3")
-	_, err := g.TryStart("c3")
-	if !errors.Is(err, coordinator.ErrDataDirEmptied) || !strings.Contains(err.Error(), "the directory of c3") {
-		t.Fatalf("got error %v, want ErrDataDirEmptied with a way out", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 3)
+		g.Start()
+		waitSameCluster(t, g)
+		g.Stop("c3")
+		g.RemoveDataDir("c3")
+		_, err := g.TryStart("c3")
+		if !errors.Is(err, coordinator.ErrDataDirEmptied) || !strings.Contains(err.Error(), "the directory of c3") {
+			t.Fatalf("got error %v, want ErrDataDirEmptied with a way out", err)
+		}
 
-	// While no other member runs, it waits. The first one that starts ends it.
-	g.Stop("c1", "c2")
-	c, err := g.TryStart("c3")
-	if err != nil {
-		t.Fatal(err)
-	}
-	g.Start("c1")
-	<-c.Done()
-	if !errors.Is(c.Err(), coordinator.ErrDataDirEmptied) {
-		t.Errorf("got error %v, want ErrDataDirEmptied", c.Err())
-	}
+		// While no other member runs, it waits. The first one that starts ends it.
+		g.Stop("c1", "c2")
+		c, err := g.TryStart("c3")
+		if err != nil {
+			t.Fatal(err)
+		}
+		g.Start("c1")
+		<-c.Done()
+		if !errors.Is(c.Err(), coordinator.ErrDataDirEmptied) {
+			t.Errorf("got error %v, want ErrDataDirEmptied", c.Err())
+		}
+	})
 }
 
 func TestDirectoryWithMissingFilesIsRefused(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 3)
-	g.Start()
-	waitSameCluster(t, g)
-	g.Stop("c3")
-	if err := os.Remove(filepath.Join(g.DataDir("c3"), "raft.db")); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := g.TryStart("c3"); !errors.Is(err, coordinator.ErrDataDirEmptied) {
-		t.Errorf("without raft.db: got error %v, want ErrDataDirEmptied", err)
-	}
-	if err := os.Remove(filepath.Join(g.DataDir("c3"), "member.json")); err != nil {
-		t.Fatal(err)
-	}
-	if err := os.WriteFile(filepath.Join(g.DataDir("c3"), "raft.db"), nil, 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := g.TryStart("c3"); err == nil {
-		t.Error("without member.json: got no error")
-	}
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 3)
+		g.Start()
+		waitSameCluster(t, g)
+		g.Stop("c3")
+		if err := os.Remove(filepath.Join(g.DataDir("c3"), "raft.db")); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := g.TryStart("c3"); !errors.Is(err, coordinator.ErrDataDirEmptied) {
+			t.Errorf("without raft.db: got error %v, want ErrDataDirEmptied", err)
+		}
+		if err := os.Remove(filepath.Join(g.DataDir("c3"), "member.json")); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(filepath.Join(g.DataDir("c3"), "raft.db"), nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := g.TryStart("c3"); err == nil {
+			t.Error("without member.json: got no error")
+		}
+	})
 }
 
 func TestDirectoryInUseIsRefused(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 1)
-	g.Settings.ReplicationFactor = 1
-	g.Start()
-	if _, err := coordinator.Start(t.Context(), g.Config("c1")); err == nil || !strings.Contains(err.Error(), "in use") {
-		t.Errorf("a second process: got error %v, want one that the directory is in use", err)
-	}
-	g.Stop("c1")
-	other := g.Config("c1")
-	other.ID, other.InitialCluster = "c9", map[string]string{"c9": other.PeerAddr}
-	if _, err := coordinator.Start(t.Context(), other); err == nil || !strings.Contains(err.Error(), "c1") {
-		t.Errorf("another coordinator: got error %v, want one that names c1", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 1)
+		g.Settings.ReplicationFactor = 1
+		g.Start()
+		if _, err := coordinator.Start(t.Context(), g.Config("c1")); err == nil || !strings.Contains(err.Error(), "in use") {
+			t.Errorf("a second process: got error %v, want one that the directory is in use", err)
+		}
+		g.Stop("c1")
+		other := g.Config("c1")
+		other.ID, other.InitialCluster = "c9", map[string]string{"c9": other.PeerAddr}
+		if _, err := coordinator.Start(t.Context(), other); err == nil || !strings.Contains(err.Error(), "c1") {
+			t.Errorf("another coordinator: got error %v, want one that names c1", err)
+		}
+	})
 }
 
 func TestChangedSettingsAreRefused(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 3)
-	g.Start()
-	waitSameCluster(t, g)
-	waitSavedSettings(t, g, "c3")
-	g.Stop("c3")
-	g.Settings.Partitions, g.Settings.ReplicationFactor, g.Application = 16, 0, "other"
-	_, err := g.TryStart("c3")
-	if err == nil {
-		t.Fatal("got no error")
-	}
-	for _, part := range []string{"partitions is 16", "created with 8", `"other"`, `"holdfast"`} {
-		if !strings.Contains(err.Error(), part) {
-			t.Errorf("got error %v, want %s in it", err, part)
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 3)
+		g.Start()
+		waitSameCluster(t, g)
+		waitSavedSettings(t, g, "c3")
+		g.Stop("c3")
+		g.Settings.Partitions, g.Settings.ReplicationFactor, g.Application = 16, 0, "other"
+		_, err := g.TryStart("c3")
+		if err == nil {
+			t.Fatal("got no error")
 		}
-	}
-	if strings.Contains(err.Error(), "replication-factor") {
-		t.Errorf("got error %v, want nothing about replication-factor, which was not given", err)
-	}
-	g.Settings.Partitions, g.Application = 0, ""
-	g.Start("c3")
+		for _, part := range []string{"partitions is 16", "created with 8", `"other"`, `"holdfast"`} {
+			if !strings.Contains(err.Error(), part) {
+				t.Errorf("got error %v, want %s in it", err, part)
+			}
+		}
+		if strings.Contains(err.Error(), "replication-factor") {
+			t.Errorf("got error %v, want nothing about replication-factor, which was not given", err)
+		}
+		g.Settings.Partitions, g.Application = 0, ""
+		g.Start("c3")
+	})
 }
 
 // The cluster is created with the first leader's settings. A member with other settings stops then.
 func TestDifferentSettingsAtFirstStart(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 3)
-	g.Start("c1", "c2")
-	g.Settings.Partitions = 16
-	g.Start("c3")
-	different := g.Coordinator("c3")
-	if g.Leader().ID() == "c3" {
-		different = g.Coordinator("c1")
-	}
-	<-different.Done()
-	if err := different.Err(); err == nil || !strings.Contains(err.Error(), "16") || !strings.Contains(err.Error(), "8") {
-		t.Errorf("got error %v, want one with 8 and 16", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 3)
+		g.Start("c1", "c2")
+		g.Settings.Partitions = 16
+		g.Start("c3")
+		different := g.Coordinator("c3")
+		if g.Leader().ID() == "c3" {
+			different = g.Coordinator("c1")
+		}
+		<-different.Done()
+		if err := different.Err(); err == nil || !strings.Contains(err.Error(), "16") || !strings.Contains(err.Error(), "8") {
+			t.Errorf("got error %v, want one with 8 and 16", err)
+		}
+	})
 }
 
 func TestClosingLeaderHandsOver(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 3)
-	g.Start()
-	id := waitSameCluster(t, g)
-	old := g.Leader().ID()
-	g.Stop(old)
-	if got := g.Leader(old).Map().ClusterID; got != id {
-		t.Errorf("got cluster %q from the new leader, want %s", got, id)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 3)
+		g.Start()
+		id := waitSameCluster(t, g)
+		old := g.Leader().ID()
+		g.Stop(old)
+		if got := g.Leader(old).Map().ClusterID; got != id {
+			t.Errorf("got cluster %q from the new leader, want %s", got, id)
+		}
+	})
 }
 
 func TestIsolatedLeaderIsReplaced(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 3)
-	g.Start()
-	id := waitSameCluster(t, g)
-	old := g.Leader()
-	isolate(g, old.ID())
-	if got := g.Leader(old.ID()).Map().ClusterID; got != id {
-		t.Errorf("got cluster %q from the new leader, want %s", got, id)
-	}
-	coordinatortest.Eventually(t, "the old leader to step down", func() bool { return !old.Leading() })
-	g.Heal()
-	coordinatortest.Eventually(t, "the old leader to follow", func() bool { return old.Leader() != "" && old.Leader() != old.ID() })
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 3)
+		g.Start()
+		id := waitSameCluster(t, g)
+		old := g.Leader()
+		isolate(g, old.ID())
+		if got := g.Leader(old.ID()).Map().ClusterID; got != id {
+			t.Errorf("got cluster %q from the new leader, want %s", got, id)
+		}
+		coordinatortest.Eventually(t, "the old leader to step down", func() bool { return !old.Leading() })
+		g.Heal()
+		coordinatortest.Eventually(t, "the old leader to follow", func() bool { return old.Leader() != "" && old.Leader() != old.ID() })
+	})
 }
 
 // The files of a program that embeds a coordinator are private too.
 func TestExistingDirectoryIsClosedToOtherUsers(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 1)
-	g.Settings.ReplicationFactor = 1
-	dir := g.DataDir("c1")
-	if err := errors.Join(os.MkdirAll(dir, 0o700), os.Chmod(dir, 0o755)); err != nil {
-		t.Fatal(err)
-	}
-	g.Start()
-	if info, err := os.Stat(dir); err != nil || info.Mode().Perm() != 0o700 {
-		t.Errorf("got mode %v, %v, want 0700", info.Mode(), err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 1)
+		g.Settings.ReplicationFactor = 1
+		dir := g.DataDir("c1")
+		if err := errors.Join(os.MkdirAll(dir, 0o700), os.Chmod(dir, 0o755)); err != nil {
+			t.Fatal(err)
+		}
+		g.Start()
+		if info, err := os.Stat(dir); err != nil || info.Mode().Perm() != 0o700 {
+			t.Errorf("got mode %v, %v, want 0700", info.Mode(), err)
+		}
+	})
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
 
 // problem is an error response of the HTTP interface.
@@ -35,8 +36,7 @@ func request(t *testing.T, c *coordinator.Coordinator, method, path, body string
 	if body != "" {
 		req.Header.Set("Content-Type", "application/json")
 	}
-	transport := &http.Transport{DisableKeepAlives: true}
-	answer, err := transport.RoundTrip(req)
+	answer, err := memhttp.NewClient().Do(req)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -87,7 +87,7 @@ func sendCommand(t *testing.T, c *coordinator.Coordinator, operation, path, body
 	if operation != "" {
 		r.Header.Set(coordinator.OperationHeader, operation)
 	}
-	answer, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(r)
+	answer, err := memhttp.NewClient().Do(r)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -35,7 +35,7 @@ func (c *Coordinator) listenHTTP() error {
 	if c.config.HTTPAddr == "" {
 		return nil
 	}
-	l, err := new(net.ListenConfig).Listen(c.ctx, "tcp", c.config.HTTPAddr)
+	l, err := c.config.ListenHTTP(c.config.HTTPAddr)
 	if err != nil {
 		return fmt.Errorf("listen for HTTP: %w", err)
 	}

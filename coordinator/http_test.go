@@ -1,6 +1,7 @@
 package coordinator_test
 
 import (
+	"context"
 	"crypto/tls"
 	"encoding/json"
 	"io"
@@ -9,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/go-chi/chi/v5"
@@ -20,46 +22,51 @@ import (
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/transport/certs"
 	"github.com/holdfast-io/holdfast/transport/certs/authority"
+	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
 
 func TestHTTPBeforePlacement(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 3)
-	g.Settings = partition.Settings{Partitions: 4, ReplicationFactor: 1}
-	g.Start("c1")
-	var p problem
-	if status := request(t, g.Coordinator("c1"), http.MethodGet, "/readyz", "", &p); status != http.StatusServiceUnavailable || !strings.Contains(p.Detail, "c2") {
-		t.Errorf("/readyz without the others: got %d %+v, want 503 because c2 is missing", status, p)
-	}
-	if status := request(t, g.Coordinator("c1"), http.MethodGet, "/startupz", "", new(any)); status != http.StatusOK {
-		t.Errorf("/startupz without the others: got %d, want 200", status)
-	}
-	g.Start("c2", "c3")
-	for _, id := range g.IDs {
-		c := g.Coordinator(id)
-		coordinatortest.Eventually(t, id+" to be ready", func() bool { return request(t, c, http.MethodGet, "/readyz", "", new(string)) == http.StatusOK })
-		if status := request(t, c, http.MethodGet, "/v1/locate/a", "", &p); status != http.StatusServiceUnavailable || !strings.Contains(p.Detail, "waits for 1 nodes, has 0") {
-			t.Errorf("/v1/locate without nodes: got %d %+v, want 503 because a node is missing", status, p)
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 3)
+		g.Settings = partition.Settings{Partitions: 4, ReplicationFactor: 1}
+		g.Start("c1")
+		var p problem
+		if status := request(t, g.Coordinator("c1"), http.MethodGet, "/readyz", "", &p); status != http.StatusServiceUnavailable || !strings.Contains(p.Detail, "c2") {
+			t.Errorf("/readyz without the others: got %d %+v, want 503 because c2 is missing", status, p)
 		}
-	}
+		if status := request(t, g.Coordinator("c1"), http.MethodGet, "/startupz", "", new(any)); status != http.StatusOK {
+			t.Errorf("/startupz without the others: got %d, want 200", status)
+		}
+		g.Start("c2", "c3")
+		for _, id := range g.IDs {
+			c := g.Coordinator(id)
+			coordinatortest.Eventually(t, id+" to be ready", func() bool { return request(t, c, http.MethodGet, "/readyz", "", new(string)) == http.StatusOK })
+			if status := request(t, c, http.MethodGet, "/v1/locate/a", "", &p); status != http.StatusServiceUnavailable || !strings.Contains(p.Detail, "waits for 1 nodes, has 0") {
+				t.Errorf("/v1/locate without nodes: got %d %+v, want 503 because a node is missing", status, p)
+			}
+		}
+	})
 }
 
 // Every coordinator shows the whole cluster.
 func TestHTTPAfterPlacement(t *testing.T) {
 	t.Parallel()
-	g, leader := startUnreplicatedGroup(t)
-	join(t, g, 1, 1)
-	for _, id := range g.IDs {
-		c := g.Coordinator(id)
-		coordinatortest.Eventually(t, "the first placement to reach "+id, func() bool { return c.Map().Placed() })
-		checkPartitions(t, c)
-		checkCluster(t, g, c, leader)
-		checkLocate(t, c)
-		var text string
-		if status := request(t, c, http.MethodGet, "/metrics", "", &text); status != http.StatusOK || !strings.Contains(text, `holdfast_coordinator_nodes{coordinator="`+id) {
-			t.Errorf("/metrics: got %d %s, want 200 with the metrics of %s", status, text, id)
+	synctest.Test(t, func(t *testing.T) {
+		g, leader := startUnreplicatedGroup(t)
+		join(t, g, 1, 1)
+		for _, id := range g.IDs {
+			c := g.Coordinator(id)
+			coordinatortest.Eventually(t, "the first placement to reach "+id, func() bool { return c.Map().Placed() })
+			checkPartitions(t, c)
+			checkCluster(t, g, c, leader)
+			checkLocate(t, c)
+			var text string
+			if status := request(t, c, http.MethodGet, "/metrics", "", &text); status != http.StatusOK || !strings.Contains(text, `holdfast_coordinator_nodes{coordinator="`+id) {
+				t.Errorf("/metrics: got %d %s, want 200 with the metrics of %s", status, text, id)
+			}
 		}
-	}
+	})
 }
 
 func checkPartitions(t *testing.T, c *coordinator.Coordinator) {
@@ -108,48 +115,50 @@ func checkLocate(t *testing.T, c *coordinator.Coordinator) {
 
 func TestInvalidRequestsAreRefused(t *testing.T) {
 	t.Parallel()
-	g, leader := startUnreplicatedGroup(t)
-	n := join(t, g, 1, 1)
-	coordinatortest.Eventually(t, "the first placement", func() bool { return n.Map().Placed() && leader.Map().Placed() })
-	for _, test := range []struct {
-		method, path, body, code string
-		status                   int
-	}{
-		{"GET", "/v1/nothing", "", "no-such-route", 404},
-		{"PUT", "/v1/nodes", "", "method-not-allowed", 405},
-		{"GET", "/v1/partitions/9", "", "no-such-partition", 404},
-		{"GET", "/v1/partitions/x", "", "bad-partition", 400},
-		{"GET", "/v1/locate/", "", "bad-key", 400},
-		{"GET", "/v1/debug/pprof/profile?seconds=31", "", "bad-parameter", 400},
-		{"GET", "/v1/debug/pprof/cmdline", "", "no-such-route", 404},
-		{"GET", "/v1/locate/" + strings.Repeat("k", 1025), "", "bad-key", 400},
-		{"POST", "/v1/recover", "{", "bad-request", 400},
-		{"POST", "/v1/recover", "{}", "bad-request", 400},
-		{"POST", "/v1/recover", `{"partition":1,"extra":2}`, "bad-request", 400},
-		{"POST", "/v1/recover", `{"partition":1}`, "refused", 409},
-		{"POST", "/v1/recover", `{"partition":99}`, "refused", 409},
-		{"POST", "/v1/rebalance", `{"throttle":-5}`, "refused", 409},
-		{"POST", "/v1/rebalance", `{"throttle":10}`, "refused", 409},
-		{"POST", "/v1/rebalance", `{"throttle":9000000000000000000}`, "refused", 409},
-		{"POST", "/v1/rebalance", `{"max_concurrent_moves":-2}`, "refused", 409},
-		{"POST", "/v1/rebalance", `{"max_concurrent_moves_per_node":9000000000000000000}`, "refused", 409},
-		{"POST", "/v1/moves/cancel", "", "refused", 409},
-		{"POST", "/v1/moves/cancel", `{"partitions":[-1]}`, "bad-request", 400},
-	} {
-		var p problem
-		if status := request(t, leader, test.method, test.path, test.body, &p); status != test.status || p.Code != test.code || p.Status != test.status {
-			t.Errorf("%s %s %s: got %d %+v, want %d %s", test.method, test.path, test.body, status, p, test.status, test.code)
+	synctest.Test(t, func(t *testing.T) {
+		g, leader := startUnreplicatedGroup(t)
+		n := join(t, g, 1, 1)
+		coordinatortest.Eventually(t, "the first placement", func() bool { return n.Map().Placed() && leader.Map().Placed() })
+		for _, test := range []struct {
+			method, path, body, code string
+			status                   int
+		}{
+			{"GET", "/v1/nothing", "", "no-such-route", 404},
+			{"PUT", "/v1/nodes", "", "method-not-allowed", 405},
+			{"GET", "/v1/partitions/9", "", "no-such-partition", 404},
+			{"GET", "/v1/partitions/x", "", "bad-partition", 400},
+			{"GET", "/v1/locate/", "", "bad-key", 400},
+			{"GET", "/v1/debug/pprof/profile?seconds=31", "", "bad-parameter", 400},
+			{"GET", "/v1/debug/pprof/cmdline", "", "no-such-route", 404},
+			{"GET", "/v1/locate/" + strings.Repeat("k", 1025), "", "bad-key", 400},
+			{"POST", "/v1/recover", "{", "bad-request", 400},
+			{"POST", "/v1/recover", "{}", "bad-request", 400},
+			{"POST", "/v1/recover", `{"partition":1,"extra":2}`, "bad-request", 400},
+			{"POST", "/v1/recover", `{"partition":1}`, "refused", 409},
+			{"POST", "/v1/recover", `{"partition":99}`, "refused", 409},
+			{"POST", "/v1/rebalance", `{"throttle":-5}`, "refused", 409},
+			{"POST", "/v1/rebalance", `{"throttle":10}`, "refused", 409},
+			{"POST", "/v1/rebalance", `{"throttle":9000000000000000000}`, "refused", 409},
+			{"POST", "/v1/rebalance", `{"max_concurrent_moves":-2}`, "refused", 409},
+			{"POST", "/v1/rebalance", `{"max_concurrent_moves_per_node":9000000000000000000}`, "refused", 409},
+			{"POST", "/v1/moves/cancel", "", "refused", 409},
+			{"POST", "/v1/moves/cancel", `{"partitions":[-1]}`, "bad-request", 400},
+		} {
+			var p problem
+			if status := request(t, leader, test.method, test.path, test.body, &p); status != test.status || p.Code != test.code || p.Status != test.status {
+				t.Errorf("%s %s %s: got %d %+v, want %d %s", test.method, test.path, test.body, status, p, test.status, test.code)
+			}
 		}
-	}
-	var p problem
-	if request(t, leader, http.MethodGet, "/v1/kv/k", "", &p); !strings.Contains(p.Detail, "to a data node") {
-		t.Errorf("a request for a key: got %+v, want a problem that names the data nodes", p)
-	}
-	// None of them is in Raft's log, where it would stop all coordinators.
-	var result coordinator.AdminResult
-	if status := request(t, leader, http.MethodPost, "/v1/rebalance", `{"throttle":65536}`, &result); status != http.StatusOK || result.Rebalance.Throttle != 65536 {
-		t.Errorf("the lowest throttle: got %d %+v, want 200 with 65536", status, result)
-	}
+		var p problem
+		if request(t, leader, http.MethodGet, "/v1/kv/k", "", &p); !strings.Contains(p.Detail, "to a data node") {
+			t.Errorf("a request for a key: got %+v, want a problem that names the data nodes", p)
+		}
+		// None of them is in Raft's log, where it would stop all coordinators.
+		var result coordinator.AdminResult
+		if status := request(t, leader, http.MethodPost, "/v1/rebalance", `{"throttle":65536}`, &result); status != http.StatusOK || result.Rebalance.Throttle != 65536 {
+			t.Errorf("the lowest throttle: got %d %+v, want 200 with 65536", status, result)
+		}
+	})
 }
 
 // sendRaw sends a request with any Host and headers, given as names and values. It returns the response
@@ -164,7 +173,7 @@ func sendRaw(t *testing.T, c *coordinator.Coordinator, method, path, host string
 	for i := 0; i < len(headers); i += 2 {
 		r.Header.Set(headers[i], headers[i+1])
 	}
-	answer, err := (&http.Transport{DisableKeepAlives: true}).RoundTrip(r)
+	answer, err := memhttp.NewClient().Do(r)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -185,63 +194,67 @@ func sendRaw(t *testing.T, c *coordinator.Coordinator, method, path, host string
 // pages of other origins get no access.
 func TestRoutesAreGuarded(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 1)
-	g.Start()
-	leader := g.Leader()
-	send := func(method, path, host string, headers ...string) (*http.Response, problem) {
-		t.Helper()
-		return sendRaw(t, leader, method, path, host, headers...)
-	}
-	openapitest.CheckRoutes(t, "coordinators", leader.Handler().(chi.Routes))
-	routes := 0
-	err := chi.Walk(leader.Handler().(chi.Routes), func(method, route string, _ http.Handler, _ ...func(http.Handler) http.Handler) error {
-		routes++
-		path := strings.NewReplacer("{id}", "1", "{profile}", "goroutine", "*", "a").Replace(route)
-		if method == http.MethodGet {
-			get, _ := send(http.MethodGet, path, "")
-			if head, _ := send(http.MethodHead, path, ""); head.StatusCode != get.StatusCode {
-				t.Errorf("%s: got %d for HEAD and %d for GET, want the same", path, head.StatusCode, get.StatusCode)
-			}
-		} else {
-			if r, p := send(method, path, "", "Sec-Fetch-Site", "cross-site"); r.StatusCode != http.StatusForbidden || p.Code != "cross-origin" {
-				t.Errorf("%s %s from another origin: got %d %+v, want 403 cross-origin", method, path, r.StatusCode, p)
-			}
-			if r, p := send(method, path, "", "Content-Type", "text/plain"); r.StatusCode != http.StatusBadRequest || !strings.Contains(p.Detail, "application/json") {
-				t.Errorf("%s %s with text: got %d %+v, want 400 because of the content type", method, path, r.StatusCode, p)
-			}
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 1)
+		g.Start()
+		leader := g.Leader()
+		send := func(method, path, host string, headers ...string) (*http.Response, problem) {
+			t.Helper()
+			return sendRaw(t, leader, method, path, host, headers...)
 		}
-		r, p := send(http.MethodPatch, path, "")
-		if r.StatusCode != http.StatusMethodNotAllowed || p.Code != "method-not-allowed" || !slices.Contains(strings.Split(r.Header.Get("Allow"), ", "), method) {
-			t.Errorf("PATCH %s: got %d %+v with Allow %q, want 405 with %s", path, r.StatusCode, p, r.Header.Get("Allow"), method)
+		openapitest.CheckRoutes(t, "coordinators", leader.Handler().(chi.Routes))
+		routes := 0
+		err := chi.Walk(leader.Handler().(chi.Routes), func(method, route string, _ http.Handler, _ ...func(http.Handler) http.Handler) error {
+			routes++
+			path := strings.NewReplacer("{id}", "1", "{profile}", "goroutine", "*", "a").Replace(route)
+			if method == http.MethodGet {
+				get, _ := send(http.MethodGet, path, "")
+				if head, _ := send(http.MethodHead, path, ""); head.StatusCode != get.StatusCode {
+					t.Errorf("%s: got %d for HEAD and %d for GET, want the same", path, head.StatusCode, get.StatusCode)
+				}
+			} else {
+				if r, p := send(method, path, "", "Sec-Fetch-Site", "cross-site"); r.StatusCode != http.StatusForbidden || p.Code != "cross-origin" {
+					t.Errorf("%s %s from another origin: got %d %+v, want 403 cross-origin", method, path, r.StatusCode, p)
+				}
+				if r, p := send(method, path, "", "Content-Type", "text/plain"); r.StatusCode != http.StatusBadRequest || !strings.Contains(p.Detail, "application/json") {
+					t.Errorf("%s %s with text: got %d %+v, want 400 because of the content type", method, path, r.StatusCode, p)
+				}
+			}
+			r, p := send(http.MethodPatch, path, "")
+			if r.StatusCode != http.StatusMethodNotAllowed || p.Code != "method-not-allowed" || !slices.Contains(strings.Split(r.Header.Get("Allow"), ", "), method) {
+				t.Errorf("PATCH %s: got %d %+v with Allow %q, want 405 with %s", path, r.StatusCode, p, r.Header.Get("Allow"), method)
+			}
+			if r, p := send(method, path, "evil.example"); r.StatusCode != http.StatusMisdirectedRequest || p.Code != "host-not-allowed" {
+				t.Errorf("%s %s for another host: got %d %+v, want 421 host-not-allowed", method, path, r.StatusCode, p)
+			}
+			return nil
+		})
+		if err != nil || routes < 20 {
+			t.Errorf("got %d routes and error %v, want at least 20", routes, err)
 		}
-		if r, p := send(method, path, "evil.example"); r.StatusCode != http.StatusMisdirectedRequest || p.Code != "host-not-allowed" {
-			t.Errorf("%s %s for another host: got %d %+v, want 421 host-not-allowed", method, path, r.StatusCode, p)
-		}
-		return nil
 	})
-	if err != nil || routes < 20 {
-		t.Errorf("got %d routes and error %v, want at least 20", routes, err)
-	}
 }
 
 // A coordinator accepts only some connections from one address.
 func TestConnectionsAreLimited(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 1)
-	g.Start()
-	const most = 500
-	for n := 1; n <= most+1; n++ {
-		c, err := net.Dial("tcp", g.Coordinator("c1").HTTPAddr())
-		if err != nil {
-			t.Fatal(err)
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 1)
+		g.Start()
+		const most = 500
+		for n := 1; n <= most+1; n++ {
+			c, err := memhttp.Dial(t.Context(), "tcp", g.Coordinator("c1").HTTPAddr())
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer c.Close()
+			io.WriteString(c, "GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n")
+			if _, err := c.Read(make([]byte, 1)); err != nil {
+				return
+			}
 		}
-		defer c.Close()
-		io.WriteString(c, "GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n")
-		if _, err := c.Read(make([]byte, 1)); err != nil {
-			return
-		}
-	}
-	t.Errorf("got a response on %d connections, want at most %d", most+1, most)
+		t.Errorf("got a response on %d connections, want at most %d", most+1, most)
+	})
 }
 
 type revokedAdmin struct{}
@@ -252,53 +265,61 @@ func (revokedAdmin) Revoked(p *certs.Peer) bool { return p.Subject == "client/ad
 // refused.
 func TestSecureCoordinator(t *testing.T) {
 	t.Parallel()
-	a, err := authority.New("shop", time.Hour)
-	if err != nil {
-		t.Fatal(err)
-	}
-	open := func(role certs.Role, name string) *certs.Store {
-		dir := t.TempDir()
-		if _, err := a.Write(dir, certs.Identity{Cluster: "shop", Role: role, Name: name}, nil, time.Hour, false); err != nil {
-			t.Fatal(err)
-		}
-		s, err := certs.Open(certs.Config{Dir: dir, Cluster: "shop", Role: role, Name: name})
+	synctest.Test(t, func(t *testing.T) {
+		a, err := authority.New("shop", time.Hour)
 		if err != nil {
 			t.Fatal(err)
 		}
-		t.Cleanup(s.Close)
-		return s
-	}
-	server, client := open(certs.Coordinator, "c1"), open(certs.Client, "admin")
-	g := coordinatortest.New(t, 1)
-	g.Configure = func(c *coordinator.Config) { c.Certificates = server }
-	g.Start()
-	request := func(transport *http.Transport, expect string) (status int, body string, err error) {
-		r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "https://"+g.Coordinator("c1").HTTPAddr()+"/livez", http.NoBody)
-		if err != nil {
-			t.Fatal(err)
+		open := func(role certs.Role, name string) *certs.Store {
+			dir := t.TempDir()
+			if _, err := a.Write(dir, certs.Identity{Cluster: "shop", Role: role, Name: name}, nil, time.Hour, false); err != nil {
+				t.Fatal(err)
+			}
+			s, err := certs.Open(certs.Config{Dir: dir, Cluster: "shop", Role: role, Name: name})
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(s.Close)
+			return s
 		}
-		r.Header.Set("Expect", expect)
-		answer, err := transport.RoundTrip(r)
-		if err != nil {
-			return 0, "", err
+		server, client := open(certs.Coordinator, "c1"), open(certs.Client, "admin")
+		g := coordinatortest.New(t, 1)
+		g.Configure = func(c *coordinator.Config) { c.Certificates = server }
+		g.Start()
+		request := func(transport *http.Transport, expect string) (status int, body string, err error) {
+			r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "https://"+g.Coordinator("c1").HTTPAddr()+"/livez", http.NoBody)
+			if err != nil {
+				t.Fatal(err)
+			}
+			r.Header.Set("Expect", expect)
+			answer, err := transport.RoundTrip(r)
+			if err != nil {
+				return 0, "", err
+			}
+			defer answer.Body.Close()
+			raw, err := io.ReadAll(answer.Body)
+			return answer.StatusCode, string(raw), err
 		}
-		defer answer.Body.Close()
-		raw, err := io.ReadAll(answer.Body)
-		return answer.StatusCode, string(raw), err
-	}
-	http2 := &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, ForceAttemptHTTP2: true}
-	defer http2.CloseIdleConnections()
-	if status, body, err := request(http2, "miracles"); status != http.StatusExpectationFailed || !strings.Contains(body, `"code":"expectation-failed"`) {
-		t.Errorf("unknown expectation: got %d %s, %v, want 417", status, body, err)
-	}
-	http1 := &http.Transport{DialTLSContext: client.DialHTTP}
-	defer http1.CloseIdleConnections()
-	if status, body, err := request(http1, ""); status != http.StatusOK {
-		t.Errorf("valid certificate: got %d %s, %v, want 200", status, body, err)
-	}
-	server.SetRevocations(revokedAdmin{})
-	// An error means that the connection has just ended.
-	if status, body, err := request(http1, ""); err == nil && (status != http.StatusUnauthorized || !strings.Contains(body, `"code":"certificate-refused"`)) {
-		t.Errorf("revoked certificate: got %d %s, want 401", status, body)
-	}
+		http2 := &http.Transport{DialContext: memhttp.Dial, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, ForceAttemptHTTP2: true}
+		defer http2.CloseIdleConnections()
+		if status, body, err := request(http2, "miracles"); status != http.StatusExpectationFailed || !strings.Contains(body, `"code":"expectation-failed"`) {
+			t.Errorf("unknown expectation: got %d %s, %v, want 417", status, body, err)
+		}
+		http1 := &http.Transport{DialTLSContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
+			raw, err := memhttp.Dial(ctx, "tcp", addr)
+			if err != nil {
+				return nil, err
+			}
+			return client.ClientHTTP(ctx, raw, addr)
+		}}
+		defer http1.CloseIdleConnections()
+		if status, body, err := request(http1, ""); status != http.StatusOK {
+			t.Errorf("valid certificate: got %d %s, %v, want 200", status, body, err)
+		}
+		server.SetRevocations(revokedAdmin{})
+		// An error means that the connection has just ended.
+		if status, body, err := request(http1, ""); err == nil && (status != http.StatusUnauthorized || !strings.Contains(body, `"code":"certificate-refused"`)) {
+			t.Errorf("revoked certificate: got %d %s, want 401", status, body)
+		}
+	})
 }

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
@@ -40,82 +41,90 @@ func wantRefused(t *testing.T, c cluster.Config, want string) *cluster.RefusedEr
 // OnAccepted runs before Join returns, so that the node can record the incarnation on disk.
 func TestAcceptedIncarnationIsReported(t *testing.T) {
 	t.Parallel()
-	g, _ := startUnreplicatedGroup(t)
-	config := nodeConfig(g, 1, newIncarnation(1, 11), partition.Incarnation{})
-	failed := errors.New("the disk is full")
-	config.OnAccepted = func(uint64) error { return failed }
-	if _, err := tryJoin(t, config); !errors.Is(err, failed) {
-		t.Fatalf("got error %v, want that of OnAccepted", err)
-	}
-	calls := 0
-	config.OnAccepted = func(uint64) error { calls++; return nil }
-	if _, err := tryJoin(t, config); err != nil || calls != 1 {
-		t.Fatalf("got error %v after %d calls of OnAccepted, want none after 1", err, calls)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		g, _ := startUnreplicatedGroup(t)
+		config := nodeConfig(g, 1, newIncarnation(1, 11), partition.Incarnation{})
+		failed := errors.New("the disk is full")
+		config.OnAccepted = func(uint64) error { return failed }
+		if _, err := tryJoin(t, config); !errors.Is(err, failed) {
+			t.Fatalf("got error %v, want that of OnAccepted", err)
+		}
+		calls := 0
+		config.OnAccepted = func(uint64) error { calls++; return nil }
+		if _, err := tryJoin(t, config); err != nil || calls != 1 {
+			t.Fatalf("got error %v after %d calls of OnAccepted, want none after 1", err, calls)
+		}
+	})
 }
 
 // A data directory was restored from before the node's last incarnation.
 func TestRestoredDirectoryIsRefused(t *testing.T) {
 	t.Parallel()
-	g, leader := startUnreplicatedGroup(t)
-	first := mustJoin(t, nodeConfig(g, 1, newIncarnation(1, 11), partition.Incarnation{}))
-	coordinatortest.Eventually(t, "the first placement", func() bool { return leader.Map().Placed() })
-	_ = first.Close(t.Context())
-	second := mustJoin(t, nodeConfig(g, 1, newIncarnation(2, 22), newIncarnation(1, 11)))
-	_ = second.Close(t.Context())
-	wantRefused(t, nodeConfig(g, 1, newIncarnation(2, 99), newIncarnation(1, 11)), "restored from an earlier copy")
-	if n, _ := leader.Map().Node("n1"); n.Incarnation() != newIncarnation(2, 22) || !leader.Map().Partitions[0].InSync("n1") {
-		t.Errorf("got %+v in the map, want the second incarnation in sync", n)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		g, leader := startUnreplicatedGroup(t)
+		first := mustJoin(t, nodeConfig(g, 1, newIncarnation(1, 11), partition.Incarnation{}))
+		coordinatortest.Eventually(t, "the first placement", func() bool { return leader.Map().Placed() })
+		_ = first.Close(t.Context())
+		second := mustJoin(t, nodeConfig(g, 1, newIncarnation(2, 22), newIncarnation(1, 11)))
+		_ = second.Close(t.Context())
+		wantRefused(t, nodeConfig(g, 1, newIncarnation(2, 99), newIncarnation(1, 11)), "restored from an earlier copy")
+		if n, _ := leader.Map().Node("n1"); n.Incarnation() != newIncarnation(2, 22) || !leader.Map().Partitions[0].InSync("n1") {
+			t.Errorf("got %+v in the map, want the second incarnation in sync", n)
+		}
+	})
 }
 
 // A process on a copy of the data directory, at another address, replaces the first one only when that
 // is silent.
 func TestCopiedDirectoryWaitsForFirstProcess(t *testing.T) {
 	t.Parallel()
-	g, leader := startUnreplicatedGroup(t)
-	first := mustJoin(t, nodeConfig(g, 1, newIncarnation(1, 11), partition.Incarnation{}))
-	copied := nodeConfig(g, 1, newIncarnation(2, 22), newIncarnation(1, 11))
-	copied.PeerAddr = "elsewhere:1"
-	wantRefused(t, copied, "runs at n1:1, or on a copy")
-	_ = first.Close(t.Context())
+	synctest.Test(t, func(t *testing.T) {
+		g, leader := startUnreplicatedGroup(t)
+		first := mustJoin(t, nodeConfig(g, 1, newIncarnation(1, 11), partition.Incarnation{}))
+		copied := nodeConfig(g, 1, newIncarnation(2, 22), newIncarnation(1, 11))
+		copied.PeerAddr = "elsewhere:1"
+		wantRefused(t, copied, "runs at n1:1, or on a copy")
+		_ = first.Close(t.Context())
 
-	// It has the only replica of each partition, so an operator must confirm the directory.
-	wantRefused(t, copied, "holdfast accept-start n1")
-	var result coordinator.AdminResult
-	if status := request(t, leader, http.MethodPost, "/v1/nodes/n1/accept-start", "", &result); status != http.StatusOK || !result.Done {
-		t.Fatalf("accept-start: got %d %+v, want it done", status, result)
-	}
-	mustJoin(t, copied)
-	if n, _ := leader.Map().Node("n1"); n.Incarnation() != copied.Incarnation || n.PeerAddr != "elsewhere:1" {
-		t.Errorf("got %+v in the map, want incarnation %v at elsewhere:1", n, copied.Incarnation)
-	}
+		// It has the only replica of each partition, so an operator must confirm the directory.
+		wantRefused(t, copied, "holdfast accept-start n1")
+		var result coordinator.AdminResult
+		if status := request(t, leader, http.MethodPost, "/v1/nodes/n1/accept-start", "", &result); status != http.StatusOK || !result.Done {
+			t.Fatalf("accept-start: got %d %+v, want it done", status, result)
+		}
+		mustJoin(t, copied)
+		if n, _ := leader.Map().Node("n1"); n.Incarnation() != copied.Incarnation || n.PeerAddr != "elsewhere:1" {
+			t.Errorf("got %+v in the map, want incarnation %v at elsewhere:1", n, copied.Incarnation)
+		}
+	})
 }
 
 // Two data directories have the same store ID and different histories. The operator chooses one.
 func TestOperatorChoosesHistory(t *testing.T) {
 	t.Parallel()
-	g, leader := startUnreplicatedGroup(t)
-	first := mustJoin(t, nodeConfig(g, 1, newIncarnation(1, 11), partition.Incarnation{}))
-	_ = first.Close(t.Context())
-	var p problem
-	if status := request(t, leader, http.MethodPost, "/v1/nodes/n1/accept-start", "", &p); status != http.StatusConflict || !strings.Contains(p.Detail, "start the node with the right data directory") {
-		t.Fatalf("accept-start without a refused incarnation: got %d %+v, want 409", status, p)
-	}
-	refused := wantRefused(t, nodeConfig(g, 1, newIncarnation(2, 88), newIncarnation(1, 77)), "holdfast accept-start n1")
-	if refused.HighestIncarnation != 2 {
-		t.Errorf("got highest incarnation %d, want 2", refused.HighestIncarnation)
-	}
-	if status := request(t, leader, http.MethodPost, "/v1/nodes/n1/accept-start", `{"store_id":"0000000000000009"}`, &p); status != http.StatusConflict {
-		t.Fatalf("accept-start with an unknown store: got %d, want 409", status)
-	}
-	var result coordinator.AdminResult
-	if status := request(t, leader, http.MethodPost, "/v1/nodes/n1/accept-start", `{"store_id":"0000000000000065"}`, &result); status != http.StatusOK || !result.Done {
-		t.Fatalf("accept-start: got %d %+v, want it done", status, result)
-	}
-	chosen := mustJoin(t, nodeConfig(g, 1, newIncarnation(refused.HighestIncarnation+1, 99), newIncarnation(1, 77), newIncarnation(2, 88)))
-	other := nodeConfig(g, 1, newIncarnation(2, 55), newIncarnation(1, 11))
-	wantRefused(t, other, "runs at n1:1, or on a copy") // it has the same address, as a cloned machine does
-	_ = chosen.Close(t.Context())
-	wantRefused(t, other, "restored from an earlier copy")
+	synctest.Test(t, func(t *testing.T) {
+		g, leader := startUnreplicatedGroup(t)
+		first := mustJoin(t, nodeConfig(g, 1, newIncarnation(1, 11), partition.Incarnation{}))
+		_ = first.Close(t.Context())
+		var p problem
+		if status := request(t, leader, http.MethodPost, "/v1/nodes/n1/accept-start", "", &p); status != http.StatusConflict || !strings.Contains(p.Detail, "start the node with the right data directory") {
+			t.Fatalf("accept-start without a refused incarnation: got %d %+v, want 409", status, p)
+		}
+		refused := wantRefused(t, nodeConfig(g, 1, newIncarnation(2, 88), newIncarnation(1, 77)), "holdfast accept-start n1")
+		if refused.HighestIncarnation != 2 {
+			t.Errorf("got highest incarnation %d, want 2", refused.HighestIncarnation)
+		}
+		if status := request(t, leader, http.MethodPost, "/v1/nodes/n1/accept-start", `{"store_id":"0000000000000009"}`, &p); status != http.StatusConflict {
+			t.Fatalf("accept-start with an unknown store: got %d, want 409", status)
+		}
+		var result coordinator.AdminResult
+		if status := request(t, leader, http.MethodPost, "/v1/nodes/n1/accept-start", `{"store_id":"0000000000000065"}`, &result); status != http.StatusOK || !result.Done {
+			t.Fatalf("accept-start: got %d %+v, want it done", status, result)
+		}
+		chosen := mustJoin(t, nodeConfig(g, 1, newIncarnation(refused.HighestIncarnation+1, 99), newIncarnation(1, 77), newIncarnation(2, 88)))
+		other := nodeConfig(g, 1, newIncarnation(2, 55), newIncarnation(1, 11))
+		wantRefused(t, other, "runs at n1:1, or on a copy") // it has the same address, as a cloned machine does
+		_ = chosen.Close(t.Context())
+		wantRefused(t, other, "restored from an earlier copy")
+	})
 }

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator"
@@ -50,74 +51,80 @@ func wantQuick(t *testing.T, begin time.Time) {
 // later. The same operation then returns its result from every coordinator, and is not applied again.
 func TestCommandAppliedAfterTimeout(t *testing.T) {
 	t.Parallel()
-	g := startGroupWithNodes(t, 4, slowElections)
-	leader := g.Leader()
-	isolate(g, leader.ID())
-	begin := time.Now()
-	o := sendCommand(t, leader, "drain-1", "/v1/nodes/n4/drain?timeout=150ms", "")
-	if o.status != http.StatusGatewayTimeout || o.Code != "outcome-unknown" || o.operation != "drain-1" {
-		t.Fatalf("got %+v, want 504 outcome-unknown of drain-1", o)
-	}
-	wantQuick(t, begin)
-	wantMembership(t, leader, partition.Active)
-	g.Heal()
-	coordinatortest.Eventually(t, "the drain to be applied", func() bool { return membershipOf(leader, "n4") == partition.Draining })
-	first := sendCommand(t, leader, "drain-1", "/v1/nodes/n4/drain", "")
-	if first.status != http.StatusOK || first.Membership != partition.Draining || !first.Done || first.AdminResult.Operation != "drain-1" {
-		t.Errorf("got %+v, want the result of drain-1", first)
-	}
-	if o := sendCommand(t, leader, "", "/v1/nodes/n4/undrain", ""); o.status != http.StatusOK || o.operation == "" {
-		t.Errorf("undrain without an operation ID: got %+v, want 200 with a random ID", o)
-	}
-	for _, id := range g.IDs {
-		repeated := sendCommand(t, g.Coordinator(id), "drain-1", "/v1/nodes/n4/drain", "")
-		if repeated.status != http.StatusOK || repeated.AdminResult != first.AdminResult {
-			t.Errorf("repeated at %s: got %+v, want %+v", id, repeated, first)
+	synctest.Test(t, func(t *testing.T) {
+		g := startGroupWithNodes(t, 4, slowElections)
+		leader := g.Leader()
+		isolate(g, leader.ID())
+		begin := time.Now()
+		o := sendCommand(t, leader, "drain-1", "/v1/nodes/n4/drain?timeout=150ms", "")
+		if o.status != http.StatusGatewayTimeout || o.Code != "outcome-unknown" || o.operation != "drain-1" {
+			t.Fatalf("got %+v, want 504 outcome-unknown of drain-1", o)
 		}
-	}
-	wantMembership(t, g.Leader(), partition.Active)
+		wantQuick(t, begin)
+		wantMembership(t, leader, partition.Active)
+		g.Heal()
+		coordinatortest.Eventually(t, "the drain to be applied", func() bool { return membershipOf(leader, "n4") == partition.Draining })
+		first := sendCommand(t, leader, "drain-1", "/v1/nodes/n4/drain", "")
+		if first.status != http.StatusOK || first.Membership != partition.Draining || !first.Done || first.AdminResult.Operation != "drain-1" {
+			t.Errorf("got %+v, want the result of drain-1", first)
+		}
+		if o := sendCommand(t, leader, "", "/v1/nodes/n4/undrain", ""); o.status != http.StatusOK || o.operation == "" {
+			t.Errorf("undrain without an operation ID: got %+v, want 200 with a random ID", o)
+		}
+		for _, id := range g.IDs {
+			repeated := sendCommand(t, g.Coordinator(id), "drain-1", "/v1/nodes/n4/drain", "")
+			if repeated.status != http.StatusOK || repeated.AdminResult != first.AdminResult {
+				t.Errorf("repeated at %s: got %+v, want %+v", id, repeated, first)
+			}
+		}
+		wantMembership(t, g.Leader(), partition.Active)
+	})
 }
 
 // The leader gets a forwarded command, but its reply is lost.
 func TestBrokenForwardHasUnknownOutcome(t *testing.T) {
 	t.Parallel()
-	g := startGroupWithNodes(t, 4)
-	leader := g.Leader()
-	follower := g.Coordinator(others(g, leader.ID())[0])
-	g.Network.Cut(leader.ID(), follower.ID()) // in this direction only
-	if o := sendCommand(t, follower, "drain-1", "/v1/nodes/n4/drain?timeout=500ms", ""); o.status != http.StatusGatewayTimeout {
-		t.Errorf("got %+v, want 504", o)
-	}
-	g.Heal()
-	waitForDrain(t, follower, "drain-1")
+	synctest.Test(t, func(t *testing.T) {
+		g := startGroupWithNodes(t, 4)
+		leader := g.Leader()
+		follower := g.Coordinator(others(g, leader.ID())[0])
+		g.Network.Cut(leader.ID(), follower.ID()) // in this direction only
+		if o := sendCommand(t, follower, "drain-1", "/v1/nodes/n4/drain?timeout=500ms", ""); o.status != http.StatusGatewayTimeout {
+			t.Errorf("got %+v, want 504", o)
+		}
+		g.Heal()
+		waitForDrain(t, follower, "drain-1")
+	})
 }
 
 // A request carries its timeout to the leader, whatever the connection's own timeout is.
 func TestForwardedRequestKeepsTimeout(t *testing.T) {
 	t.Parallel()
-	g := startGroupWithNodes(t, 4, slowElections)
-	leader := g.Leader()
-	isolate(g, leader.ID())
-	other := g.IDs[0]
-	if other == leader.ID() {
-		other = g.IDs[1]
-	}
-	node := protocol.Handshake{Role: protocol.RoleNode, Name: "n9", Store: 9}
-	register := protocol.Encode(protocol.Register{Node: partition.Node{ID: "n9", Store: 9, PeerAddr: "n9:1", HTTPAddr: "n9:2", Weight: 100}})
-	drain := protocol.Encode(protocol.AdminCommand{Action: protocol.DrainNode, Node: "n4", Operation: "drain-1"})
-	begin := time.Now()
-	for _, test := range []struct {
-		sender  protocol.Handshake
-		request protocol.Message
-	}{
-		{protocol.Handshake{Role: protocol.RoleCoordinator, Name: other}, protocol.ForwardedRequest{Timeout: 100 * time.Millisecond, Request: drain}},
-		{node, protocol.TimedRequest{Timeout: 100 * time.Millisecond, Request: register}},
-	} {
-		if reply, ok := call(t, g, leader, test.sender, test.request).(protocol.Reply); !ok || reply.Code != protocol.OutcomeUnknown {
-			t.Errorf("%T: got %+v, want an unknown outcome", test.request, reply)
+	synctest.Test(t, func(t *testing.T) {
+		g := startGroupWithNodes(t, 4, slowElections)
+		leader := g.Leader()
+		isolate(g, leader.ID())
+		other := g.IDs[0]
+		if other == leader.ID() {
+			other = g.IDs[1]
 		}
-	}
-	wantQuick(t, begin)
+		node := protocol.Handshake{Role: protocol.RoleNode, Name: "n9", Store: 9}
+		register := protocol.Encode(protocol.Register{Node: partition.Node{ID: "n9", Store: 9, PeerAddr: "n9:1", HTTPAddr: "n9:2", Weight: 100}})
+		drain := protocol.Encode(protocol.AdminCommand{Action: protocol.DrainNode, Node: "n4", Operation: "drain-1"})
+		begin := time.Now()
+		for _, test := range []struct {
+			sender  protocol.Handshake
+			request protocol.Message
+		}{
+			{protocol.Handshake{Role: protocol.RoleCoordinator, Name: other}, protocol.ForwardedRequest{Timeout: 100 * time.Millisecond, Request: drain}},
+			{node, protocol.TimedRequest{Timeout: 100 * time.Millisecond, Request: register}},
+		} {
+			if reply, ok := call(t, g, leader, test.sender, test.request).(protocol.Reply); !ok || reply.Code != protocol.OutcomeUnknown {
+				t.Errorf("%T: got %+v, want an unknown outcome", test.request, reply)
+			}
+		}
+		wantQuick(t, begin)
+	})
 }
 
 // call sends a request to a coordinator's peer port, and returns the response.
@@ -140,119 +147,129 @@ func call(t *testing.T, g *coordinatortest.Group, c *coordinator.Coordinator, se
 // A leader loses its leadership with a drain in its log. The next leader may commit the drain.
 func TestDeposedLeaderReportsUnknownOutcome(t *testing.T) {
 	t.Parallel()
-	g := startGroupWithNodes(t, 4)
-	leader := g.Leader()
-	isolate(g, leader.ID())
-	o := sendCommand(t, leader, "drain-1", "/v1/nodes/n4/drain?timeout=1500ms", "")
-	if leader.Leading() {
-		t.Fatal("the isolated coordinator still leads")
-	}
-	if o.status != http.StatusGatewayTimeout {
-		t.Errorf("got %+v, want 504", o)
-	}
-	g.Heal()
-	waitForDrain(t, leader, "drain-1")
+	synctest.Test(t, func(t *testing.T) {
+		g := startGroupWithNodes(t, 4)
+		leader := g.Leader()
+		isolate(g, leader.ID())
+		o := sendCommand(t, leader, "drain-1", "/v1/nodes/n4/drain?timeout=1500ms", "")
+		if leader.Leading() {
+			t.Fatal("the isolated coordinator still leads")
+		}
+		if o.status != http.StatusGatewayTimeout {
+			t.Errorf("got %+v, want 504", o)
+		}
+		g.Heal()
+		waitForDrain(t, leader, "drain-1")
+	})
 }
 
 func TestCommandWithoutLeaderIsNeverApplied(t *testing.T) {
 	t.Parallel()
-	g := startGroupWithNodes(t, 4)
-	remaining := g.Leader()
-	g.Stop(others(g, remaining.ID())...)
-	coordinatortest.Eventually(t, remaining.ID()+" to step down", func() bool { return !remaining.Leading() })
-	begin := time.Now()
-	if o := sendCommand(t, remaining, "drain-1", "/v1/nodes/n4/drain?timeout=200ms", ""); o.status != http.StatusServiceUnavailable || o.Code != "unavailable" {
-		t.Errorf("got %+v, want 503 unavailable", o)
-	}
-	wantQuick(t, begin)
-	g.Start(others(g, remaining.ID())...)
-	leader := g.Leader()
-	sendCommand(t, leader, "", "/v1/nodes/n4/weight", `{"weight": 2}`) // a later command is applied
-	wantMembership(t, leader, partition.Active)
+	synctest.Test(t, func(t *testing.T) {
+		g := startGroupWithNodes(t, 4)
+		remaining := g.Leader()
+		g.Stop(others(g, remaining.ID())...)
+		coordinatortest.Eventually(t, remaining.ID()+" to step down", func() bool { return !remaining.Leading() })
+		begin := time.Now()
+		if o := sendCommand(t, remaining, "drain-1", "/v1/nodes/n4/drain?timeout=200ms", ""); o.status != http.StatusServiceUnavailable || o.Code != "unavailable" {
+			t.Errorf("got %+v, want 503 unavailable", o)
+		}
+		wantQuick(t, begin)
+		g.Start(others(g, remaining.ID())...)
+		leader := g.Leader()
+		sendCommand(t, leader, "", "/v1/nodes/n4/weight", `{"weight": 2}`) // a later command is applied
+		wantMembership(t, leader, partition.Active)
+	})
 }
 
 func TestConcurrentCommandsAreBothApplied(t *testing.T) {
 	t.Parallel()
-	g := startGroupWithNodes(t, 4)
-	leader := g.Leader()
-	for i := range 20 {
-		sendCommand(t, leader, "", "/v1/nodes/n4/undrain", "")
-		var wg sync.WaitGroup
-		var drain, setWeight commandResult
-		weight := uint32(2 + i%2)
-		wg.Go(func() { drain = sendCommand(t, leader, "", "/v1/nodes/n4/drain", "") })
-		wg.Go(func() {
-			setWeight = sendCommand(t, leader, "", "/v1/nodes/n4/weight", fmt.Sprintf(`{"weight": %d}`, weight))
-		})
-		wg.Wait()
-		n, _ := leader.Map().Node("n4")
-		if drain.status != http.StatusOK || setWeight.status != http.StatusOK || n.Membership != partition.Draining || n.Weight != weight {
-			t.Fatalf("got status %d and %d, n4 %v with weight %d; want 200 and 200, draining with weight %d", drain.status, setWeight.status, n.Membership, n.Weight, weight)
+	synctest.Test(t, func(t *testing.T) {
+		g := startGroupWithNodes(t, 4)
+		leader := g.Leader()
+		for i := range 20 {
+			sendCommand(t, leader, "", "/v1/nodes/n4/undrain", "")
+			var wg sync.WaitGroup
+			var drain, setWeight commandResult
+			weight := uint32(2 + i%2)
+			wg.Go(func() { drain = sendCommand(t, leader, "", "/v1/nodes/n4/drain", "") })
+			wg.Go(func() {
+				setWeight = sendCommand(t, leader, "", "/v1/nodes/n4/weight", fmt.Sprintf(`{"weight": %d}`, weight))
+			})
+			wg.Wait()
+			n, _ := leader.Map().Node("n4")
+			if drain.status != http.StatusOK || setWeight.status != http.StatusOK || n.Membership != partition.Draining || n.Weight != weight {
+				t.Fatalf("got status %d and %d, n4 %v with weight %d; want 200 and 200, draining with weight %d", drain.status, setWeight.status, n.Membership, n.Weight, weight)
+			}
 		}
-	}
+	})
 }
 
 // A refused operation stays refused when the reason is gone, and its ID cannot be used for another
 // command.
 func TestRefusalIsRecorded(t *testing.T) {
 	t.Parallel()
-	g := startGroupWithNodes(t, 3)
-	leader := g.Leader()
-	refused := sendCommand(t, leader, "drain-1", "/v1/nodes/n3/drain", "")
-	if refused.status != http.StatusConflict || !strings.Contains(refused.Detail, "too few other nodes") {
-		t.Errorf("drain one of three nodes: got %+v, want 409 because too few others are left", refused)
-	}
-	unknown := sendCommand(t, leader, "drain-9", "/v1/nodes/n9/drain", "")
-	join(t, g, 4, 1)
-	for operation, want := range map[string]commandResult{"drain-1": refused, "drain-9": unknown} {
-		node := map[string]string{"drain-1": "n3", "drain-9": "n9"}[operation]
-		if got := sendCommand(t, leader, operation, "/v1/nodes/"+node+"/drain", ""); got != want {
-			t.Errorf("repeated %s: got %+v, want %+v", operation, got, want)
+	synctest.Test(t, func(t *testing.T) {
+		g := startGroupWithNodes(t, 3)
+		leader := g.Leader()
+		refused := sendCommand(t, leader, "drain-1", "/v1/nodes/n3/drain", "")
+		if refused.status != http.StatusConflict || !strings.Contains(refused.Detail, "too few other nodes") {
+			t.Errorf("drain one of three nodes: got %+v, want 409 because too few others are left", refused)
 		}
-	}
-	if o := sendCommand(t, leader, "drain-1", "/v1/nodes/n4/drain", ""); o.status != http.StatusUnprocessableEntity || o.Code != "operation-id-reused" {
-		t.Errorf("another command with the ID: got %+v, want 422 operation-id-reused", o)
-	}
-	wantMembership(t, leader, partition.Active)
-	if got := membershipOf(leader, "n3"); got != partition.Active {
-		t.Errorf("n3 is %v, want active", got)
-	}
-	for _, bad := range []struct{ operation, query string }{
-		{"a b", ""}, {strings.Repeat("x", 65), ""}, {"", "?timeout=0s"}, {"", "?timeout=2m"}, {"", "?timeout=soon"}, {"", "?wait=1s"},
-	} {
-		if o := sendCommand(t, leader, bad.operation, "/v1/nodes/n4/drain"+bad.query, ""); o.status != http.StatusBadRequest {
-			t.Errorf("%+v: got %+v, want 400", bad, o)
+		unknown := sendCommand(t, leader, "drain-9", "/v1/nodes/n9/drain", "")
+		join(t, g, 4, 1)
+		for operation, want := range map[string]commandResult{"drain-1": refused, "drain-9": unknown} {
+			node := map[string]string{"drain-1": "n3", "drain-9": "n9"}[operation]
+			if got := sendCommand(t, leader, operation, "/v1/nodes/"+node+"/drain", ""); got != want {
+				t.Errorf("repeated %s: got %+v, want %+v", operation, got, want)
+			}
 		}
-	}
+		if o := sendCommand(t, leader, "drain-1", "/v1/nodes/n4/drain", ""); o.status != http.StatusUnprocessableEntity || o.Code != "operation-id-reused" {
+			t.Errorf("another command with the ID: got %+v, want 422 operation-id-reused", o)
+		}
+		wantMembership(t, leader, partition.Active)
+		if got := membershipOf(leader, "n3"); got != partition.Active {
+			t.Errorf("n3 is %v, want active", got)
+		}
+		for _, bad := range []struct{ operation, query string }{
+			{"a b", ""}, {strings.Repeat("x", 65), ""}, {"", "?timeout=0s"}, {"", "?timeout=2m"}, {"", "?timeout=soon"}, {"", "?wait=1s"},
+		} {
+			if o := sendCommand(t, leader, bad.operation, "/v1/nodes/n4/drain"+bad.query, ""); o.status != http.StatusBadRequest {
+				t.Errorf("%+v: got %+v, want 400", bad, o)
+			}
+		}
+	})
 }
 
 // The preview of a removal names the node's incarnation. If the node was restarted since, it is not
 // removed.
 func TestRemovalIsForPreviewedIncarnation(t *testing.T) {
 	t.Parallel()
-	g := startGroupWithNodes(t, 3)
-	leader := g.Leader()
-	n4 := join(t, g, 4, 1)
-	preview := sendCommand(t, leader, "remove-1", "/v1/nodes/n4/remove", `{"lost": true}`)
-	if preview.status != http.StatusOK || preview.Done || preview.Incarnation != 1 || preview.MayLose == "" {
-		t.Fatalf("got %+v, want a preview for incarnation 1", preview)
-	}
-	_ = n4.Close(t.Context())
-	join(t, g, 4, 2)
-	confirm := `{"lost": true, "confirm": true, "incarnation": 1}`
-	if o := sendCommand(t, leader, "remove-1", "/v1/nodes/n4/remove", confirm); o.status != http.StatusConflict || !strings.Contains(o.Detail, "restarted") {
-		t.Errorf("got %+v, want 409 because the node was restarted", o)
-	}
-	if _, known := leader.Map().Node("n4"); !known {
-		t.Fatal("n4 was removed")
-	}
-	confirm = `{"lost": true, "confirm": true, "incarnation": 2}`
-	first := sendCommand(t, leader, "remove-2", "/v1/nodes/n4/remove", confirm)
-	if first.status != http.StatusOK || !first.Done {
-		t.Fatalf("got %+v, want it done", first)
-	}
-	// A caller that repeats the command asks for a preview first. It gets the result.
-	if got := sendCommand(t, leader, "remove-2", "/v1/nodes/n4/remove", `{"lost": true}`); got != first {
-		t.Errorf("repeated: got %+v, want %+v", got, first)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		g := startGroupWithNodes(t, 3)
+		leader := g.Leader()
+		n4 := join(t, g, 4, 1)
+		preview := sendCommand(t, leader, "remove-1", "/v1/nodes/n4/remove", `{"lost": true}`)
+		if preview.status != http.StatusOK || preview.Done || preview.Incarnation != 1 || preview.MayLose == "" {
+			t.Fatalf("got %+v, want a preview for incarnation 1", preview)
+		}
+		_ = n4.Close(t.Context())
+		join(t, g, 4, 2)
+		confirm := `{"lost": true, "confirm": true, "incarnation": 1}`
+		if o := sendCommand(t, leader, "remove-1", "/v1/nodes/n4/remove", confirm); o.status != http.StatusConflict || !strings.Contains(o.Detail, "restarted") {
+			t.Errorf("got %+v, want 409 because the node was restarted", o)
+		}
+		if _, known := leader.Map().Node("n4"); !known {
+			t.Fatal("n4 was removed")
+		}
+		confirm = `{"lost": true, "confirm": true, "incarnation": 2}`
+		first := sendCommand(t, leader, "remove-2", "/v1/nodes/n4/remove", confirm)
+		if first.status != http.StatusOK || !first.Done {
+			t.Fatalf("got %+v, want it done", first)
+		}
+		// A caller that repeats the command asks for a preview first. It gets the result.
+		if got := sendCommand(t, leader, "remove-2", "/v1/nodes/n4/remove", `{"lost": true}`); got != first {
+			t.Errorf("repeated: got %+v, want %+v", got, first)
+		}
+	})
 }

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -44,32 +45,34 @@ func TestCoordinatorStopsWhenDiskFails(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			g := coordinatortest.New(t, 3)
-			var disks sync.Map // *failingStores by coordinator
-			g.Configure = func(c *coordinator.Config) {
-				c.WrapRaftStores = func(s coordinator.RaftStores) coordinator.RaftStores {
-					disk := &failingStores{LogStore: s.Log, StableStore: s.Stable}
-					disks.Store(c.ID, disk)
-					s.Log, s.Stable = disk, disk
-					return s
+			synctest.Test(t, func(t *testing.T) {
+				g := coordinatortest.New(t, 3)
+				var disks sync.Map // *failingStores by coordinator
+				g.Configure = func(c *coordinator.Config) {
+					c.WrapRaftStores = func(s coordinator.RaftStores) coordinator.RaftStores {
+						disk := &failingStores{LogStore: s.Log, StableStore: s.Stable}
+						disks.Store(c.ID, disk)
+						s.Log, s.Stable = disk, disk
+						return s
+					}
 				}
-			}
-			g.Start()
-			waitSameCluster(t, g)
-			leader := g.Leader()
-			disk, _ := disks.Load(leader.ID())
-			fail(disk.(*failingStores))
-			isolate(g, leader.ID()) // the next leader has a new term and a new entry
-			next := g.Leader(leader.ID())
-			g.Heal()
-			<-leader.Done()
-			if err := leader.Err(); !errors.Is(err, syscall.EIO) {
-				t.Errorf("got error %v, want EIO", err)
-			}
-			g.Stop(leader.ID())
-			g.Start(leader.ID())
-			coordinatortest.Eventually(t, "the coordinator to follow", func() bool {
-				return g.Coordinator(leader.ID()).Map().Version >= next.Map().Version
+				g.Start()
+				waitSameCluster(t, g)
+				leader := g.Leader()
+				disk, _ := disks.Load(leader.ID())
+				fail(disk.(*failingStores))
+				isolate(g, leader.ID()) // the next leader has a new term and a new entry
+				next := g.Leader(leader.ID())
+				g.Heal()
+				<-leader.Done()
+				if err := leader.Err(); !errors.Is(err, syscall.EIO) {
+					t.Errorf("got error %v, want EIO", err)
+				}
+				g.Stop(leader.ID())
+				g.Start(leader.ID())
+				coordinatortest.Eventually(t, "the coordinator to follow", func() bool {
+					return g.Coordinator(leader.ID()).Map().Version >= next.Map().Version
+				})
 			})
 		})
 	}
@@ -78,43 +81,47 @@ func TestCoordinatorStopsWhenDiskFails(t *testing.T) {
 // Raft writes its term when it starts.
 func TestCoordinatorDoesNotStartOnFailingDisk(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 1)
-	g.Start()
-	g.Leader()
-	g.Stop(g.IDs...)
-	g.Configure = func(c *coordinator.Config) {
-		c.WrapRaftStores = func(s coordinator.RaftStores) coordinator.RaftStores {
-			disk := &failingStores{LogStore: s.Log, StableStore: s.Stable}
-			disk.failTerm.Store(true)
-			s.Stable = disk
-			return s
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 1)
+		g.Start()
+		g.Leader()
+		g.Stop(g.IDs...)
+		g.Configure = func(c *coordinator.Config) {
+			c.WrapRaftStores = func(s coordinator.RaftStores) coordinator.RaftStores {
+				disk := &failingStores{LogStore: s.Log, StableStore: s.Stable}
+				disk.failTerm.Store(true)
+				s.Stable = disk
+				return s
+			}
 		}
-	}
-	if _, err := g.TryStart("c1"); !errors.Is(err, syscall.EIO) {
-		t.Errorf("got error %v, want EIO", err)
-	}
+		if _, err := g.TryStart("c1"); !errors.Is(err, syscall.EIO) {
+			t.Errorf("got error %v, want EIO", err)
+		}
+	})
 }
 
 func TestCoordinatorRestartsFromSnapshot(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 1)
-	var stores coordinator.RaftStores
-	g.Configure = func(c *coordinator.Config) {
-		c.SnapshotEntries, c.Timings.RaftSnapshotInterval = 2, 5*time.Millisecond
-		c.WrapRaftStores = func(s coordinator.RaftStores) coordinator.RaftStores {
-			stores = s
-			return s
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 1)
+		var stores coordinator.RaftStores
+		g.Configure = func(c *coordinator.Config) {
+			c.SnapshotEntries, c.Timings.RaftSnapshotInterval = 2, 5*time.Millisecond
+			c.WrapRaftStores = func(s coordinator.RaftStores) coordinator.RaftStores {
+				stores = s
+				return s
+			}
 		}
-	}
-	g.Start()
-	before := g.Leader().Map()
-	coordinatortest.Eventually(t, "a snapshot", func() bool {
-		list, err := stores.Snapshots.List()
-		return err == nil && len(list) > 0
+		g.Start()
+		before := g.Leader().Map()
+		coordinatortest.Eventually(t, "a snapshot", func() bool {
+			list, err := stores.Snapshots.List()
+			return err == nil && len(list) > 0
+		})
+		g.Stop(g.IDs...)
+		g.Start()
+		if after := g.Leader().Map(); after.ClusterID != before.ClusterID || after.Version < before.Version {
+			t.Errorf("got version %d of cluster %s, want at least %d of %s", after.Version, after.ClusterID, before.Version, before.ClusterID)
+		}
 	})
-	g.Stop(g.IDs...)
-	g.Start()
-	if after := g.Leader().Map(); after.ClusterID != before.ClusterID || after.Version < before.Version {
-		t.Errorf("got version %d of cluster %s, want at least %d of %s", after.Version, after.ClusterID, before.Version, before.ClusterID)
-	}
 }

@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
@@ -15,50 +16,52 @@ import (
 // safely, one unsafely.
 func TestRecoverPartitions(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 3)
-	g.Settings = partition.Settings{Partitions: 2, ReplicationFactor: 2, MinInSync: 2}
-	g.Start()
-	leader := g.Leader()
-	follower := g.Coordinator(others(g, leader.ID())[0])
-	n1, n2 := join(t, g, 1, 1), join(t, g, 2, 1)
-	coordinatortest.Eventually(t, "the first placement", func() bool { return n1.Map().Placed() && n2.Map().Placed() })
-	_ = n1.Close(t.Context())
-	coordinatortest.Eventually(t, "n1 to be removed from partition 0", func() bool {
-		c, _ := n2.Map().Partition(0)
-		return c.Primary == "n2" && len(c.Replicas) == 1
-	})
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 3)
+		g.Settings = partition.Settings{Partitions: 2, ReplicationFactor: 2, MinInSync: 2}
+		g.Start()
+		leader := g.Leader()
+		follower := g.Coordinator(others(g, leader.ID())[0])
+		n1, n2 := join(t, g, 1, 1), join(t, g, 2, 1)
+		coordinatortest.Eventually(t, "the first placement", func() bool { return n1.Map().Placed() && n2.Map().Placed() })
+		_ = n1.Close(t.Context())
+		coordinatortest.Eventually(t, "n1 to be removed from partition 0", func() bool {
+			c, _ := n2.Map().Partition(0)
+			return c.Primary == "n2" && len(c.Replicas) == 1
+		})
 
-	// Nothing was committed below min-in-sync, so n1 is eligible.
-	var replicas []cluster.StoredReplica
-	for _, c := range n2.Map().Partitions {
-		replicas = append(replicas, cluster.StoredReplica{Partition: c.ID, Epoch: 1, Lineage: c.Lineage})
-	}
-	back := join(t, g, 1, 2, replicas...)
-	var p problem
-	if status := request(t, follower, http.MethodPost, "/v1/recover", `{"partition":0}`, &p); status != http.StatusConflict || !strings.Contains(p.Detail, "live primary") {
-		t.Errorf("while n2 is live: got %d %+v, want 409 because of the live primary", status, p)
-	}
-	_ = n2.Close(t.Context())
-	var r coordinator.PartitionRecovery
-	coordinatortest.Eventually(t, "n2 to be suspected", func() bool {
-		return request(t, follower, http.MethodPost, "/v1/recover", `{"partition":0}`, &r) == http.StatusOK
-	})
-	if !r.Done || r.Node != "n1" || r.MayLose != "nothing" {
-		t.Errorf("recover: got %+v, want n1 without loss", r)
-	}
-	coordinatortest.Eventually(t, "n1 to be primary of partition 0", func() bool { return back.Map().Partitions[0].Primary == "n1" })
-	checkUnsafeRecovery(t, follower, back)
-	checkOverrides(t, leader)
+		// Nothing was committed below min-in-sync, so n1 is eligible.
+		var replicas []cluster.StoredReplica
+		for _, c := range n2.Map().Partitions {
+			replicas = append(replicas, cluster.StoredReplica{Partition: c.ID, Epoch: 1, Lineage: c.Lineage})
+		}
+		back := join(t, g, 1, 2, replicas...)
+		var p problem
+		if status := request(t, follower, http.MethodPost, "/v1/recover", `{"partition":0}`, &p); status != http.StatusConflict || !strings.Contains(p.Detail, "live primary") {
+			t.Errorf("while n2 is live: got %d %+v, want 409 because of the live primary", status, p)
+		}
+		_ = n2.Close(t.Context())
+		var r coordinator.PartitionRecovery
+		coordinatortest.Eventually(t, "n2 to be suspected", func() bool {
+			return request(t, follower, http.MethodPost, "/v1/recover", `{"partition":0}`, &r) == http.StatusOK
+		})
+		if !r.Done || r.Node != "n1" || r.MayLose != "nothing" {
+			t.Errorf("recover: got %+v, want n1 without loss", r)
+		}
+		coordinatortest.Eventually(t, "n1 to be primary of partition 0", func() bool { return back.Map().Partitions[0].Primary == "n1" })
+		checkUnsafeRecovery(t, follower, back)
+		checkOverrides(t, leader)
 
-	// If no node is live, recover promotes none: the partition would only wait for another node.
-	epoch := back.Map().Partitions[0].Epoch
-	_ = back.Close(t.Context())
-	coordinatortest.Eventually(t, "recover to refuse", func() bool {
-		return request(t, follower, http.MethodPost, "/v1/recover", `{"partition":0}`, &p) == http.StatusConflict && strings.Contains(p.Detail, "no node is live")
+		// If no node is live, recover promotes none: the partition would only wait for another node.
+		epoch := back.Map().Partitions[0].Epoch
+		_ = back.Close(t.Context())
+		coordinatortest.Eventually(t, "recover to refuse", func() bool {
+			return request(t, follower, http.MethodPost, "/v1/recover", `{"partition":0}`, &p) == http.StatusConflict && strings.Contains(p.Detail, "no node is live")
+		})
+		if got := leader.Map().Partitions[0].Epoch; got != epoch {
+			t.Errorf("after the refusal: got epoch %d, want %d", got, epoch)
+		}
 	})
-	if got := leader.Map().Partitions[0].Epoch; got != epoch {
-		t.Errorf("after the refusal: got epoch %d, want %d", got, epoch)
-	}
 }
 
 // checkUnsafeRecovery recovers partition 1 unsafely on n1, after a preview.

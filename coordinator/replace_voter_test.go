@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
@@ -40,180 +41,192 @@ func mustChangeVoter(t *testing.T, g *coordinatortest.Group, id, action string) 
 // vote counts, and belongs to that directory.
 func TestEmptiedCoordinatorIsReplaced(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 3)
-	g.Start()
-	followers := others(g, g.Leader().ID())
-	lost, other := followers[0], followers[1]
-	if status, body := changeVoter(t, g, lost, "add"); status != http.StatusConflict || !strings.Contains(body, "not a vacant coordinator") {
-		t.Errorf("add a voter: got %d %s, want 409 because it is not vacant", status, body)
-	}
-	g.Stop(lost)
-	g.RemoveDataDir(lost)
-	if _, err := g.TryStart(lost); !errors.Is(err, coordinator.ErrDataDirEmptied) {
-		t.Fatalf("start with an empty directory: got error %v, want ErrDataDirEmptied", err)
-	}
-	mustChangeVoter(t, g, lost, "remove")
-	if status, body := changeVoter(t, g, other, "remove"); status != http.StatusConflict || !strings.Contains(body, "another coordinator is removed") && !strings.Contains(body, "it leads") {
-		t.Errorf("remove a second coordinator: got %d %s, want 409", status, body)
-	}
-	if status, body := changeVoter(t, g, lost, "add"); status != http.StatusConflict || !strings.Contains(body, "start it there") {
-		t.Errorf("add a coordinator that does not run: got %d %s, want 409", status, body)
-	}
-	if _, err := g.TryStart(lost); err != nil {
-		t.Fatal(err)
-	}
-	mustChangeVoter(t, g, lost, "add")
-	coordinatortest.Eventually(t, lost+" to have the map", func() bool {
-		return g.Coordinator(lost).Map().Version > 0 && g.Coordinator(lost).Map().Version == g.Leader().Map().Version
-	})
-	g.Stop(other)
-	join(t, g, 1, 1) // the remaining two must both commit this
-	g.Start(other)
-
-	g.Leader(lost)
-	g.Stop(lost)
-	g.RemoveDataDir(lost)
-	coordinatortest.Eventually(t, lost+" to be refused with another empty directory", func() bool {
-		c, err := g.TryStart(lost)
-		if err == nil {
-			g.Stop(c.ID())
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 3)
+		g.Start()
+		followers := others(g, g.Leader().ID())
+		lost, other := followers[0], followers[1]
+		if status, body := changeVoter(t, g, lost, "add"); status != http.StatusConflict || !strings.Contains(body, "not a vacant coordinator") {
+			t.Errorf("add a voter: got %d %s, want 409 because it is not vacant", status, body)
 		}
-		return errors.Is(err, coordinator.ErrDataDirEmptied)
+		g.Stop(lost)
+		g.RemoveDataDir(lost)
+		if _, err := g.TryStart(lost); !errors.Is(err, coordinator.ErrDataDirEmptied) {
+			t.Fatalf("start with an empty directory: got error %v, want ErrDataDirEmptied", err)
+		}
+		mustChangeVoter(t, g, lost, "remove")
+		if status, body := changeVoter(t, g, other, "remove"); status != http.StatusConflict || !strings.Contains(body, "another coordinator is removed") && !strings.Contains(body, "it leads") {
+			t.Errorf("remove a second coordinator: got %d %s, want 409", status, body)
+		}
+		if status, body := changeVoter(t, g, lost, "add"); status != http.StatusConflict || !strings.Contains(body, "start it there") {
+			t.Errorf("add a coordinator that does not run: got %d %s, want 409", status, body)
+		}
+		if _, err := g.TryStart(lost); err != nil {
+			t.Fatal(err)
+		}
+		mustChangeVoter(t, g, lost, "add")
+		coordinatortest.Eventually(t, lost+" to have the map", func() bool {
+			return g.Coordinator(lost).Map().Version > 0 && g.Coordinator(lost).Map().Version == g.Leader().Map().Version
+		})
+		g.Stop(other)
+		join(t, g, 1, 1) // the remaining two must both commit this
+		g.Start(other)
+
+		g.Leader(lost)
+		g.Stop(lost)
+		g.RemoveDataDir(lost)
+		coordinatortest.Eventually(t, lost+" to be refused with another empty directory", func() bool {
+			c, err := g.TryStart(lost)
+			if err == nil {
+				g.Stop(c.ID())
+			}
+			return errors.Is(err, coordinator.ErrDataDirEmptied)
+		})
 	})
 }
 
 // With one of three coordinators down, another must not be removed: the last one could commit nothing.
 func TestCoordinatorIsNotRemovedWithoutMajority(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 3)
-	g.Configure = slowElections
-	g.Start()
-	leader := g.Leader()
-	followers := others(g, leader.ID())
-	g.Stop(followers[0])
-	coordinatortest.Eventually(t, followers[0]+" to be unreachable", func() bool { return stateOf(t, leader, followers[0]) == "unreachable" })
-	if o := sendCommand(t, leader, "remove-1", "/v1/coordinators/"+followers[1]+"/remove", ""); o.status != http.StatusConflict || !strings.Contains(o.Detail, "want a majority") {
-		t.Errorf("got %+v, want 409 because too few would remain", o)
-	}
-	if o := sendCommand(t, leader, "pause-1", "/v1/rebalance", `{"paused":true}`); o.status != http.StatusOK {
-		t.Errorf("a command after the refusal: got %+v, want 200", o)
-	}
-	g.Start(followers[0])
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 3)
+		g.Configure = slowElections
+		g.Start()
+		leader := g.Leader()
+		followers := others(g, leader.ID())
+		g.Stop(followers[0])
+		coordinatortest.Eventually(t, followers[0]+" to be unreachable", func() bool { return stateOf(t, leader, followers[0]) == "unreachable" })
+		if o := sendCommand(t, leader, "remove-1", "/v1/coordinators/"+followers[1]+"/remove", ""); o.status != http.StatusConflict || !strings.Contains(o.Detail, "want a majority") {
+			t.Errorf("got %+v, want 409 because too few would remain", o)
+		}
+		if o := sendCommand(t, leader, "pause-1", "/v1/rebalance", `{"paused":true}`); o.status != http.StatusOK {
+			t.Errorf("a command after the refusal: got %+v, want 200", o)
+		}
+		g.Start(followers[0])
+	})
 }
 
 // A follower applies a removal a moment after the leader has acknowledged it. A coordinator that starts
 // in that moment, and reaches only the follower, must not be refused.
 func TestStartRightAfterRemoval(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 3)
-	g.Configure = slowElections
-	g.Start()
-	leader := g.Leader()
-	lost := others(g, leader.ID())[0]
-	for round := range 3 {
-		g.Stop(lost)
-		g.RemoveDataDir(lost)
-		g.Network.CutBoth(lost, leader.ID())
-		if o := sendCommand(t, leader, fmt.Sprint("remove-", round), "/v1/coordinators/"+lost+"/remove", ""); o.status != http.StatusOK {
-			t.Fatalf("remove: got %+v, want 200", o)
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 3)
+		g.Configure = slowElections
+		g.Start()
+		leader := g.Leader()
+		lost := others(g, leader.ID())[0]
+		for round := range 3 {
+			g.Stop(lost)
+			g.RemoveDataDir(lost)
+			g.Network.CutBoth(lost, leader.ID())
+			if o := sendCommand(t, leader, fmt.Sprint("remove-", round), "/v1/coordinators/"+lost+"/remove", ""); o.status != http.StatusOK {
+				t.Fatalf("remove: got %+v, want 200", o)
+			}
+			if _, err := g.TryStart(lost); err != nil {
+				t.Fatal(err)
+			}
+			g.Network.HealAll()
+			coordinatortest.Eventually(t, lost+" to be added", func() bool {
+				return sendCommand(t, leader, fmt.Sprint("add-", round), "/v1/coordinators/"+lost+"/add", "").status == http.StatusOK
+			})
 		}
-		if _, err := g.TryStart(lost); err != nil {
-			t.Fatal(err)
-		}
-		g.Network.HealAll()
-		coordinatortest.Eventually(t, lost+" to be added", func() bool {
-			return sendCommand(t, leader, fmt.Sprint("add-", round), "/v1/coordinators/"+lost+"/add", "").status == http.StatusOK
-		})
-	}
+	})
 }
 
 // A removal that is repeated after the coordinator was added again returns its first result.
 func TestRepeatedRemovalIsNotAppliedAgain(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 3)
-	g.Start()
-	leader := g.Leader()
-	lost := others(g, leader.ID())[0]
-	path := "/v1/coordinators/" + lost
-	g.Stop(lost)
-	g.RemoveDataDir(lost)
-	removed := sendCommand(t, leader, "remove-1", path+"/remove", "")
-	if removed.status != http.StatusOK {
-		t.Fatalf("remove: got %+v, want 200", removed)
-	}
-	if _, err := g.TryStart(lost); err != nil {
-		t.Fatal(err)
-	}
-	added := sendCommand(t, leader, "add-1", path+"/add", "")
-	if added.status != http.StatusOK {
-		t.Fatalf("add: got %+v, want 200", added)
-	}
-	for _, id := range g.IDs {
-		coordinatortest.Eventually(t, id+" to know the leader", func() bool { return g.Coordinator(id).Leader() == leader.ID() })
-		for operation, want := range map[string]commandResult{"remove-1": removed, "add-1": added} {
-			action, _, _ := strings.Cut(operation, "-")
-			if got := sendCommand(t, g.Coordinator(id), operation, path+"/"+action, ""); got.status != http.StatusOK || got.AdminResult != want.AdminResult {
-				t.Errorf("%s repeated at %s: got %+v, want %+v", operation, id, got, want)
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 3)
+		g.Start()
+		leader := g.Leader()
+		lost := others(g, leader.ID())[0]
+		path := "/v1/coordinators/" + lost
+		g.Stop(lost)
+		g.RemoveDataDir(lost)
+		removed := sendCommand(t, leader, "remove-1", path+"/remove", "")
+		if removed.status != http.StatusOK {
+			t.Fatalf("remove: got %+v, want 200", removed)
+		}
+		if _, err := g.TryStart(lost); err != nil {
+			t.Fatal(err)
+		}
+		added := sendCommand(t, leader, "add-1", path+"/add", "")
+		if added.status != http.StatusOK {
+			t.Fatalf("add: got %+v, want 200", added)
+		}
+		for _, id := range g.IDs {
+			coordinatortest.Eventually(t, id+" to know the leader", func() bool { return g.Coordinator(id).Leader() == leader.ID() })
+			for operation, want := range map[string]commandResult{"remove-1": removed, "add-1": added} {
+				action, _, _ := strings.Cut(operation, "-")
+				if got := sendCommand(t, g.Coordinator(id), operation, path+"/"+action, ""); got.status != http.StatusOK || got.AdminResult != want.AdminResult {
+					t.Errorf("%s repeated at %s: got %+v, want %+v", operation, id, got, want)
+				}
 			}
 		}
-	}
-	for _, id := range g.IDs {
-		if stateOf(t, leader, id) == "vacant" {
-			t.Errorf("%s was removed again", id)
+		for _, id := range g.IDs {
+			if stateOf(t, leader, id) == "vacant" {
+				t.Errorf("%s was removed again", id)
+			}
 		}
-	}
+	})
 }
 
 // A removal is interrupted between its steps. The same operation completes it.
 func TestInterruptedRemovalIsCompleted(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 3)
-	g.Configure = slowElections
-	g.Start()
-	leader := g.Leader()
-	followers := others(g, leader.ID())
-	path := "/v1/coordinators/" + followers[0] + "/remove"
-	g.Stop(followers[0])
-	g.Network.CutBoth(leader.ID(), followers[1])
-	if o := sendCommand(t, leader, "remove-1", path+"?timeout=200ms", ""); o.status != http.StatusGatewayTimeout {
-		t.Errorf("got %+v, want 504", o)
-	}
-	g.Heal()
-	var first commandResult
-	coordinatortest.Eventually(t, "the removal's result", func() bool {
-		first = sendCommand(t, leader, "remove-1", path, "")
-		return first.status == http.StatusOK
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 3)
+		g.Configure = slowElections
+		g.Start()
+		leader := g.Leader()
+		followers := others(g, leader.ID())
+		path := "/v1/coordinators/" + followers[0] + "/remove"
+		g.Stop(followers[0])
+		g.Network.CutBoth(leader.ID(), followers[1])
+		if o := sendCommand(t, leader, "remove-1", path+"?timeout=200ms", ""); o.status != http.StatusGatewayTimeout {
+			t.Errorf("got %+v, want 504", o)
+		}
+		g.Heal()
+		var first commandResult
+		coordinatortest.Eventually(t, "the removal's result", func() bool {
+			first = sendCommand(t, leader, "remove-1", path, "")
+			return first.status == http.StatusOK
+		})
+		if got := sendCommand(t, leader, "remove-1", path, ""); got.AdminResult != first.AdminResult {
+			t.Errorf("repeated: got %+v, want %+v", got, first)
+		}
+		if o := sendCommand(t, leader, "remove-2", path, ""); o.status != http.StatusConflict || !strings.Contains(o.Detail, "already removed") {
+			t.Errorf("another removal: got %+v, want 409 because it was already removed", o)
+		}
 	})
-	if got := sendCommand(t, leader, "remove-1", path, ""); got.AdminResult != first.AdminResult {
-		t.Errorf("repeated: got %+v, want %+v", got, first)
-	}
-	if o := sendCommand(t, leader, "remove-2", path, ""); o.status != http.StatusConflict || !strings.Contains(o.Detail, "already removed") {
-		t.Errorf("another removal: got %+v, want 409 because it was already removed", o)
-	}
 }
 
 // A removal is interrupted at its first step, and another coordinator is removed meanwhile. The
 // repeated command must not remove a second one: the group would depend on a single disk.
 func TestInterruptedRemovalRemovesNoSecondCoordinator(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 3)
-	g.Configure = slowElections
-	g.Start()
-	leader := g.Leader()
-	followers := others(g, leader.ID())
-	path := "/v1/coordinators/" + followers[0] + "/remove"
-	isolate(g, leader.ID()) // its links still count as connected
-	if o := sendCommand(t, leader, "remove-1", path+"?timeout=200ms", ""); o.status != http.StatusGatewayTimeout {
-		t.Errorf("got %+v, want 504", o)
-	}
-	g.Heal()
-	coordinatortest.Eventually(t, "another removal", func() bool {
-		return sendCommand(t, leader, "remove-2", "/v1/coordinators/"+followers[1]+"/remove", "").status == http.StatusOK
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 3)
+		g.Configure = slowElections
+		g.Start()
+		leader := g.Leader()
+		followers := others(g, leader.ID())
+		path := "/v1/coordinators/" + followers[0] + "/remove"
+		isolate(g, leader.ID()) // its links still count as connected
+		if o := sendCommand(t, leader, "remove-1", path+"?timeout=200ms", ""); o.status != http.StatusGatewayTimeout {
+			t.Errorf("got %+v, want 504", o)
+		}
+		g.Heal()
+		coordinatortest.Eventually(t, "another removal", func() bool {
+			return sendCommand(t, leader, "remove-2", "/v1/coordinators/"+followers[1]+"/remove", "").status == http.StatusOK
+		})
+		if o := sendCommand(t, leader, "remove-1", path, ""); o.status != http.StatusConflict || !strings.Contains(o.Detail, "another coordinator is removed") {
+			t.Errorf("the interrupted removal: got %+v, want 409 because another coordinator is removed", o)
+		}
+		if got := stateOf(t, leader, followers[0]); got == "vacant" {
+			t.Errorf("%s was removed too", followers[0])
+		}
 	})
-	if o := sendCommand(t, leader, "remove-1", path, ""); o.status != http.StatusConflict || !strings.Contains(o.Detail, "another coordinator is removed") {
-		t.Errorf("the interrupted removal: got %+v, want 409 because another coordinator is removed", o)
-	}
-	if got := stateOf(t, leader, followers[0]); got == "vacant" {
-		t.Errorf("%s was removed too", followers[0])
-	}
 }

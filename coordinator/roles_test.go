@@ -5,6 +5,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
@@ -16,73 +17,72 @@ import (
 // The role in a connection's handshake decides which requests it may send.
 func TestRequestsNeedTheirRole(t *testing.T) {
 	t.Parallel()
-	g := startGroupWithNodes(t, 4, slowElections)
-	leader := g.Leader()
-	own := newIncarnation(1, 5)
-	node := protocol.Handshake{Role: protocol.RoleNode, Name: "n9", Store: 9, Incarnation: own}
-	follower := protocol.Handshake{Role: protocol.RoleFollower, Name: "n9", Store: 9, Incarnation: own}
-	coordinator := protocol.Handshake{Role: protocol.RoleCoordinator, Name: "c9", Store: 9}
-	discover := func(id string) protocol.Message {
-		return protocol.DiscoveryRequest{Self: protocol.CoordinatorIdentity{ID: id, Store: 9}}
-	}
-	drain := protocol.AdminCommand{Action: protocol.DrainNode, Node: "n4", Operation: "drain-1"}
-	recovery := protocol.RecoverPartition{AllowDataLoss: true, Confirmed: true}
-	register := func(id partition.NodeID) protocol.Message {
-		return protocol.Register{Node: partition.Node{ID: id, Store: 9, IncarnationNumber: own.Number, IncarnationID: own.ID, PeerAddr: "n9:1", HTTPAddr: "n9:2", Weight: 100}}
-	}
-	describe := func(sender protocol.Handshake, id string) protocol.Message {
-		sender.Name = id
-		return protocol.SetMetadata{Sender: sender.NodeIncarnation(), Revision: 1}
-	}
-	timed := func(m protocol.Message) protocol.Message {
-		return protocol.TimedRequest{Timeout: coordinatortest.Timeout, Request: protocol.Encode(m)}
-	}
-	forwarded := func(m protocol.Message) protocol.Message {
-		return protocol.ForwardedRequest{Timeout: coordinatortest.Timeout, Request: protocol.Encode(m)}
-	}
-	for name, test := range map[string]struct {
-		sender  protocol.Handshake
-		request protocol.Message
-		allowed bool
-	}{
-		"discovery by a node":                        {node, discover("c9"), false},
-		"discovery by a follower":                    {follower, discover("c9"), false},
-		"discovery by a coordinator":                 {coordinator, discover("c9"), true},
-		"discovery in another's name":                {coordinator, discover("c1"), false},
-		"admin command by a node":                    {node, drain, false},
-		"admin command by a node, with a timeout":    {node, timed(drain), false},
-		"admin command by a follower":                {follower, drain, false},
-		"forwarding by a node":                       {node, forwarded(drain), false},
-		"forwarding by a follower":                   {follower, forwarded(drain), false},
-		"forwarding by a coordinator of no group":    {coordinator, forwarded(drain), false},
-		"recovery by a node":                         {node, timed(recovery), false},
-		"recovery by a follower":                     {follower, recovery, false},
-		"registration by a node":                     {node, timed(register("n9")), true},
-		"registration by a follower":                 {follower, timed(register("n9")), false},
-		"registration of another node":               {node, register("n8"), false},
-		"registration of another node, with timeout": {node, timed(register("n8")), false},
-		"metadata of the node":                       {node, timed(describe(node, "n9")), true},
-		"metadata of another node":                   {node, timed(describe(node, "n4")), false},
-		"metadata by a follower":                     {follower, timed(describe(node, "n9")), false},
-		"proposal by a node":                         {node, timed(protocol.ProposeChanges{}), true},
-		"proposal by a follower":                     {follower, timed(protocol.ProposeChanges{}), false},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := startGroupWithNodes(t, 4, slowElections)
+		leader := g.Leader()
+		own := newIncarnation(1, 5)
+		node := protocol.Handshake{Role: protocol.RoleNode, Name: "n9", Store: 9, Incarnation: own}
+		follower := protocol.Handshake{Role: protocol.RoleFollower, Name: "n9", Store: 9, Incarnation: own}
+		coordinator := protocol.Handshake{Role: protocol.RoleCoordinator, Name: "c9", Store: 9}
+		discover := func(id string) protocol.Message {
+			return protocol.DiscoveryRequest{Self: protocol.CoordinatorIdentity{ID: id, Store: 9}}
+		}
+		drain := protocol.AdminCommand{Action: protocol.DrainNode, Node: "n4", Operation: "drain-1"}
+		recovery := protocol.RecoverPartition{AllowDataLoss: true, Confirmed: true}
+		register := func(id partition.NodeID) protocol.Message {
+			return protocol.Register{Node: partition.Node{ID: id, Store: 9, IncarnationNumber: own.Number, IncarnationID: own.ID, PeerAddr: "n9:1", HTTPAddr: "n9:2", Weight: 100}}
+		}
+		describe := func(sender protocol.Handshake, id string) protocol.Message {
+			sender.Name = id
+			return protocol.SetMetadata{Sender: sender.NodeIncarnation(), Revision: 1}
+		}
+		timed := func(m protocol.Message) protocol.Message {
+			return protocol.TimedRequest{Timeout: coordinatortest.Timeout, Request: protocol.Encode(m)}
+		}
+		forwarded := func(m protocol.Message) protocol.Message {
+			return protocol.ForwardedRequest{Timeout: coordinatortest.Timeout, Request: protocol.Encode(m)}
+		}
+		for name, test := range map[string]struct {
+			sender  protocol.Handshake
+			request protocol.Message
+			allowed bool
+		}{
+			"discovery by a node":                        {node, discover("c9"), false},
+			"discovery by a follower":                    {follower, discover("c9"), false},
+			"discovery by a coordinator":                 {coordinator, discover("c9"), true},
+			"discovery in another's name":                {coordinator, discover("c1"), false},
+			"admin command by a node":                    {node, drain, false},
+			"admin command by a node, with a timeout":    {node, timed(drain), false},
+			"admin command by a follower":                {follower, drain, false},
+			"forwarding by a node":                       {node, forwarded(drain), false},
+			"forwarding by a follower":                   {follower, forwarded(drain), false},
+			"forwarding by a coordinator of no group":    {coordinator, forwarded(drain), false},
+			"recovery by a node":                         {node, timed(recovery), false},
+			"recovery by a follower":                     {follower, recovery, false},
+			"registration by a node":                     {node, timed(register("n9")), true},
+			"registration by a follower":                 {follower, timed(register("n9")), false},
+			"registration of another node":               {node, register("n8"), false},
+			"registration of another node, with timeout": {node, timed(register("n8")), false},
+			"metadata of the node":                       {node, timed(describe(node, "n9")), true},
+			"metadata of another node":                   {node, timed(describe(node, "n4")), false},
+			"metadata by a follower":                     {follower, timed(describe(node, "n9")), false},
+			"proposal by a node":                         {node, timed(protocol.ProposeChanges{}), true},
+			"proposal by a follower":                     {follower, timed(protocol.ProposeChanges{}), false},
+		} {
 			switch m := call(t, g, leader, test.sender, test.request).(type) {
 			case protocol.Reply:
 				if allowed := m.Code != protocol.Invalid; allowed != test.allowed {
-					t.Errorf("got %+v, want it allowed: %v", m, test.allowed)
+					t.Errorf("%s: got %+v, want it allowed: %v", name, m, test.allowed)
 				}
 			case protocol.DiscoveryResponse:
 				if !test.allowed || m.RaftToken == 0 {
-					t.Errorf("got %+v, want it allowed: %v, with a token", m, test.allowed)
+					t.Errorf("%s: got %+v, want it allowed: %v, with a token", name, m, test.allowed)
 				}
 			default:
-				t.Errorf("got %T, want a reply", m)
+				t.Errorf("%s: got %T, want a reply", name, m)
 			}
-		})
-	}
+		}
+	})
 }
 
 // keepalives counts the keepalives that a connection gets.
@@ -105,56 +105,60 @@ func (k *keepalives) Message(_ transport.Conn, body []byte) {
 // can change nothing.
 func TestFollowerCannotFreezeMap(t *testing.T) {
 	t.Parallel()
-	g := startGroupWithNodes(t, 4, slowElections)
-	leader := g.Leader()
-	isFrozen := func() bool {
-		var m struct{ Behind bool }
-		request(t, leader, http.MethodGet, "/v1/recover-map", "", &m)
-		return m.Behind
-	}
-	for _, test := range []struct {
-		role   protocol.Role
-		freeze bool
-	}{{protocol.RoleFollower, false}, {protocol.RoleNode, true}} {
-		follow := func(stamp partition.Stamp) *keepalives {
-			k := &keepalives{}
-			link := g.Host("other").Dial(coordinatortest.PeerAddr(leader.ID()), transport.Options{
-				Handshake: protocol.Handshake{Role: test.role, Name: "n9", Store: 9, Incarnation: numbered(1)}.Encode, Handler: k,
-			})
-			t.Cleanup(func() { _ = link.Close() })
-			coordinatortest.Eventually(t, "a connection", link.Connected)
-			if err := link.Send(protocol.Encode(protocol.Follow{Stamp: stamp})); err != nil {
-				t.Fatal(err)
+	synctest.Test(t, func(t *testing.T) {
+		g := startGroupWithNodes(t, 4, slowElections)
+		leader := g.Leader()
+		isFrozen := func() bool {
+			var m struct{ Behind bool }
+			request(t, leader, http.MethodGet, "/v1/recover-map", "", &m)
+			return m.Behind
+		}
+		for _, test := range []struct {
+			role   protocol.Role
+			freeze bool
+		}{{protocol.RoleFollower, false}, {protocol.RoleNode, true}} {
+			follow := func(stamp partition.Stamp) *keepalives {
+				k := &keepalives{}
+				link := g.Host("other").Dial(coordinatortest.PeerAddr(leader.ID()), transport.Options{
+					Handshake: protocol.Handshake{Role: test.role, Name: "n9", Store: 9, Incarnation: numbered(1)}.Encode, Handler: k,
+				})
+				t.Cleanup(func() { _ = link.Close() })
+				coordinatortest.Eventually(t, "a connection", link.Connected)
+				if err := link.Send(protocol.Encode(protocol.Follow{Stamp: stamp})); err != nil {
+					t.Fatal(err)
+				}
+				return k
 			}
-			return k
+			follow(partition.Stamp{Version: 1 << 40, History: 5})
+			later := follow(partition.Stamp{})
+			coordinatortest.Eventually(t, "the leader to look at the followers' maps, or a frozen map", func() bool { return later.n.Load() > 3 || isFrozen() })
+			if test.freeze {
+				coordinatortest.Eventually(t, "a frozen map", isFrozen)
+			} else if isFrozen() {
+				t.Error("a follower has frozen the map")
+			}
 		}
-		follow(partition.Stamp{Version: 1 << 40, History: 5})
-		later := follow(partition.Stamp{})
-		coordinatortest.Eventually(t, "the leader to look at the followers' maps, or a frozen map", func() bool { return later.n.Load() > 3 || isFrozen() })
-		if test.freeze {
-			coordinatortest.Eventually(t, "a frozen map", isFrozen)
-		} else if isFrozen() {
-			t.Error("a follower has frozen the map")
-		}
-	}
+	})
 }
 
 // A refused caller must not learn the cluster's ID, because it could use that to get in.
 func TestRefusalDoesNotNameCluster(t *testing.T) {
 	t.Parallel()
-	g := startGroupWithNodes(t, 4, slowElections)
-	failed := make(chan error, 100)
-	link := g.Host("other").Dial(coordinatortest.PeerAddr(g.Leader().ID()), transport.Options{
-		Handshake:   protocol.Handshake{Role: protocol.RoleNode, Name: "n9", ClusterID: "guess"}.Encode,
-		OnDialError: func(err error) { failed <- err },
-	})
-	defer link.Close()
-	select {
-	case err := <-failed:
-		if own := g.Leader().Map().ClusterID; own == "" || !strings.Contains(err.Error(), "another cluster") || strings.Contains(err.Error(), own) {
-			t.Errorf("got error %v, want one about another cluster, without %q", err, own)
+	synctest.Test(t, func(t *testing.T) {
+		g := startGroupWithNodes(t, 4, slowElections)
+		failed := make(chan error, 100)
+		link := g.Host("other").Dial(coordinatortest.PeerAddr(g.Leader().ID()), transport.Options{
+			Handshake:   protocol.Handshake{Role: protocol.RoleNode, Name: "n9", ClusterID: "guess"}.Encode,
+			OnDialError: func(err error) { failed <- err },
+		})
+		defer link.Close()
+		select {
+		case err := <-failed:
+			if own := g.Leader().Map().ClusterID; own == "" || !strings.Contains(err.Error(), "another cluster") || strings.Contains(err.Error(), own) {
+				t.Errorf("got error %v, want one about another cluster, without %q", err, own)
+			}
+		case <-time.After(coordinatortest.Timeout):
+			t.Error("the connection was not refused")
 		}
-	case <-time.After(coordinatortest.Timeout):
-		t.Error("the connection was not refused")
-	}
+	})
 }

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -36,10 +37,10 @@ func TestWrongConfiguration(t *testing.T) {
 			c.DataDir = filepath.Join(file, "data")
 		}, []string{"file", "not a directory"}},
 		"the peer address is taken": {func(t *testing.T, c *coordinator.Config) {
-			c.PeerAddr = takenAddr(t)
+			c.PeerAddr = takenAddr(t, c)
 			c.InitialCluster = map[string]string{"c1": c.PeerAddr}
 		}, []string{"listen for peers", "address already in use"}},
-		"the HTTP address is taken": {func(t *testing.T, c *coordinator.Config) { c.HTTPAddr = takenAddr(t) },
+		"the HTTP address is taken": {func(t *testing.T, c *coordinator.Config) { c.HTTPAddr = takenAddr(t, c) },
 			[]string{"listen for HTTP", "address already in use"}},
 		"a metric has the same name": {func(_ *testing.T, c *coordinator.Config) {
 			registry := prometheus.NewRegistry()
@@ -49,110 +50,117 @@ func TestWrongConfiguration(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			right := embedded(t, 1)
-			wrong := right
-			test.spoil(t, &wrong)
-			_, err := coordinator.Start(t.Context(), wrong)
-			if err == nil {
-				t.Fatal("got no error")
-			}
-			for _, part := range test.want {
-				if !strings.Contains(err.Error(), part) {
-					t.Errorf("got error %v, want %q in it", err, part)
+			synctest.Test(t, func(t *testing.T) {
+				right := embedded(t, 1)
+				wrong := right
+				test.spoil(t, &wrong)
+				_, err := coordinator.Start(t.Context(), wrong)
+				if err == nil {
+					t.Fatal("got no error")
 				}
-			}
-			c, err := coordinator.Start(t.Context(), right)
-			if err != nil {
-				t.Fatal(err)
-			}
-			if err := c.Close(context.Background()); err != nil {
-				t.Error(err)
-			}
+				for _, part := range test.want {
+					if !strings.Contains(err.Error(), part) {
+						t.Errorf("got error %v, want %q in it", err, part)
+					}
+				}
+				c, err := coordinator.Start(t.Context(), right)
+				if err != nil {
+					t.Fatal(err)
+				}
+				if err := c.Close(context.Background()); err != nil {
+					t.Error(err)
+				}
+			})
 		})
 	}
 }
 
-// takenAddr returns an address on which the test listens.
-func takenAddr(t *testing.T) string {
+// takenAddr returns an address in the coordinator's network on which the test listens.
+func takenAddr(t *testing.T, c *coordinator.Config) string {
 	t.Helper()
-	c, err := coordinator.Start(t.Context(), embedded(t, 1))
+	l, err := c.ListenHTTP("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = c.Close(context.Background()) })
-	return c.PeerAddr()
+	return l.Addr().String()
 }
 
 // Two coordinators in one process share a registry if their IDs differ. One with the same ID gets an error,
 // and the metrics of the first one stay.
 func TestCoordinatorsShareRegistry(t *testing.T) {
 	t.Parallel()
-	registry := prometheus.NewRegistry()
-	start := func(id string) error {
-		config := embedded(t, 1)
-		config.ID, config.InitialCluster, config.Registerer = id, map[string]string{id: config.PeerAddr}, registry
-		c, err := coordinator.Start(t.Context(), config)
-		if err == nil {
-			t.Cleanup(func() { _ = c.Close(context.Background()) })
+	synctest.Test(t, func(t *testing.T) {
+		registry := prometheus.NewRegistry()
+		start := func(id string) error {
+			config := embedded(t, 1)
+			config.ID, config.InitialCluster, config.Registerer = id, map[string]string{id: config.PeerAddr}, registry
+			c, err := coordinator.Start(t.Context(), config)
+			if err == nil {
+				t.Cleanup(func() { _ = c.Close(context.Background()) })
+			}
+			return err
 		}
-		return err
-	}
-	for id, want := range map[string]bool{"c1": true, "c2": true} {
-		if err := start(id); (err == nil) != want {
-			t.Errorf("%s: got error %v", id, err)
+		for id, want := range map[string]bool{"c1": true, "c2": true} {
+			if err := start(id); (err == nil) != want {
+				t.Errorf("%s: got error %v", id, err)
+			}
 		}
-	}
-	if err := start("c1"); err == nil || !strings.Contains(err.Error(), "Registerer of its own") {
-		t.Errorf("a second c1: got error %v, want one that says what to do", err)
-	}
-	families, err := registry.Gather()
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, f := range families {
-		if f.GetName() == "holdfast_coordinator_map_version" && len(f.GetMetric()) != 2 {
-			t.Errorf("got %d metrics of %s, want one for each coordinator", len(f.GetMetric()), f.GetName())
+		if err := start("c1"); err == nil || !strings.Contains(err.Error(), "Registerer of its own") {
+			t.Errorf("a second c1: got error %v, want one that says what to do", err)
 		}
-	}
+		families, err := registry.Gather()
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, f := range families {
+			if f.GetName() == "holdfast_coordinator_map_version" && len(f.GetMetric()) != 2 {
+				t.Errorf("got %d metrics of %s, want one for each coordinator", len(f.GetMetric()), f.GetName())
+			}
+		}
+	})
 }
 
 // Start returns although the other members never come, and Ready names them.
 func TestMissingMembersAreNamed(t *testing.T) {
 	t.Parallel()
-	config := embedded(t, 3)
-	ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
-	defer cancel()
-	c, err := coordinator.Start(ctx, config)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close(context.Background())
-	if err := c.Ready(); err == nil || !strings.Contains(err.Error(), "missing are [c2 c3]") {
-		t.Errorf("got %v, want an error that names the missing coordinators", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		config := embedded(t, 3)
+		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
+		defer cancel()
+		c, err := coordinator.Start(ctx, config)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close(context.Background())
+		if err := c.Ready(); err == nil || !strings.Contains(err.Error(), "missing are [c2 c3]") {
+			t.Errorf("got %v, want an error that names the missing coordinators", err)
+		}
+	})
 }
 
 // A coordinator with the directory of another cluster stops, and says so.
 func TestDirectoryOfOtherClusterIsRefused(t *testing.T) {
 	t.Parallel()
-	g, other := coordinatortest.New(t, 3), coordinatortest.New(t, 3)
-	for _, group := range []*coordinatortest.Group{g, other} {
-		group.Start()
-		waitSameCluster(t, group)
-		waitSavedSettings(t, group, "c3")
-		group.Stop("c3")
-	}
-	g.Configure = func(c *coordinator.Config) { c.DataDir = other.DataDir("c3") }
-	c, err := g.TryStart("c3")
-	if err != nil {
-		t.Fatal(err)
-	}
-	select {
-	case <-c.Done():
-	case <-time.After(coordinatortest.Timeout):
-		t.Fatalf("the coordinator does not stop; Ready returns %v", c.Ready())
-	}
-	if err := c.Err(); err == nil || !strings.Contains(err.Error(), other.DataDir("c3")) || !strings.Contains(err.Error(), "c1, c2 belong to another one") {
-		t.Errorf("got error %v, want one that names the directory and the other coordinators", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		g, other := coordinatortest.New(t, 3), coordinatortest.New(t, 3)
+		for _, group := range []*coordinatortest.Group{g, other} {
+			group.Start()
+			waitSameCluster(t, group)
+			waitSavedSettings(t, group, "c3")
+			group.Stop("c3")
+		}
+		g.Configure = func(c *coordinator.Config) { c.DataDir = other.DataDir("c3") }
+		c, err := g.TryStart("c3")
+		if err != nil {
+			t.Fatal(err)
+		}
+		select {
+		case <-c.Done():
+		case <-time.After(coordinatortest.Timeout):
+			t.Fatalf("the coordinator does not stop; Ready returns %v", c.Ready())
+		}
+		if err := c.Err(); err == nil || !strings.Contains(err.Error(), other.DataDir("c3")) || !strings.Contains(err.Error(), "c1, c2 belong to another one") {
+			t.Errorf("got error %v, want one that names the directory and the other coordinators", err)
+		}
+	})
 }

@@ -13,6 +13,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator"
@@ -64,33 +65,35 @@ func TestCloseInsideCallback(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			g, nodes := newCluster(t)
-			for _, c := range nodes {
-				copyNothing(c)
-			}
-			var client atomic.Pointer[cluster.Client]
-			closed := make(chan error, 1000)
-			config := config(g, 4)
-			afterJoin := register(&config, func() {
-				if c := client.Load(); c != nil {
-					ctx, cancel := context.WithTimeout(context.Background(), coordinatortest.Timeout)
-					defer cancel()
-					closed <- c.Close(ctx)
+			synctest.Test(t, func(t *testing.T) {
+				g, nodes := newCluster(t)
+				for _, c := range nodes {
+					copyNothing(c)
+				}
+				var client atomic.Pointer[cluster.Client]
+				closed := make(chan error, 1000)
+				config := config(g, 4)
+				afterJoin := register(&config, func() {
+					if c := client.Load(); c != nil {
+						ctx, cancel := context.WithTimeout(context.Background(), coordinatortest.Timeout)
+						defer cancel()
+						closed <- c.Close(ctx)
+					}
+				})
+				joined := join(t, config)
+				client.Store(joined)
+				if afterJoin != nil {
+					afterJoin(joined)
+				}
+				adminRequest(t, g, "/v1/nodes/n1/drain") // for another call of OnMap
+				g.Stop("c1")                             // and of OnCoordinatorStatus
+				if err := <-closed; err != nil {
+					t.Errorf("Close inside the callback: %v", err)
+				}
+				if err := joined.Close(t.Context()); err != nil {
+					t.Errorf("Close outside: %v", err)
 				}
 			})
-			joined := join(t, config)
-			client.Store(joined)
-			if afterJoin != nil {
-				afterJoin(joined)
-			}
-			adminRequest(t, g, "/v1/nodes/n1/drain") // for another call of OnMap
-			g.Stop("c1")                             // and of OnCoordinatorStatus
-			if err := <-closed; err != nil {
-				t.Errorf("Close inside the callback: %v", err)
-			}
-			if err := joined.Close(t.Context()); err != nil {
-				t.Errorf("Close outside: %v", err)
-			}
 		})
 	}
 }
@@ -98,100 +101,106 @@ func TestCloseInsideCallback(t *testing.T) {
 // Hooks that never return are logged and delay no other partition. Close names them.
 func TestHookTimeout(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 3)
-	g.Settings.Partitions = 16
-	g.Start()
-	nodes := []*cluster.Client{join(t, config(g, 1)), join(t, config(g, 2)), join(t, config(g, 3))}
-	waitPlaced(t, nodes...)
-	stopNode(t, nodes[2], nodes[0])
-	var log logBuffer
-	config := configWithNewDisk(g, 3)
-	config.HookTimeout, config.Logger = 100*time.Millisecond, slog.New(slog.NewTextHandler(&log, nil))
-	n3 := join(t, config)
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 3)
+		g.Settings.Partitions = 16
+		g.Start()
+		nodes := []*cluster.Client{join(t, config(g, 1)), join(t, config(g, 2)), join(t, config(g, 3))}
+		waitPlaced(t, nodes...)
+		stopNode(t, nodes[2], nodes[0])
+		var log logBuffer
+		config := configWithNewDisk(g, 3)
+		config.HookTimeout, config.Logger = 100*time.Millisecond, slog.New(slog.NewTextHandler(&log, nil))
+		n3 := join(t, config)
 
-	release := make(chan struct{})
-	var mu sync.Mutex
-	stuck := make(map[partition.ID]bool)
-	blocks := func(id partition.ID) bool {
-		mu.Lock()
-		defer mu.Unlock()
-		if len(stuck) < 8 { // as many hooks as run at the same time
-			stuck[id] = true
+		release := make(chan struct{})
+		var mu sync.Mutex
+		stuck := make(map[partition.ID]bool)
+		blocks := func(id partition.ID) bool {
+			mu.Lock()
+			defer mu.Unlock()
+			if len(stuck) < 8 { // as many hooks as run at the same time
+				stuck[id] = true
+			}
+			return stuck[id]
 		}
-		return stuck[id]
-	}
-	n3.OnPartitionEvent(func(_ context.Context, e cluster.PartitionEvent) error {
-		if blocks(e.Partition) {
-			<-release
+		n3.OnPartitionEvent(func(_ context.Context, e cluster.PartitionEvent) error {
+			if blocks(e.Partition) {
+				<-release
+			}
+			return nil
+		})
+		coordinatortest.Eventually(t, "the other partitions", func() bool { return len(nodes[0].GetPartitionsForNode("n3")) == 8 })
+		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+		defer cancel()
+		err := n3.Close(ctx)
+		if !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("got %v from Close while hooks run, want a timeout", err)
 		}
-		return nil
+		for id := range stuck {
+			if !strings.Contains(fmt.Sprint(err), id.String()) || !log.has("hook="+id.String()+" after=100ms") {
+				t.Errorf("%v is not named by Close (%v) and in the log", id, err)
+			}
+		}
+		close(release)
+		if err := n3.Close(t.Context()); err != nil {
+			t.Error(err)
+		}
 	})
-	coordinatortest.Eventually(t, "the other partitions", func() bool { return len(nodes[0].GetPartitionsForNode("n3")) == 8 })
-	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-	defer cancel()
-	err := n3.Close(ctx)
-	if !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("got %v from Close while hooks run, want a timeout", err)
-	}
-	for id := range stuck {
-		if !strings.Contains(fmt.Sprint(err), id.String()) || !log.has("hook="+id.String()+" after=100ms") {
-			t.Errorf("%v is not named by Close (%v) and in the log", id, err)
-		}
-	}
-	close(release)
-	if err := n3.Close(t.Context()); err != nil {
-		t.Error(err)
-	}
 }
 
 // A hook that ends its goroutine, as t.FailNow does, has failed and is called again.
 func TestHookThatExitsIsRepeated(t *testing.T) {
 	t.Parallel()
-	_, nodes := newCluster(t)
-	var calls atomic.Int32
-	nodes[0].OnNodeJoin(func(*cluster.Node) {
-		if calls.Add(1) == 1 {
-			runtime.Goexit()
-		}
+	synctest.Test(t, func(t *testing.T) {
+		_, nodes := newCluster(t)
+		var calls atomic.Int32
+		nodes[0].OnNodeJoin(func(*cluster.Node) {
+			if calls.Add(1) == 1 {
+				runtime.Goexit()
+			}
+		})
+		coordinatortest.Eventually(t, "all events", func() bool { return calls.Load() == 4 })
 	})
-	coordinatortest.Eventually(t, "all events", func() bool { return calls.Load() == 4 })
 }
 
 // Operators see how far a hook has copied a partition. A hook that reports progress does not
 // time out.
 func TestReportProgress(t *testing.T) {
 	t.Parallel()
-	g, nodes := newCluster(t)
-	for _, c := range nodes {
-		copyNothing(c)
-	}
-	config := config(g, 4)
-	config.HookTimeout = time.Second // a busy machine may stop the hook for some time
-	n4 := join(t, config)
-	seen := make(chan struct{})
-	n4.OnPartitionEvent(func(ctx context.Context, e cluster.PartitionEvent) error {
-		ticks := time.NewTicker(20 * time.Millisecond)
-		defer ticks.Stop()
-		for copied := int64(1); ; copied++ {
-			e.ReportProgress(copied, 1<<40)
-			select {
-			case <-seen:
-				return nil
-			case <-ctx.Done():
-				t.Errorf("the context ended after %d reports: %v", copied, context.Cause(ctx))
-				return nil
-			case <-ticks.C:
-			}
+	synctest.Test(t, func(t *testing.T) {
+		g, nodes := newCluster(t)
+		for _, c := range nodes {
+			copyNothing(c)
 		}
-	})
-	coordinatortest.Eventually(t, "more than a timeout of progress", func() bool {
-		for _, v := range movesSeenBy(t, g.Leader()) {
-			if v.Progress.CopiedBytes > 60 && v.Progress.TotalBytes == 1<<40 {
-				return true
+		config := config(g, 4)
+		config.HookTimeout = time.Second // a busy machine may stop the hook for some time
+		n4 := join(t, config)
+		seen := make(chan struct{})
+		n4.OnPartitionEvent(func(ctx context.Context, e cluster.PartitionEvent) error {
+			ticks := time.NewTicker(20 * time.Millisecond)
+			defer ticks.Stop()
+			for copied := int64(1); ; copied++ {
+				e.ReportProgress(copied, 1<<40)
+				select {
+				case <-seen:
+					return nil
+				case <-ctx.Done():
+					t.Errorf("the context ended after %d reports: %v", copied, context.Cause(ctx))
+					return nil
+				case <-ticks.C:
+				}
 			}
-		}
-		return false
+		})
+		coordinatortest.Eventually(t, "more than a timeout of progress", func() bool {
+			for _, v := range movesSeenBy(t, g.Leader()) {
+				if v.Progress.CopiedBytes > 60 && v.Progress.TotalBytes == 1<<40 {
+					return true
+				}
+			}
+			return false
+		})
+		close(seen)
+		coordinatortest.Eventually(t, "n4 to get its share", func() bool { return len(nodes[0].GetPartitionsForNode("n4")) == 6 })
 	})
-	close(seen)
-	coordinatortest.Eventually(t, "n4 to get its share", func() bool { return len(nodes[0].GetPartitionsForNode("n4")) == 6 })
 }

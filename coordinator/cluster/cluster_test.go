@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
@@ -57,276 +58,291 @@ func waitPlaced(t *testing.T, nodes ...*cluster.Client) {
 
 func TestJoinAndPlacement(t *testing.T) {
 	t.Parallel()
-	_, nodes := newCluster(t)
-	m := nodes[0].Map()
-	if err := m.Validate(); err != nil {
-		t.Error(err)
-	}
-	if len(m.Nodes) != 3 || len(m.Partitions) != 8 {
-		t.Fatalf("got %d nodes and %d partitions, want 3 and 8", len(m.Nodes), len(m.Partitions))
-	}
-	for _, c := range nodes {
-		self, ok := c.Self()
-		if !ok || self.IncarnationNumber != 1 || c.ClusterID() != m.ClusterID {
-			t.Errorf("Self() = %+v, %t, want incarnation 1 in cluster %s", self, ok, m.ClusterID)
+	synctest.Test(t, func(t *testing.T) {
+		_, nodes := newCluster(t)
+		m := nodes[0].Map()
+		if err := m.Validate(); err != nil {
+			t.Error(err)
 		}
-	}
-	p, err := nodes[0].GetPartition("some key")
-	if err != nil || p.ID != p.Number.String() || p.Epoch != 1 {
-		t.Fatalf("GetPartition = %+v, %v, want epoch 1", p, err)
-	}
-	primaries, replicas := 0, 0
-	for _, c := range nodes {
-		if c.IsPrimary(p) {
-			primaries++
+		if len(m.Nodes) != 3 || len(m.Partitions) != 8 {
+			t.Fatalf("got %d nodes and %d partitions, want 3 and 8", len(m.Nodes), len(m.Partitions))
 		}
-		if c.IsReplica(p) {
-			replicas++
+		for _, c := range nodes {
+			self, ok := c.Self()
+			if !ok || self.IncarnationNumber != 1 || c.ClusterID() != m.ClusterID {
+				t.Errorf("Self() = %+v, %t, want incarnation 1 in cluster %s", self, ok, m.ClusterID)
+			}
 		}
-		if n := c.GetPrimary(p); n == nil || n.ID != p.Configuration.Primary {
-			t.Errorf("GetPrimary = %+v, want %s", n, p.Configuration.Primary)
+		p, err := nodes[0].GetPartition("some key")
+		if err != nil || p.ID != p.Number.String() || p.Epoch != 1 {
+			t.Fatalf("GetPartition = %+v, %v, want epoch 1", p, err)
 		}
-		if got := c.GetReplicas(p); len(got) != 2 || slices.ContainsFunc(got, func(n *cluster.Node) bool { return n.ID == p.Configuration.Primary }) {
-			t.Errorf("GetReplicas = %v, want the 2 secondaries", got)
+		primaries, replicas := 0, 0
+		for _, c := range nodes {
+			if c.IsPrimary(p) {
+				primaries++
+			}
+			if c.IsReplica(p) {
+				replicas++
+			}
+			if n := c.GetPrimary(p); n == nil || n.ID != p.Configuration.Primary {
+				t.Errorf("GetPrimary = %+v, want %s", n, p.Configuration.Primary)
+			}
+			if got := c.GetReplicas(p); len(got) != 2 || slices.ContainsFunc(got, func(n *cluster.Node) bool { return n.ID == p.Configuration.Primary }) {
+				t.Errorf("GetReplicas = %v, want the 2 secondaries", got)
+			}
+			if got := c.GetPartitionsForNode("n2"); len(got) != 8 {
+				t.Errorf("n2 has %d partitions, want 8", len(got))
+			}
 		}
-		if got := c.GetPartitionsForNode("n2"); len(got) != 8 {
-			t.Errorf("n2 has %d partitions, want 8", len(got))
+		if primaries != 1 || replicas != 2 {
+			t.Errorf("got %d primaries and %d secondaries, want 1 and 2", primaries, replicas)
 		}
-	}
-	if primaries != 1 || replicas != 2 {
-		t.Errorf("got %d primaries and %d secondaries, want 1 and 2", primaries, replicas)
-	}
+	})
 }
 
 // A failed node is removed from all its partitions in one version of the map. When it
 // returns, it becomes a learner of all of them.
 func TestFailedNodeIsRemovedAndRejoins(t *testing.T) {
 	t.Parallel()
-	g, nodes := newCluster(t)
-	var mu sync.Mutex
-	versions := map[uint64]int{} // number of partitions with n3 in sync, by version
-	f, err := cluster.Follow(t.Context(), cluster.FollowConfig{
-		Coordinators: g.PeerAddrs(), Network: g.Host("follower"), OnMap: func(m *partition.Map) {
-			mu.Lock()
-			defer mu.Unlock()
-			for i := range m.Partitions {
-				if m.Partitions[i].InSync("n3") {
-					versions[m.Version]++
+	synctest.Test(t, func(t *testing.T) {
+		g, nodes := newCluster(t)
+		var mu sync.Mutex
+		versions := map[uint64]int{} // number of partitions with n3 in sync, by version
+		f, err := cluster.Follow(t.Context(), cluster.FollowConfig{
+			Coordinators: g.PeerAddrs(), Network: g.Host("follower"), OnMap: func(m *partition.Map) {
+				mu.Lock()
+				defer mu.Unlock()
+				for i := range m.Partitions {
+					if m.Partitions[i].InSync("n3") {
+						versions[m.Version]++
+					}
 				}
+				versions[m.Version] += 0
+			},
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer f.Close(context.Background())
+		_ = nodes[2].Close(t.Context())
+		begin := time.Now()
+		coordinatortest.Eventually(t, "the removal of n3", func() bool { return len(nodes[0].GetPartitionsForNode("n3")) == 0 })
+		if took := time.Since(begin); took < 500*time.Millisecond {
+			t.Errorf("removed after %v, want at least 500ms", took)
+		}
+		coordinatortest.Eventually(t, "the follower to see the removal", func() bool { return len(f.GetPartitionsForNode("n3")) == 0 })
+		mu.Lock()
+		for version, inSync := range versions {
+			if inSync != 0 && inSync != 8 {
+				t.Errorf("in version %d, n3 is in sync in %d of 8 partitions, want all or none", version, inSync)
 			}
-			versions[m.Version] += 0
-		},
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer f.Close(context.Background())
-	_ = nodes[2].Close(t.Context())
-	begin := time.Now()
-	coordinatortest.Eventually(t, "the removal of n3", func() bool { return len(nodes[0].GetPartitionsForNode("n3")) == 0 })
-	if took := time.Since(begin); took < 500*time.Millisecond {
-		t.Errorf("removed after %v, want at least 500ms", took)
-	}
-	coordinatortest.Eventually(t, "the follower to see the removal", func() bool { return len(f.GetPartitionsForNode("n3")) == 0 })
-	mu.Lock()
-	for version, inSync := range versions {
-		if inSync != 0 && inSync != 8 {
-			t.Errorf("in version %d, n3 is in sync in %d of 8 partitions, want all or none", version, inSync)
 		}
-	}
-	mu.Unlock()
-	m := nodes[0].Map()
-	for i := range m.Partitions {
-		if c := &m.Partitions[i]; c.Primary == "" || c.Primary == "n3" || len(c.Replicas) != 2 || !c.IsLearner("n3") {
-			t.Errorf("got %+v, want a primary, 2 replicas and n3 as a learner", c)
+		mu.Unlock()
+		m := nodes[0].Map()
+		for i := range m.Partitions {
+			if c := &m.Partitions[i]; c.Primary == "" || c.Primary == "n3" || len(c.Replicas) != 2 || !c.IsLearner("n3") {
+				t.Errorf("got %+v, want a primary, 2 replicas and n3 as a learner", c)
+			}
 		}
-	}
-	coordinatortest.Eventually(t, "n3 to be suspected", func() bool { return slices.Contains(nodes[0].Status().Suspected, "n3") })
+		coordinatortest.Eventually(t, "n3 to be suspected", func() bool { return slices.Contains(nodes[0].Status().Suspected, "n3") })
 
-	// n3 returns with its disk. It is in sync once its hooks have run.
-	back := config(g, 3)
-	back.AcceptedIncarnation, back.Incarnation = back.Incarnation, partition.Incarnation{Number: 2, ID: 2}
-	for i := range m.Partitions {
-		c := &m.Partitions[i]
-		back.StoredReplicas = append(back.StoredReplicas, cluster.StoredReplica{Partition: c.ID, Epoch: c.Epoch - 1, Lineage: c.Lineage})
-	}
-	c := join(t, back)
-	calls := make(chan string, 100)
-	c.OnPartitionChange(func(id string, from, to *cluster.Node) {
-		if to.ID != "n3" || from.ID == "n3" {
-			t.Errorf("%s: got a copy from %s to %s, want to n3 from another node", id, from.ID, to.ID)
+		// n3 returns with its disk. It is in sync once its hooks have run.
+		back := config(g, 3)
+		back.AcceptedIncarnation, back.Incarnation = back.Incarnation, partition.Incarnation{Number: 2, ID: 2}
+		for i := range m.Partitions {
+			c := &m.Partitions[i]
+			back.StoredReplicas = append(back.StoredReplicas, cluster.StoredReplica{Partition: c.ID, Epoch: c.Epoch - 1, Lineage: c.Lineage})
 		}
-		calls <- id
+		c := join(t, back)
+		calls := make(chan string, 100)
+		c.OnPartitionChange(func(id string, from, to *cluster.Node) {
+			if to.ID != "n3" || from.ID == "n3" {
+				t.Errorf("%s: got a copy from %s to %s, want to n3 from another node", id, from.ID, to.ID)
+			}
+			calls <- id
+		})
+		coordinatortest.Eventually(t, "n3 to be in sync again", func() bool { return len(nodes[0].GetPartitionsForNode("n3")) == 8 })
+		if len(calls) < 8 {
+			t.Errorf("got %d hook calls, want one for each of 8 partitions", len(calls))
+		}
 	})
-	coordinatortest.Eventually(t, "n3 to be in sync again", func() bool { return len(nodes[0].GetPartitionsForNode("n3")) == 8 })
-	if len(calls) < 8 {
-		t.Errorf("got %d hook calls, want one for each of 8 partitions", len(calls))
-	}
 }
 
 func TestFailedHookIsRetried(t *testing.T) {
 	t.Parallel()
-	g, nodes := newCluster(t)
-	_ = nodes[2].Close(t.Context())
-	coordinatortest.Eventually(t, "the removal of n3", func() bool { return len(nodes[0].GetPartitionsForNode("n3")) == 0 })
+	synctest.Test(t, func(t *testing.T) {
+		g, nodes := newCluster(t)
+		_ = nodes[2].Close(t.Context())
+		coordinatortest.Eventually(t, "the removal of n3", func() bool { return len(nodes[0].GetPartitionsForNode("n3")) == 0 })
 
-	wiped := config(g, 3)
-	wiped.Store = 999 // an empty disk
-	c := join(t, wiped)
-	var mu sync.Mutex
-	calls, running := map[partition.ID]int{}, map[partition.ID]bool{}
-	c.OnPartitionEvent(func(ctx context.Context, e cluster.PartitionEvent) error {
-		mu.Lock()
-		if running[e.Partition] {
-			t.Errorf("two concurrent calls for %v", e.Partition)
-		}
-		running[e.Partition] = true
-		calls[e.Partition]++
-		n := calls[e.Partition]
-		mu.Unlock()
-		defer func() {
+		wiped := config(g, 3)
+		wiped.Store = 999 // an empty disk
+		c := join(t, wiped)
+		var mu sync.Mutex
+		calls, running := map[partition.ID]int{}, map[partition.ID]bool{}
+		c.OnPartitionEvent(func(ctx context.Context, e cluster.PartitionEvent) error {
 			mu.Lock()
-			running[e.Partition] = false
+			if running[e.Partition] {
+				t.Errorf("two concurrent calls for %v", e.Partition)
+			}
+			running[e.Partition] = true
+			calls[e.Partition]++
+			n := calls[e.Partition]
 			mu.Unlock()
-		}()
-		if p, err := c.GetPartitionByID(e.Partition); err != nil || c.IsReplica(p) {
-			t.Errorf("%v: the node is a replica before its hook returned nil", e.Partition)
+			defer func() {
+				mu.Lock()
+				running[e.Partition] = false
+				mu.Unlock()
+			}()
+			if p, err := c.GetPartitionByID(e.Partition); err != nil || c.IsReplica(p) {
+				t.Errorf("%v: the node is a replica before its hook returned nil", e.Partition)
+			}
+			switch n {
+			case 1:
+				return errors.New("first call")
+			case 2:
+				panic("second call")
+			}
+			return nil
+		})
+		coordinatortest.Eventually(t, "n3 to be in sync again", func() bool { return len(nodes[0].GetPartitionsForNode("n3")) == 8 })
+		mu.Lock()
+		defer mu.Unlock()
+		for id, n := range calls {
+			if n < 3 {
+				t.Errorf("%v: got %d calls, want at least 3", id, n)
+			}
 		}
-		switch n {
-		case 1:
-			return errors.New("first call")
-		case 2:
-			panic("second call")
-		}
-		return nil
 	})
-	coordinatortest.Eventually(t, "n3 to be in sync again", func() bool { return len(nodes[0].GetPartitionsForNode("n3")) == 8 })
-	mu.Lock()
-	defer mu.Unlock()
-	for id, n := range calls {
-		if n < 3 {
-			t.Errorf("%v: got %d calls, want at least 3", id, n)
-		}
-	}
 }
 
 func TestMapSurvivesCoordinatorOutage(t *testing.T) {
 	t.Parallel()
-	g, nodes := newCluster(t)
-	before := nodes[0].Map()
-	g.Stop(g.IDs...)
-	coordinatortest.Eventually(t, "the client to notice", func() bool { return nodes[0].Status().Leader == "" })
-	if p, err := nodes[0].GetPartition("key"); err != nil || nodes[0].GetPrimary(p) == nil || nodes[0].Map() != before {
-		t.Errorf("got %v and another map, want the last one", err)
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
-	defer cancel()
-	if err := nodes[0].WaitMap(ctx, before.Version); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("WaitMap = %v, want DeadlineExceeded", err)
-	}
-	g.Start("c1", "c2")
-	cur, _ := before.Partition(0)
-	change := partition.Change{Partition: 0, Epoch: cur.Epoch, Primary: cur.Primary, Replicas: cur.Replicas, Proposer: cur.Primary}
-	coordinatortest.Eventually(t, "a new epoch", func() bool {
-		nodes[0].Propose(change) // repeating a change is harmless
-		now, _ := nodes[0].Map().Partition(0)
-		return now.Epoch == cur.Epoch+1
+	synctest.Test(t, func(t *testing.T) {
+		g, nodes := newCluster(t)
+		before := nodes[0].Map()
+		g.Stop(g.IDs...)
+		coordinatortest.Eventually(t, "the client to notice", func() bool { return nodes[0].Status().Leader == "" })
+		if p, err := nodes[0].GetPartition("key"); err != nil || nodes[0].GetPrimary(p) == nil || nodes[0].Map() != before {
+			t.Errorf("got %v and another map, want the last one", err)
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+		defer cancel()
+		if err := nodes[0].WaitMap(ctx, before.Version); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("WaitMap = %v, want DeadlineExceeded", err)
+		}
+		g.Start("c1", "c2")
+		cur, _ := before.Partition(0)
+		change := partition.Change{Partition: 0, Epoch: cur.Epoch, Primary: cur.Primary, Replicas: cur.Replicas, Proposer: cur.Primary}
+		coordinatortest.Eventually(t, "a new epoch", func() bool {
+			nodes[0].Propose(change) // repeating a change is harmless
+			now, _ := nodes[0].Map().Partition(0)
+			return now.Epoch == cur.Epoch+1
+		})
 	})
 }
 
 func TestStreamSwitchesCoordinator(t *testing.T) {
 	t.Parallel()
-	g, nodes := newCluster(t)
-	// n1 receives nothing from the two coordinators that do not lead.
-	leader := g.Leader().ID()
-	for _, id := range g.IDs {
-		if id != leader {
-			g.Network.Cut(id, "n1")
+	synctest.Test(t, func(t *testing.T) {
+		g, nodes := newCluster(t)
+		// n1 receives nothing from the two coordinators that do not lead.
+		leader := g.Leader().ID()
+		for _, id := range g.IDs {
+			if id != leader {
+				g.Network.Cut(id, "n1")
+			}
 		}
-	}
-	changed := func() partition.Epoch { c, _ := nodes[0].Map().Partition(3); return c.Epoch }
-	want := changed() + 1
-	coordinatortest.Eventually(t, "n1 to see a change that n2 proposed", func() bool {
-		cur, _ := nodes[1].Map().Partition(3)
-		if cur.Epoch < want {
-			nodes[1].Propose(partition.Change{Partition: 3, Epoch: cur.Epoch, Primary: cur.Primary, Replicas: cur.Replicas})
-		}
-		return changed() >= want
+		changed := func() partition.Epoch { c, _ := nodes[0].Map().Partition(3); return c.Epoch }
+		want := changed() + 1
+		coordinatortest.Eventually(t, "n1 to see a change that n2 proposed", func() bool {
+			cur, _ := nodes[1].Map().Partition(3)
+			if cur.Epoch < want {
+				nodes[1].Propose(partition.Change{Partition: 3, Epoch: cur.Epoch, Primary: cur.Primary, Replicas: cur.Replicas})
+			}
+			return changed() >= want
+		})
 	})
 }
 
 func TestJoinRefused(t *testing.T) {
 	t.Parallel()
-	g, _ := newCluster(t)
-	for name, test := range map[string]struct {
-		change func(*cluster.Config)
-		want   string
-	}{
-		"other application": {func(c *cluster.Config) { c.Application = "other" }, `"holdfast"`},
-		"other cluster":     {func(c *cluster.Config) { c.ClusterID = "0123" }, "cluster 0123"},
-		"ID of another node": {func(c *cluster.Config) {
-			c.NodeID, c.Store = "n2", 77
-		}, "at its known address"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g, _ := newCluster(t)
+		for name, test := range map[string]struct {
+			change func(*cluster.Config)
+			want   string
+		}{
+			"other application": {func(c *cluster.Config) { c.Application = "other" }, `"holdfast"`},
+			"other cluster":     {func(c *cluster.Config) { c.ClusterID = "0123" }, "cluster 0123"},
+			"ID of another node": {func(c *cluster.Config) {
+				c.NodeID, c.Store = "n2", 77
+			}, "at its known address"},
+		} {
 			c := config(g, 9)
 			test.change(&c)
 			_, err := cluster.Join(t.Context(), c)
 			var refused *cluster.RefusedError
 			if !errors.As(err, &refused) || !strings.Contains(err.Error(), test.want) {
-				t.Errorf("got %v, want a RefusedError with %q", err, test.want)
+				t.Errorf("%s: got %v, want a RefusedError with %q", name, err, test.want)
 			}
-		})
-	}
+		}
+	})
 }
 
 func TestFollowRefusesOtherApplication(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 1)
-	g.Settings = partition.Settings{Partitions: 4, ReplicationFactor: 1}
-	g.Start()
-	g.Leader()
-	_, err := cluster.Follow(t.Context(), cluster.FollowConfig{Coordinators: g.PeerAddrs(), Application: "other", Network: g.Host("follower")})
-	var refused *cluster.RefusedError
-	if !errors.As(err, &refused) {
-		t.Errorf("got %v, want a RefusedError", err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 1)
+		g.Settings = partition.Settings{Partitions: 4, ReplicationFactor: 1}
+		g.Start()
+		g.Leader()
+		_, err := cluster.Follow(t.Context(), cluster.FollowConfig{Coordinators: g.PeerAddrs(), Application: "other", Network: g.Host("follower")})
+		var refused *cluster.RefusedError
+		if !errors.As(err, &refused) {
+			t.Errorf("got %v, want a RefusedError", err)
+		}
+	})
 }
 
 func TestJoinErrors(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 3)
-	g.Start("c1")
-	ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
-	defer cancel()
-	_, err := cluster.Join(ctx, config(g, 1))
-	if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "c2:7081") {
-		t.Errorf("got %v, want DeadlineExceeded with the address of c2", err)
-	}
-	for _, bad := range []cluster.Config{
-		{}, {NodeID: "n"}, {NodeID: "n", Coordinators: []string{"nonsense"}},
-		{NodeID: "n", Coordinators: []string{"a:1"}, Store: 5},
-	} {
-		if _, err := cluster.Join(t.Context(), bad); err == nil {
-			t.Errorf("Join accepted %+v", bad)
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 3)
+		g.Start("c1")
+		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
+		defer cancel()
+		_, err := cluster.Join(ctx, config(g, 1))
+		if !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "c2:7081") {
+			t.Errorf("got %v, want DeadlineExceeded with the address of c2", err)
 		}
-	}
-	if _, err := cluster.Follow(t.Context(), cluster.FollowConfig{}); err == nil {
-		t.Error("Follow accepted a configuration without coordinators")
-	}
+		for _, bad := range []cluster.Config{
+			{}, {NodeID: "n"}, {NodeID: "n", Coordinators: []string{"nonsense"}},
+			{NodeID: "n", Coordinators: []string{"a:1"}, Store: 5},
+		} {
+			if _, err := cluster.Join(t.Context(), bad); err == nil {
+				t.Errorf("Join accepted %+v", bad)
+			}
+		}
+		if _, err := cluster.Follow(t.Context(), cluster.FollowConfig{}); err == nil {
+			t.Error("Follow accepted a configuration without coordinators")
+		}
+	})
 }
 
 func TestLookupsBeforePlacement(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 1)
-	g.Settings = partition.Settings{Partitions: 4, ReplicationFactor: 1, ExpectNodes: 2}
-	g.Start()
-	c := join(t, config(g, 1))
-	if _, err := c.GetPartition("key"); !errors.Is(err, cluster.ErrNotPlaced) || !strings.Contains(err.Error(), "1 of 2") {
-		t.Errorf("got %v, want ErrNotPlaced with the number of nodes", err)
-	}
-	if c.GetPrimary(nil) != nil || c.IsPrimary(nil) || c.IsReplica(nil) || c.GetReplicas(nil) != nil {
-		t.Error("got results for a nil partition, want none")
-	}
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 1)
+		g.Settings = partition.Settings{Partitions: 4, ReplicationFactor: 1, ExpectNodes: 2}
+		g.Start()
+		c := join(t, config(g, 1))
+		if _, err := c.GetPartition("key"); !errors.Is(err, cluster.ErrNotPlaced) || !strings.Contains(err.Error(), "1 of 2") {
+			t.Errorf("got %v, want ErrNotPlaced with the number of nodes", err)
+		}
+		if c.GetPrimary(nil) != nil || c.IsPrimary(nil) || c.IsReplica(nil) || c.GetReplicas(nil) != nil {
+			t.Error("got results for a nil partition, want none")
+		}
+	})
 }

@@ -9,6 +9,7 @@ import (
 	"net"
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/bootclock"
 	"github.com/holdfast-io/holdfast/coordinator/liveness"
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/partition"
@@ -152,6 +153,9 @@ type Config struct {
 	Insecure     bool
 	Network      transport.Network // default transport.TCP()
 	Logger       *slog.Logger      // default: nothing is logged
+	// Clock reads the steady clock of leases. It never goes back, and never returns 0. Default: one that
+	// also runs while the machine sleeps. Only tests set another one.
+	Clock func() time.Duration
 
 	startsEmpty bool // Store was zero
 }
@@ -243,6 +247,9 @@ func (c Config) withDefaults() Config {
 	}
 	if c.Network == nil {
 		c.Network = transport.TCP()
+	}
+	if c.Clock == nil {
+		c.Clock = bootclock.Now
 	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)

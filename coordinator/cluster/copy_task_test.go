@@ -8,6 +8,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
@@ -34,87 +36,94 @@ func (l *logBuffer) has(text string) bool {
 
 func TestNothingToCopyIsPromotedWithoutHook(t *testing.T) {
 	t.Parallel()
-	g, nodes := newCluster(t)
-	stopNode(t, nodes[2], nodes[0])
-	var log logBuffer
-	c := configWithNewDisk(g, 3)
-	c.NothingToCopy, c.Logger = true, slog.New(slog.NewTextHandler(&log, nil))
-	join(t, c)
-	coordinatortest.Eventually(t, "n3 to be in sync", func() bool { return len(nodes[0].GetPartitionsForNode("n3")) == 8 })
-	if !log.has("nothing to copy") {
-		t.Error("got no log line about Config.NothingToCopy")
-	}
+	synctest.Test(t, func(t *testing.T) {
+		g, nodes := newCluster(t)
+		stopNode(t, nodes[2], nodes[0])
+		var log logBuffer
+		c := configWithNewDisk(g, 3)
+		c.NothingToCopy, c.Logger = true, slog.New(slog.NewTextHandler(&log, nil))
+		join(t, c)
+		coordinatortest.Eventually(t, "n3 to be in sync", func() bool { return len(nodes[0].GetPartitionsForNode("n3")) == 8 })
+		if !log.has("nothing to copy") {
+			t.Error("got no log line about Config.NothingToCopy")
+		}
+	})
 }
 
 // A program may register its first hook late. Until then, its node stays a learner, and the
 // client logs a warning. The node cannot promote itself.
 func TestLearnerWithoutHooksIsNotPromoted(t *testing.T) {
 	t.Parallel()
-	g, nodes := newCluster(t)
-	stopNode(t, nodes[2], nodes[0])
-	var log logBuffer
-	c := configWithNewDisk(g, 3)
-	c.Logger = slog.New(slog.NewTextHandler(&log, nil))
-	n3 := join(t, c)
-	coordinatortest.Eventually(t, "the warning", func() bool {
-		for i := range n3.Map().Partitions { // the coordinators must ignore a proposal in the primary's name
-			p := &n3.Map().Partitions[i]
-			self, _ := n3.Self()
-			n3.Propose(partition.Change{
-				Partition: p.ID, Epoch: p.Epoch, Primary: p.Primary, Proposer: p.Primary, Reason: "test",
-				Replicas: append(slices.Clone(p.Replicas), partition.Replica{Node: "n3", Store: n3.Store()}),
-				Promoted: []partition.Promoted{{Node: "n3", Incarnation: self.Incarnation()}},
-			})
+	synctest.Test(t, func(t *testing.T) {
+		g, nodes := newCluster(t)
+		stopNode(t, nodes[2], nodes[0])
+		var log logBuffer
+		c := configWithNewDisk(g, 3)
+		c.Logger = slog.New(slog.NewTextHandler(&log, nil))
+		n3 := join(t, c)
+		coordinatortest.Eventually(t, "the warning", func() bool {
+			for i := range n3.Map().Partitions { // the coordinators must ignore a proposal in the primary's name
+				p := &n3.Map().Partitions[i]
+				self, _ := n3.Self()
+				n3.Propose(partition.Change{
+					Partition: p.ID, Epoch: p.Epoch, Primary: p.Primary, Proposer: p.Primary, Reason: "test",
+					Replicas: append(slices.Clone(p.Replicas), partition.Replica{Node: "n3", Store: n3.Store()}),
+					Promoted: []partition.Promoted{{Node: "n3", Incarnation: self.Incarnation()}},
+				})
+			}
+			time.Sleep(100 * time.Millisecond) //nolint:forbidigo // virtual time; each round of proposals costs a write of Raft's log
+			return log.has("stays a learner")
+		})
+		if got := len(nodes[0].GetPartitionsForNode("n3")); got != 0 {
+			t.Errorf("n3 is in sync in %d partitions without a copy, want 0", got)
 		}
-		return log.has("stays a learner")
+		copyNothing(n3)
+		coordinatortest.Eventually(t, "n3 to be in sync", func() bool { return len(nodes[0].GetPartitionsForNode("n3")) == 8 })
 	})
-	if got := len(nodes[0].GetPartitionsForNode("n3")); got != 0 {
-		t.Errorf("n3 is in sync in %d partitions without a copy, want 0", got)
-	}
-	copyNothing(n3)
-	coordinatortest.Eventually(t, "n3 to be in sync", func() bool { return len(nodes[0].GetPartitionsForNode("n3")) == 8 })
 }
 
 // If the primary changes during a copy, the hook is called again to copy from the new
 // primary. The new copy has a higher sequence.
 func TestCopyRestartsWithNewPrimary(t *testing.T) {
 	t.Parallel()
-	g, nodes := newCluster(t)
-	for _, c := range nodes[:2] {
-		copyNothing(c)
-	}
-	stopNode(t, nodes[2], nodes[0])
-	n3 := join(t, configWithNewDisk(g, 3))
-	p, err := nodes[0].GetPartition("k")
-	if err != nil {
-		t.Fatal(err)
-	}
-	calls := make(chan cluster.PartitionEvent, 100)
-	n3.OnPartitionEvent(func(ctx context.Context, e cluster.PartitionEvent) error {
-		if e.Partition != p.Number {
-			return nil
+	synctest.Test(t, func(t *testing.T) {
+		g, nodes := newCluster(t)
+		for _, c := range nodes[:2] {
+			copyNothing(c)
 		}
-		calls <- e
-		<-ctx.Done()
-		return nil // must not count for the next copy
+		stopNode(t, nodes[2], nodes[0])
+		n3 := join(t, configWithNewDisk(g, 3))
+		p, err := nodes[0].GetPartition("k")
+		if err != nil {
+			t.Fatal(err)
+		}
+		calls := make(chan cluster.PartitionEvent, 100)
+		n3.OnPartitionEvent(func(ctx context.Context, e cluster.PartitionEvent) error {
+			if e.Partition != p.Number {
+				return nil
+			}
+			calls <- e
+			<-ctx.Done()
+			return nil // must not count for the next copy
+		})
+		first := <-calls
+		old := primaryOf(t, nodes[:2], p.Number)
+		now, err := old.GetPartitionByID(p.Number)
+		if err != nil {
+			t.Fatal(err)
+		}
+		change := withPrimary(now, old.GetReplicas(now)[0].ID)
+		coordinatortest.Eventually(t, "the new primary", func() bool {
+			old.Propose(change)
+			later, err := old.GetPartitionByID(p.Number)
+			return err == nil && later.Epoch > now.Epoch
+		})
+		second := <-calls
+		if second.CopyFrom.ID == first.CopyFrom.ID || second.Sequence <= first.Sequence || second.Epoch <= first.Epoch {
+			t.Errorf("got copy %d from %s, then %d from %s, want a higher one from the new primary", first.Sequence, first.CopyFrom.ID, second.Sequence, second.CopyFrom.ID)
+		}
+		if later, err := nodes[0].GetPartitionByID(p.Number); err != nil || slices.Contains(names(nodes[0].GetReplicas(later)), "n3") {
+			t.Errorf("n3 is in sync without a copy, or %v", err)
+		}
 	})
-	first := <-calls
-	old := primaryOf(t, nodes[:2], p.Number)
-	now, err := old.GetPartitionByID(p.Number)
-	if err != nil {
-		t.Fatal(err)
-	}
-	change := withPrimary(now, old.GetReplicas(now)[0].ID)
-	coordinatortest.Eventually(t, "the new primary", func() bool {
-		old.Propose(change)
-		later, err := old.GetPartitionByID(p.Number)
-		return err == nil && later.Epoch > now.Epoch
-	})
-	second := <-calls
-	if second.CopyFrom.ID == first.CopyFrom.ID || second.Sequence <= first.Sequence || second.Epoch <= first.Epoch {
-		t.Errorf("got copy %d from %s, then %d from %s, want a higher one from the new primary", first.Sequence, first.CopyFrom.ID, second.Sequence, second.CopyFrom.ID)
-	}
-	if later, err := nodes[0].GetPartitionByID(p.Number); err != nil || slices.Contains(names(nodes[0].GetReplicas(later)), "n3") {
-		t.Errorf("n3 is in sync without a copy, or %v", err)
-	}
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
@@ -68,54 +69,56 @@ func TestSecondProcessWithSameIDFencesFirst(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			g := coordinatortest.New(t, 3)
-			g.Start()
-			var refusals refusalLog
-			one := config(g, 1)
-			refusals.watch(&one)
-			nodes := []*cluster.Client{join(t, one), join(t, config(g, 2)), join(t, config(g, 3))}
-			waitPlaced(t, nodes...)
-			first := nodes[0]
-			partitions := first.GetPartitionsForNode("n1")
-			if p, r := countOwned(first, partitions); p+r == 0 {
-				t.Fatal("the first program has no partitions")
-			}
-
-			two := config(g, 1) // the same addresses
-			second(&two)
-			refusedWhileHeard(t, two)
-			two.Network = g.Host("n1b")
-			cutOff(t, g, nodes[1], "n1")
-			accepted := join(t, two)
-			g.Heal()
-
-			coordinatortest.Eventually(t, "the refusal of the first program", func() bool { _, last := refusals.result(); return last != nil })
-			events, last := refusals.result()
-			if events != "fenced refused" || last.Temporary || last.Removed || last.Reason == "" {
-				t.Errorf("got calls %q and %+v, want fenced before refused", events, last)
-			}
-			for name, err := range map[string]error{
-				"GetPartition":     errorOf(first.GetPartition("key")),
-				"GetPartitionByID": errorOf(first.GetPartitionByID(0)),
-				"Err":              first.Err(),
-				"Fenced":           first.Fenced(),
-			} {
-				var refused *cluster.RefusedError
-				if !errors.Is(err, cluster.ErrFenced) || !errors.As(err, &refused) {
-					t.Errorf("%s: got %v, want ErrFenced and a RefusedError", name, err)
+			synctest.Test(t, func(t *testing.T) {
+				g := coordinatortest.New(t, 3)
+				g.Start()
+				var refusals refusalLog
+				one := config(g, 1)
+				refusals.watch(&one)
+				nodes := []*cluster.Client{join(t, one), join(t, config(g, 2)), join(t, config(g, 3))}
+				waitPlaced(t, nodes...)
+				first := nodes[0]
+				partitions := first.GetPartitionsForNode("n1")
+				if p, r := countOwned(first, partitions); p+r == 0 {
+					t.Fatal("the first program has no partitions")
 				}
-			}
-			if p, r := countOwned(first, partitions); p+r > 0 || len(first.GetPartitionsForNode("n1")) > 0 {
-				t.Errorf("the fenced program is primary of %d and secondary of %d partitions, want 0", p, r)
-			}
-			if _, err := accepted.GetPartition("key"); err != nil || accepted.Err() != nil {
-				t.Errorf("accepted program: got %v and Err() = %v, want nil", err, accepted.Err())
-			}
-			// The fenced program must not register again.
-			m := accepted.Map()
-			if n, _ := m.Node("n1"); n.Store != accepted.Store() {
-				t.Errorf("the map has %+v, want store %v", n, accepted.Store())
-			}
+
+				two := config(g, 1) // the same addresses
+				second(&two)
+				refusedWhileHeard(t, two)
+				two.Network = g.Host("n1b")
+				cutOff(t, g, nodes[1], "n1")
+				accepted := join(t, two)
+				g.Heal()
+
+				coordinatortest.Eventually(t, "the refusal of the first program", func() bool { _, last := refusals.result(); return last != nil })
+				events, last := refusals.result()
+				if events != "fenced refused" || last.Temporary || last.Removed || last.Reason == "" {
+					t.Errorf("got calls %q and %+v, want fenced before refused", events, last)
+				}
+				for name, err := range map[string]error{
+					"GetPartition":     errorOf(first.GetPartition("key")),
+					"GetPartitionByID": errorOf(first.GetPartitionByID(0)),
+					"Err":              first.Err(),
+					"Fenced":           first.Fenced(),
+				} {
+					var refused *cluster.RefusedError
+					if !errors.Is(err, cluster.ErrFenced) || !errors.As(err, &refused) {
+						t.Errorf("%s: got %v, want ErrFenced and a RefusedError", name, err)
+					}
+				}
+				if p, r := countOwned(first, partitions); p+r > 0 || len(first.GetPartitionsForNode("n1")) > 0 {
+					t.Errorf("the fenced program is primary of %d and secondary of %d partitions, want 0", p, r)
+				}
+				if _, err := accepted.GetPartition("key"); err != nil || accepted.Err() != nil {
+					t.Errorf("accepted program: got %v and Err() = %v, want nil", err, accepted.Err())
+				}
+				// The fenced program must not register again.
+				m := accepted.Map()
+				if n, _ := m.Node("n1"); n.Store != accepted.Store() {
+					t.Errorf("the map has %+v, want store %v", n, accepted.Store())
+				}
+			})
 		})
 	}
 }
@@ -148,101 +151,107 @@ func errorOf[A any](_ A, err error) error { return err }
 // OnFenced must run before any lookup can return the map that names the other incarnation.
 func TestFencedBeforeMapIsPublished(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 1)
-	g.Settings = partition.Settings{Partitions: 4, ReplicationFactor: 1}
-	g.Start()
-	var first *cluster.Client
-	var ready sync.WaitGroup
-	ready.Add(1)
-	seen := make(chan uint64, 1)
-	one := config(g, 1)
-	one.OnFenced = func(error) {
-		ready.Wait()
-		n, _ := first.Self()
-		seen <- n.IncarnationNumber
-	}
-	first = join(t, one)
-	ready.Done()
-	waitPlaced(t, first)
-	two := config(g, 1)
-	two.AcceptedIncarnation, two.Incarnation = two.Incarnation, partition.Incarnation{Number: 2, ID: 77}
-	two.Network = g.Host("n1b")
-	ctx, cancel := context.WithTimeout(t.Context(), coordinatortest.Timeout)
-	defer cancel()
-	follower, err := cluster.Follow(ctx, cluster.FollowConfig{Coordinators: g.PeerAddrs(), Network: g.Host("f")})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer follower.Close(context.Background())
-	cutOff(t, g, follower, "n1")
-	join(t, two)
-	g.Heal()
-	if got := <-seen; got != 1 {
-		t.Errorf("OnFenced saw incarnation %d in the map, want 1", got)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 1)
+		g.Settings = partition.Settings{Partitions: 4, ReplicationFactor: 1}
+		g.Start()
+		var first *cluster.Client
+		var ready sync.WaitGroup
+		ready.Add(1)
+		seen := make(chan uint64, 1)
+		one := config(g, 1)
+		one.OnFenced = func(error) {
+			ready.Wait()
+			n, _ := first.Self()
+			seen <- n.IncarnationNumber
+		}
+		first = join(t, one)
+		ready.Done()
+		waitPlaced(t, first)
+		two := config(g, 1)
+		two.AcceptedIncarnation, two.Incarnation = two.Incarnation, partition.Incarnation{Number: 2, ID: 77}
+		two.Network = g.Host("n1b")
+		ctx, cancel := context.WithTimeout(t.Context(), coordinatortest.Timeout)
+		defer cancel()
+		follower, err := cluster.Follow(ctx, cluster.FollowConfig{Coordinators: g.PeerAddrs(), Network: g.Host("f")})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer follower.Close(context.Background())
+		cutOff(t, g, follower, "n1")
+		join(t, two)
+		g.Heal()
+		if got := <-seen; got != 1 {
+			t.Errorf("OnFenced saw incarnation %d in the map, want 1", got)
+		}
+	})
 }
 
 // A temporary refusal does not end Join. It waits until the condition has ended.
 func TestJoinWaitsForUsedAddress(t *testing.T) {
 	t.Parallel()
-	g, nodes := newCluster(t)
-	first := nodes[0]
-	two := config(g, 9)
-	two.PeerAddr = "n1:7071"
-	waits := make(chan *cluster.RefusedError, 1)
-	two.OnRefused = func(err *cluster.RefusedError) {
+	synctest.Test(t, func(t *testing.T) {
+		g, nodes := newCluster(t)
+		first := nodes[0]
+		two := config(g, 9)
+		two.PeerAddr = "n1:7071"
+		waits := make(chan *cluster.RefusedError, 1)
+		two.OnRefused = func(err *cluster.RefusedError) {
+			select {
+			case waits <- err:
+			default:
+			}
+		}
+		joined := make(chan error, 1)
+		go func() {
+			c, err := cluster.Join(t.Context(), two)
+			if err == nil {
+				err = c.Close(t.Context())
+			}
+			joined <- err
+		}()
+		var err *cluster.RefusedError
+		coordinatortest.Eventually(t, "the temporary refusal", func() bool {
+			select {
+			case err = <-waits:
+				return true
+			default:
+				return false
+			}
+		})
+		if !err.Temporary || errors.Is(err, cluster.ErrFenced) || !strings.Contains(err.Error(), "n1:7071") {
+			t.Errorf("got %v, want a temporary refusal with the address", err)
+		}
 		select {
-		case waits <- err:
+		case err := <-joined:
+			t.Fatalf("Join returned %v, want it to wait", err)
 		default:
 		}
-	}
-	joined := make(chan error, 1)
-	go func() {
-		c, err := cluster.Join(t.Context(), two)
-		if err == nil {
-			err = c.Close(t.Context())
+		if err := first.Close(t.Context()); err != nil {
+			t.Fatal(err)
 		}
-		joined <- err
-	}()
-	var err *cluster.RefusedError
-	coordinatortest.Eventually(t, "the temporary refusal", func() bool {
-		select {
-		case err = <-waits:
-			return true
-		default:
-			return false
+		if err := <-joined; err != nil {
+			t.Error(err)
 		}
 	})
-	if !err.Temporary || errors.Is(err, cluster.ErrFenced) || !strings.Contains(err.Error(), "n1:7071") {
-		t.Errorf("got %v, want a temporary refusal with the address", err)
-	}
-	select {
-	case err := <-joined:
-		t.Fatalf("Join returned %v, want it to wait", err)
-	default:
-	}
-	if err := first.Close(t.Context()); err != nil {
-		t.Fatal(err)
-	}
-	if err := <-joined; err != nil {
-		t.Error(err)
-	}
 }
 
 // A program that is refused for good must not act as the node, even if it was never
 // accepted.
 func TestRefusedProgramIsFenced(t *testing.T) {
 	t.Parallel()
-	g, _ := newCluster(t)
-	var refusals refusalLog
-	c := config(g, 9)
-	c.NodeID, c.Store = "n2", 77
-	refusals.watch(&c)
-	_, err := cluster.Join(t.Context(), c)
-	if !errors.Is(err, cluster.ErrFenced) {
-		t.Errorf("got %v, want ErrFenced", err)
-	}
-	if events, last := refusals.result(); events != "fenced refused" || last.Temporary {
-		t.Errorf("got calls %q and %+v, want fenced before refused", events, last)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		g, _ := newCluster(t)
+		var refusals refusalLog
+		c := config(g, 9)
+		c.NodeID, c.Store = "n2", 77
+		refusals.watch(&c)
+		_, err := cluster.Join(t.Context(), c)
+		if !errors.Is(err, cluster.ErrFenced) {
+			t.Errorf("got %v, want ErrFenced", err)
+		}
+		if events, last := refusals.result(); events != "fenced refused" || last.Temporary {
+			t.Errorf("got calls %q and %+v, want fenced before refused", events, last)
+		}
+	})
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
@@ -32,38 +33,40 @@ func TestHooksMayCallEveryMethod(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			g := coordinatortest.New(t, 1)
-			g.Settings = partition.Settings{Partitions: 1, ReplicationFactor: 1}
-			g.Start()
-			c := config(g, 1)
-			c.NothingToCopy, c.ReleaseTimeout = true, time.Second
-			client := join(t, c)
-			waitPlaced(t, client)
-			p := partitionOf(t, client, 0)
-			var began, ended atomic.Int64
-			run := func(ctx context.Context) error {
-				ctx, cancel := context.WithTimeout(ctx, time.Second)
+			synctest.Test(t, func(t *testing.T) {
+				g := coordinatortest.New(t, 1)
+				g.Settings = partition.Settings{Partitions: 1, ReplicationFactor: 1}
+				g.Start()
+				c := config(g, 1)
+				c.NothingToCopy, c.ReleaseTimeout = true, time.Second
+				client := join(t, c)
+				waitPlaced(t, client)
+				p := partitionOf(t, client, 0)
+				var began, ended atomic.Int64
+				run := func(ctx context.Context) error {
+					ctx, cancel := context.WithTimeout(ctx, time.Second)
+					defer cancel()
+					began.Add(1)
+					defer ended.Add(1)
+					call(ctx, client, p)
+					return nil
+				}
+				client.OnTakeover(func(ctx context.Context, _ *cluster.Write) error { return run(ctx) })
+				client.OnReleaseEvent(func(ctx context.Context, _ cluster.ReleaseEvent) error { return run(ctx) })
+				client.OnPrimaryEvent(func(ctx context.Context, _ cluster.PrimaryEvent) error { return run(ctx) })
+				client.OnClusterHealth(func(cluster.Health) { _ = run(t.Context()) })
+				writing, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 				defer cancel()
-				began.Add(1)
-				defer ended.Add(1)
-				call(ctx, client, p)
-				return nil
-			}
-			client.OnTakeover(func(ctx context.Context, _ *cluster.Write) error { return run(ctx) })
-			client.OnReleaseEvent(func(ctx context.Context, _ cluster.ReleaseEvent) error { return run(ctx) })
-			client.OnPrimaryEvent(func(ctx context.Context, _ cluster.PrimaryEvent) error { return run(ctx) })
-			client.OnClusterHealth(func(cluster.Health) { _ = run(t.Context()) })
-			writing, cancel := context.WithTimeout(t.Context(), 2*time.Second)
-			defer cancel()
-			_ = client.Write(writing, p, func(context.Context, *cluster.Write) error { return nil })
-			leaving, cancel := context.WithTimeout(t.Context(), 2*time.Second)
-			defer cancel()
-			_ = client.Leave(leaving)
-			closing, cancel := context.WithTimeout(t.Context(), coordinatortest.Timeout)
-			defer cancel()
-			if err := client.Close(closing); err != nil || began.Load() == 0 || began.Load() != ended.Load() {
-				t.Errorf("got %v after %d hooks, and %d of them ended", err, began.Load(), ended.Load())
-			}
+				_ = client.Write(writing, p, func(context.Context, *cluster.Write) error { return nil })
+				leaving, cancel := context.WithTimeout(t.Context(), 2*time.Second)
+				defer cancel()
+				_ = client.Leave(leaving)
+				closing, cancel := context.WithTimeout(t.Context(), coordinatortest.Timeout)
+				defer cancel()
+				if err := client.Close(closing); err != nil || began.Load() == 0 || began.Load() != ended.Load() {
+					t.Errorf("got %v after %d hooks, and %d of them ended", err, began.Load(), ended.Load())
+				}
+			})
 		})
 	}
 }

@@ -11,27 +11,19 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
 
 // listenAt starts an HTTP server at an address, or at a free one if addr is "".
 func listenAt(t *testing.T, addr string, handler http.Handler) *httptest.Server {
-	t.Helper()
-	s := httptest.NewUnstartedServer(handler)
-	if addr != "" {
-		l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", addr)
-		if err != nil {
-			t.Fatal(err)
-		}
-		_ = s.Listener.Close()
-		s.Listener = l
-	}
-	s.Start()
+	s := memhttp.NewServerAt(addr, handler)
 	t.Cleanup(s.Close)
 	return s
 }
@@ -39,7 +31,7 @@ func listenAt(t *testing.T, addr string, handler http.Handler) *httptest.Server 
 // startHTTPNode starts a node that answers each request with its ID, the path and the body.
 func startHTTPNode(t *testing.T, g *coordinatortest.Group, n int, retryTimeout time.Duration) (*cluster.Client, *httptest.Server) {
 	t.Helper()
-	transport := &http.Transport{}
+	transport := memhttp.NewTransport()
 	t.Cleanup(transport.CloseIdleConnections)
 	var handler atomic.Pointer[cluster.HTTPForwarder]
 	s := listenAt(t, "", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { handler.Load().ServeHTTP(w, r) }))
@@ -75,7 +67,7 @@ func postBody(t *testing.T, url, receiver string, content io.Reader) (*http.Resp
 	if receiver != "" {
 		r.Header.Set(cluster.ReceiverHeader, receiver)
 	}
-	answer, err := httpClient.Do(r)
+	answer, err := memhttp.NewClient().Do(r)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -89,242 +81,252 @@ func postBody(t *testing.T, url, receiver string, content io.Reader) (*http.Resp
 
 func TestHTTPForwarder(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 1)
-	g.Settings = partition.Settings{Partitions: 8, ReplicationFactor: 1, ExpectNodes: 2}
-	g.Start()
-	n1, first := startHTTPNode(t, g, 1, 50*time.Millisecond)
-	if answer, body := post(t, first.URL+"/key", ""); answer.StatusCode != http.StatusServiceUnavailable || answer.Header.Get("Retry-After") == "" {
-		t.Errorf("before the placement: got %d %s, want 503 with Retry-After", answer.StatusCode, body)
-	}
-	n2, second := startHTTPNode(t, g, 2, 50*time.Millisecond)
-	waitPlaced(t, n1, n2)
-	g.Stop(g.IDs...) // the primaries stay
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 1)
+		g.Settings = partition.Settings{Partitions: 8, ReplicationFactor: 1, ExpectNodes: 2}
+		g.Start()
+		n1, first := startHTTPNode(t, g, 1, 50*time.Millisecond)
+		if answer, body := post(t, first.URL+"/key", ""); answer.StatusCode != http.StatusServiceUnavailable || answer.Header.Get("Retry-After") == "" {
+			t.Errorf("before the placement: got %d %s, want 503 with Retry-After", answer.StatusCode, body)
+		}
+		n2, second := startHTTPNode(t, g, 2, 50*time.Millisecond)
+		waitPlaced(t, n1, n2)
+		g.Stop(g.IDs...) // the primaries stay
 
-	keys := map[partition.NodeID]string{} // one of each primary
-	for i := 0; len(keys) < 2; i++ {
-		key := fmt.Sprint("key", i)
-		p, err := n1.GetPartition(key)
+		keys := map[partition.NodeID]string{} // one of each primary
+		for i := 0; len(keys) < 2; i++ {
+			key := fmt.Sprint("key", i)
+			p, err := n1.GetPartition(key)
+			if err != nil {
+				t.Fatal(err)
+			}
+			keys[p.Configuration.Primary] = key
+		}
+		for id, key := range keys {
+			for _, s := range []*httptest.Server{first, second} {
+				answer, body := post(t, s.URL+"/"+key+"?q=1", "")
+				if want := fmt.Sprintf("%s /%s?q=1 body", id, key); answer.StatusCode != http.StatusAccepted || body != want || answer.Header.Get(cluster.ReceiverHeader) != "" {
+					t.Errorf("got %d %q %v, want %q", answer.StatusCode, body, answer.Header, want)
+				}
+			}
+		}
+		route, err := n1.Route(t.Context(), keys["n2"], "")
 		if err != nil {
 			t.Fatal(err)
 		}
-		keys[p.Configuration.Primary] = key
-	}
-	for id, key := range keys {
-		for _, s := range []*httptest.Server{first, second} {
-			answer, body := post(t, s.URL+"/"+key+"?q=1", "")
-			if want := fmt.Sprintf("%s /%s?q=1 body", id, key); answer.StatusCode != http.StatusAccepted || body != want || answer.Header.Get(cluster.ReceiverHeader) != "" {
-				t.Errorf("got %d %q %v, want %q", answer.StatusCode, body, answer.Header, want)
-			}
+		if answer, body := post(t, first.URL+"/"+keys["n2"], route.String()); answer.StatusCode != http.StatusMisdirectedRequest {
+			t.Errorf("n1 got a request for n2 and answered %d %q, want 421", answer.StatusCode, body)
 		}
-	}
-	route, err := n1.Route(t.Context(), keys["n2"], "")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if answer, body := post(t, first.URL+"/"+keys["n2"], route.String()); answer.StatusCode != http.StatusMisdirectedRequest {
-		t.Errorf("n1 got a request for n2 and answered %d %q, want 421", answer.StatusCode, body)
-	}
 
-	// n2 has ended, and other programs get its address.
-	addr := second.Listener.Addr().String()
-	second.Close()
-	for _, test := range []struct {
-		name    string
-		status  int // of the other program; 0 for no program
-		want    int
-		message string
-	}{
-		{"nothing", 0, http.StatusServiceUnavailable, "refused"},
-		{"a program that knows nothing of clusters", http.StatusOK, http.StatusBadGateway, "another process answered"},
-		{"a server of another cluster", http.StatusMisdirectedRequest, http.StatusServiceUnavailable, "did not accept"},
-	} {
-		stop := func() {}
-		if test.status != 0 {
-			stop = listenAt(t, addr, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(test.status) })).Close
+		// n2 has ended, and other programs get its address.
+		addr := second.Listener.Addr().String()
+		second.Close()
+		for _, test := range []struct {
+			name    string
+			status  int // of the other program; 0 for no program
+			want    int
+			message string
+		}{
+			{"nothing", 0, http.StatusServiceUnavailable, "refused"},
+			{"a program that knows nothing of clusters", http.StatusOK, http.StatusBadGateway, "another process answered"},
+			{"a server of another cluster", http.StatusMisdirectedRequest, http.StatusServiceUnavailable, "did not accept"},
+		} {
+			stop := func() {}
+			if test.status != 0 {
+				stop = listenAt(t, addr, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(test.status) })).Close
+			}
+			got, isRight := "", false
+			for try := 0; try < 2 && !isRight; try++ { // the first request may take the connection that the last program is closing
+				answer, body := post(t, first.URL+"/"+keys["n2"], "")
+				got = fmt.Sprintf("%d %q", answer.StatusCode, body)
+				isRight = answer.StatusCode == test.want && strings.Contains(body, test.message) && (test.want == http.StatusServiceUnavailable) == (answer.Header.Get("Retry-After") != "")
+			}
+			if !isRight {
+				t.Errorf("%s at the address of n2: got %s, want %d with %q", test.name, got, test.want, test.message)
+			}
+			stop()
 		}
-		got, isRight := "", false
-		for try := 0; try < 2 && !isRight; try++ { // the first request may take the connection that the last program is closing
-			answer, body := post(t, first.URL+"/"+keys["n2"], "")
-			got = fmt.Sprintf("%d %q", answer.StatusCode, body)
-			isRight = answer.StatusCode == test.want && strings.Contains(body, test.message) && (test.want == http.StatusServiceUnavailable) == (answer.Header.Get("Retry-After") != "")
-		}
-		if !isRight {
-			t.Errorf("%s at the address of n2: got %s, want %d with %q", test.name, got, test.want, test.message)
-		}
-		stop()
-	}
+	})
 }
 
 // The primary of a key is killed. Clients of the other server only wait for its successor. A large
 // request is not kept in memory, so its client must repeat it.
 func TestHTTPForwarderRepeatsRequests(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 3)
-	g.Settings = partition.Settings{Partitions: 1, ReplicationFactor: 2, MinInSync: 1}
-	g.Start()
-	clients, servers := make([]*cluster.Client, 3), make([]*httptest.Server, 3)
-	for i := range clients {
-		clients[i], servers[i] = startHTTPNode(t, g, i+1, coordinatortest.Timeout)
-	}
-	waitPlaced(t, clients...)
-	primary, _ := clients[0].Map().Partition(0)
-	first := slices.IndexFunc(clients, func(c *cluster.Client) bool { return c.NodeID() == primary.Primary })
-	other := servers[(first+1)%3]
-	servers[first].Close()
-	_ = clients[first].Close(t.Context())
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 3)
+		g.Settings = partition.Settings{Partitions: 1, ReplicationFactor: 2, MinInSync: 1}
+		g.Start()
+		clients, servers := make([]*cluster.Client, 3), make([]*httptest.Server, 3)
+		for i := range clients {
+			clients[i], servers[i] = startHTTPNode(t, g, i+1, coordinatortest.Timeout)
+		}
+		waitPlaced(t, clients...)
+		primary, _ := clients[0].Map().Partition(0)
+		first := slices.IndexFunc(clients, func(c *cluster.Client) bool { return c.NodeID() == primary.Primary })
+		other := servers[(first+1)%3]
+		servers[first].Close()
+		_ = clients[first].Close(t.Context())
 
-	large := strings.Repeat("x", 128<<10) // it is not repeated. net/http reads up to 256 KiB of a request that gets an early answer
-	if answer, body := postBody(t, other.URL+"/key", "", strings.NewReader(large)); answer.StatusCode == http.StatusAccepted && !strings.HasSuffix(body, large) || answer.StatusCode != http.StatusAccepted && answer.StatusCode != http.StatusServiceUnavailable {
-		t.Errorf("large request: got %d with %d bytes, want the whole answer or 503", answer.StatusCode, len(body))
-	}
-	answer, body := post(t, other.URL+"/key", "")
-	if id, _, _ := strings.Cut(body, " "); answer.StatusCode != http.StatusAccepted || !strings.HasSuffix(body, " /key body") || id == string(primary.Primary) {
-		t.Errorf("got %d %q, want an answer of the next primary, not %s", answer.StatusCode, body, primary.Primary)
-	}
+		large := strings.Repeat("x", 128<<10) // it is not repeated. net/http reads up to 256 KiB of a request that gets an early answer
+		if answer, body := postBody(t, other.URL+"/key", "", strings.NewReader(large)); answer.StatusCode == http.StatusAccepted && !strings.HasSuffix(body, large) || answer.StatusCode != http.StatusAccepted && answer.StatusCode != http.StatusServiceUnavailable {
+			t.Errorf("large request: got %d with %d bytes, want the whole answer or 503", answer.StatusCode, len(body))
+		}
+		answer, body := post(t, other.URL+"/key", "")
+		if id, _, _ := strings.Cut(body, " "); answer.StatusCode != http.StatusAccepted || !strings.HasSuffix(body, " /key body") || id == string(primary.Primary) {
+			t.Errorf("got %d %q, want an answer of the next primary, not %s", answer.StatusCode, body, primary.Primary)
+		}
+	})
 }
 
 // The machine of the primary has lost its power: connections to it do not break, they only stay silent.
 func TestHTTPForwarderGivesUpLostMachine(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 3)
-	g.Settings = partition.Settings{Partitions: 1, ReplicationFactor: 2, MinInSync: 1}
-	g.Start()
-	clients := make([]*cluster.Client, 3)
-	for i := range clients {
-		clients[i], _ = startHTTPNode(t, g, i+1, coordinatortest.Timeout)
-	}
-	waitPlaced(t, clients...)
-	primary, _ := clients[0].Map().Partition(0)
-	first := slices.IndexFunc(clients, func(c *cluster.Client) bool { return c.NodeID() == primary.Primary })
-	lost, _ := clients[0].Map().Node(primary.Primary)
-	silent, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", "127.0.0.1:0") // accepts nothing
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer silent.Close()
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 3)
+		g.Settings = partition.Settings{Partitions: 1, ReplicationFactor: 2, MinInSync: 1}
+		g.Start()
+		clients := make([]*cluster.Client, 3)
+		for i := range clients {
+			clients[i], _ = startHTTPNode(t, g, i+1, coordinatortest.Timeout)
+		}
+		waitPlaced(t, clients...)
+		primary, _ := clients[0].Map().Partition(0)
+		first := slices.IndexFunc(clients, func(c *cluster.Client) bool { return c.NodeID() == primary.Primary })
+		lost, _ := clients[0].Map().Node(primary.Primary)
+		silent, err := memhttp.Listen("") // accepts nothing
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer silent.Close()
 
-	answers := make(chan string, 2)
-	for name, dial := range map[string]func(ctx context.Context) (net.Conn, error){
-		"no connection": func(ctx context.Context) (net.Conn, error) { <-ctx.Done(); return nil, ctx.Err() },
-		"an open connection": func(ctx context.Context) (net.Conn, error) {
-			return (&net.Dialer{}).DialContext(ctx, "tcp", silent.Addr().String())
-		},
-	} {
-		transport := &http.Transport{DialContext: func(ctx context.Context, network, addr string) (net.Conn, error) {
-			if addr == lost.Services["kv"] {
-				return dial(ctx)
-			}
-			return (&net.Dialer{}).DialContext(ctx, network, addr)
-		}}
-		defer transport.CloseIdleConnections()
-		client := clients[(first+1)%3]
-		f := cluster.HTTPForwarder{
-			Client: client, Service: "kv", Transport: transport, RetryTimeout: coordinatortest.Timeout, Key: func(*http.Request) string { return "key" },
-			Handler: func(w http.ResponseWriter, _ *http.Request, _ *cluster.Partition) error {
-				w.WriteHeader(http.StatusAccepted)
-				return nil
+		answers := make(chan string, 2)
+		for name, dial := range map[string]func(ctx context.Context) (net.Conn, error){
+			"no connection": func(ctx context.Context) (net.Conn, error) { <-ctx.Done(); return nil, ctx.Err() },
+			"an open connection": func(ctx context.Context) (net.Conn, error) {
+				return memhttp.Dial(ctx, "tcp", silent.Addr().String())
 			},
+		} {
+			transport := &http.Transport{DialContext: func(ctx context.Context, network, addr string) (net.Conn, error) {
+				if addr == lost.Services["kv"] {
+					return dial(ctx)
+				}
+				return memhttp.Dial(ctx, network, addr)
+			}}
+			defer transport.CloseIdleConnections()
+			client := clients[(first+1)%3]
+			f := cluster.HTTPForwarder{
+				Client: client, Service: "kv", Transport: transport, RetryTimeout: coordinatortest.Timeout, Key: func(*http.Request) string { return "key" },
+				Handler: func(w http.ResponseWriter, _ *http.Request, _ *cluster.Partition) error {
+					w.WriteHeader(http.StatusAccepted)
+					return nil
+				},
+			}
+			go func() {
+				answer := httptest.NewRecorder()
+				f.ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/key", strings.NewReader("body")))
+				answers <- fmt.Sprintf("%s: %d", name, answer.Code)
+			}()
 		}
-		go func() {
-			answer := httptest.NewRecorder()
-			f.ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/key", strings.NewReader("body")))
-			answers <- fmt.Sprintf("%s: %d", name, answer.Code)
-		}()
-	}
-	g.CutOff(string(primary.Primary), coordinatortest.Both)
-	var got []string
-	for len(got) < 2 {
-		select {
-		case answer := <-answers:
-			got = append(got, answer)
-		case <-time.After(coordinatortest.Timeout):
-			t.Fatalf("got only the answers %q", got)
+		g.CutOff(string(primary.Primary), coordinatortest.Both)
+		var got []string
+		for len(got) < 2 {
+			select {
+			case answer := <-answers:
+				got = append(got, answer)
+			case <-time.After(coordinatortest.Timeout):
+				t.Fatalf("got only the answers %q", got)
+			}
 		}
-	}
-	slices.Sort(got)
-	if want := []string{"an open connection: 502", "no connection: 202"}; !slices.Equal(got, want) {
-		t.Errorf("got %q, want %q", got, want)
-	}
+		slices.Sort(got)
+		if want := []string{"an open connection: 502", "no connection: 202"}; !slices.Equal(got, want) {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	})
 }
 
 // The coordinators of an ephemeral cluster have no leader for some seconds, so its servers serve nothing.
 // No map follows when they may go on.
 func TestHTTPForwarderWaitsForLease(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 1)
-	g.Configure = func(c *coordinator.Config) {
-		c.Application = "cache"
-		c.Settings = partition.Settings{Partitions: 1, ReplicationFactor: 1, ExpectNodes: 1, Ephemeral: true}
-	}
-	g.Start()
-	client := join(t, ephemeralConfig(g, "n1", "host"))
-	waitPlaced(t, client)
-	p := partitionOf(t, client, 0)
-	g.Stop(g.IDs...)
-	coordinatortest.Eventually(t, "the end of the lease", func() bool { return !client.IsPrimary(p) })
-	answered := make(chan int, 1)
-	go func() {
-		f := cluster.HTTPForwarder{
-			Client: client, Service: "cache", RetryTimeout: coordinatortest.Timeout, Key: func(*http.Request) string { return "key" },
-			Handler: func(w http.ResponseWriter, _ *http.Request, _ *cluster.Partition) error {
-				w.WriteHeader(http.StatusAccepted)
-				return nil
-			},
-			Transport: &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
-				return nil, &net.OpError{Op: "dial", Err: io.ErrClosedPipe}
-			}},
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 1)
+		g.Configure = func(c *coordinator.Config) {
+			c.Application = "cache"
+			c.Settings = partition.Settings{Partitions: 1, ReplicationFactor: 1, ExpectNodes: 1, Ephemeral: true}
 		}
-		answer := httptest.NewRecorder()
-		f.ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/key", strings.NewReader("body")))
-		answered <- answer.Code
-	}()
-	g.Start()
-	coordinatortest.Eventually(t, "the next lease", func() bool { return client.IsPrimary(p) })
-	select {
-	case status := <-answered:
-		if status != http.StatusAccepted {
-			t.Errorf("got %d, want 202", status)
+		g.Start()
+		client := join(t, ephemeralConfig(g, "n1", "host"))
+		waitPlaced(t, client)
+		p := partitionOf(t, client, 0)
+		g.Stop(g.IDs...)
+		coordinatortest.Eventually(t, "the end of the lease", func() bool { return !client.IsPrimary(p) })
+		answered := make(chan int, 1)
+		go func() {
+			f := cluster.HTTPForwarder{
+				Client: client, Service: "cache", RetryTimeout: coordinatortest.Timeout, Key: func(*http.Request) string { return "key" },
+				Handler: func(w http.ResponseWriter, _ *http.Request, _ *cluster.Partition) error {
+					w.WriteHeader(http.StatusAccepted)
+					return nil
+				},
+				Transport: &http.Transport{DialContext: func(context.Context, string, string) (net.Conn, error) {
+					return nil, &net.OpError{Op: "dial", Err: io.ErrClosedPipe}
+				}},
+			}
+			answer := httptest.NewRecorder()
+			f.ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/key", strings.NewReader("body")))
+			answered <- answer.Code
+		}()
+		g.Start()
+		coordinatortest.Eventually(t, "the next lease", func() bool { return client.IsPrimary(p) })
+		select {
+		case status := <-answered:
+			if status != http.StatusAccepted {
+				t.Errorf("got %d, want 202", status)
+			}
+		case <-time.After(5 * time.Second):
+			t.Error("got no answer, although the server is the primary again")
+			<-answered
 		}
-	case <-time.After(5 * time.Second):
-		t.Error("got no answer, although the server is the primary again")
-		<-answered
-	}
+	})
 }
 
 // The handler's error decides whether the request goes to the next primary.
 func TestHTTPForwarderHandlesErrors(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 1)
-	g.Settings = partition.Settings{Partitions: 1, ReplicationFactor: 1}
-	g.Start()
-	c := config(g, 1)
-	c.NothingToCopy = true
-	client := join(t, c)
-	waitPlaced(t, client)
-	for _, test := range []struct {
-		method string
-		err    error
-		want   int
-	}{
-		{http.MethodPut, nil, http.StatusOK},
-		{http.MethodPut, fmt.Errorf("write: %w", cluster.ErrTooFewInSync), http.StatusServiceUnavailable},
-		{http.MethodPut, fmt.Errorf("write: %w: %w", cluster.ErrOutcomeUnknown, cluster.ErrNotPrimary), http.StatusBadGateway},
-		{http.MethodGet, fmt.Errorf("read: %w: %w", cluster.ErrOutcomeUnknown, cluster.ErrNotPrimary), http.StatusServiceUnavailable},
-		{http.MethodPut, io.ErrUnexpectedEOF, http.StatusInternalServerError},
-	} {
-		f := cluster.HTTPForwarder{
-			Client: client, Service: "kv", RetryTimeout: time.Millisecond, Key: func(*http.Request) string { return "key" },
-			Handler: func(_ http.ResponseWriter, r *http.Request, p *cluster.Partition) error {
-				if body, err := io.ReadAll(r.Body); err != nil || string(body) != "body" || !client.IsPrimary(p) {
-					t.Errorf("got %q, %v for %s, want the body", body, err, p.ID)
-				}
-				return test.err
-			},
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 1)
+		g.Settings = partition.Settings{Partitions: 1, ReplicationFactor: 1}
+		g.Start()
+		c := config(g, 1)
+		c.NothingToCopy = true
+		client := join(t, c)
+		waitPlaced(t, client)
+		for _, test := range []struct {
+			method string
+			err    error
+			want   int
+		}{
+			{http.MethodPut, nil, http.StatusOK},
+			{http.MethodPut, fmt.Errorf("write: %w", cluster.ErrTooFewInSync), http.StatusServiceUnavailable},
+			{http.MethodPut, fmt.Errorf("write: %w: %w", cluster.ErrOutcomeUnknown, cluster.ErrNotPrimary), http.StatusBadGateway},
+			{http.MethodGet, fmt.Errorf("read: %w: %w", cluster.ErrOutcomeUnknown, cluster.ErrNotPrimary), http.StatusServiceUnavailable},
+			{http.MethodPut, io.ErrUnexpectedEOF, http.StatusInternalServerError},
+		} {
+			f := cluster.HTTPForwarder{
+				Client: client, Service: "kv", RetryTimeout: time.Millisecond, Key: func(*http.Request) string { return "key" },
+				Handler: func(_ http.ResponseWriter, r *http.Request, p *cluster.Partition) error {
+					if body, err := io.ReadAll(r.Body); err != nil || string(body) != "body" || !client.IsPrimary(p) {
+						t.Errorf("got %q, %v for %s, want the body", body, err, p.ID)
+					}
+					return test.err
+				},
+			}
+			answer := httptest.NewRecorder()
+			f.ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), test.method, "/key", strings.NewReader("body")))
+			if answer.Code != test.want {
+				t.Errorf("%s with error %v: got %d, want %d", test.method, test.err, answer.Code, test.want)
+			}
 		}
-		answer := httptest.NewRecorder()
-		f.ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), test.method, "/key", strings.NewReader("body")))
-		if answer.Code != test.want {
-			t.Errorf("%s with error %v: got %d, want %d", test.method, test.err, answer.Code, test.want)
-		}
-	}
+	})
 }

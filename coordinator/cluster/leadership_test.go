@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/bootclock"
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -45,7 +46,7 @@ func allInSync(c *partition.Configuration) {
 // newPrimary returns the client of n1, without connections.
 func newPrimary(t *testing.T) *Client {
 	c := &Client{
-		config: Config{NodeID: "n1", Store: 1, Incarnation: first, NothingToCopy: true, HookTimeout: time.Minute, ReleaseTimeout: time.Minute},
+		config: Config{Clock: bootclock.Now, NodeID: "n1", Store: 1, Incarnation: first, NothingToCopy: true, HookTimeout: time.Minute, ReleaseTimeout: time.Minute},
 		role:   protocol.RoleNode, log: slog.New(slog.DiscardHandler),
 	}
 	c.init(t.Context())

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
@@ -58,77 +59,81 @@ func copyNothing(c *cluster.Client) {
 
 func TestLifecycleHooks(t *testing.T) {
 	t.Parallel()
-	g, nodes := newCluster(t)
-	var seen callLog
-	names := map[cluster.NodeEventKind]string{cluster.NodeJoined: "joined", cluster.NodeRejoined: "rejoined", cluster.NodeLeft: "left"}
-	for _, c := range nodes {
-		copyNothing(c)
-	}
-	watcher := nodes[0]
-	failed := 0
-	watcher.OnNodeEvent(func(_ context.Context, e cluster.NodeEvent) error {
-		if failed++; failed == 2 {
-			panic("second call")
+	synctest.Test(t, func(t *testing.T) {
+		g, nodes := newCluster(t)
+		var seen callLog
+		names := map[cluster.NodeEventKind]string{cluster.NodeJoined: "joined", cluster.NodeRejoined: "rejoined", cluster.NodeLeft: "left"}
+		for _, c := range nodes {
+			copyNothing(c)
 		}
-		seen.record("%s %s", e.Node.ID, names[e.Kind])
-		if failed == 1 {
-			return errors.New("first call")
+		watcher := nodes[0]
+		failed := 0
+		watcher.OnNodeEvent(func(_ context.Context, e cluster.NodeEvent) error {
+			if failed++; failed == 2 {
+				panic("second call")
+			}
+			seen.record("%s %s", e.Node.ID, names[e.Kind])
+			if failed == 1 {
+				return errors.New("first call")
+			}
+			return nil
+		})
+		watcher.OnRebalanceStart(func(moves []partition.Move) { seen.record("moves begin: %t", len(moves) > 0) })
+		watcher.OnRebalanceComplete(func() { seen.record("moves are done") })
+		wait := func(line string) {
+			t.Helper()
+			coordinatortest.Eventually(t, line, func() bool { return seen.has(line) })
 		}
-		return nil
-	})
-	watcher.OnRebalanceStart(func(moves []partition.Move) { seen.record("moves begin: %t", len(moves) > 0) })
-	watcher.OnRebalanceComplete(func() { seen.record("moves are done") })
-	wait := func(line string) {
-		t.Helper()
-		coordinatortest.Eventually(t, line, func() bool { return seen.has(line) })
-	}
-	for _, id := range []string{"n1", "n2", "n3"} { // they joined before the hook was registered
-		wait(id + " joined")
-	}
-	n4 := join(t, config(g, 4))
-	copyNothing(n4)
-	wait("n4 joined")
-	wait("moves begin: true")
-	wait("moves are done")
-	coordinatortest.Eventually(t, "n4 to get its share", func() bool { return len(watcher.GetPartitionsForNode("n4")) == 6 })
-	adminRequest(t, g, "/v1/nodes/n4/remove")
-	wait("n4 left")
-	if got := seen.count("n1 joined"); got != 2 {
-		t.Errorf("got n1's event %d times, want twice after an error and a panic", got)
-	}
+		for _, id := range []string{"n1", "n2", "n3"} { // they joined before the hook was registered
+			wait(id + " joined")
+		}
+		n4 := join(t, config(g, 4))
+		copyNothing(n4)
+		wait("n4 joined")
+		wait("moves begin: true")
+		wait("moves are done")
+		coordinatortest.Eventually(t, "n4 to get its share", func() bool { return len(watcher.GetPartitionsForNode("n4")) == 6 })
+		adminRequest(t, g, "/v1/nodes/n4/remove")
+		wait("n4 left")
+		if got := seen.count("n1 joined"); got != 2 {
+			t.Errorf("got n1's event %d times, want twice after an error and a panic", got)
+		}
 
-	again := config(g, 2)
-	_ = nodes[1].Close(t.Context())
-	again.AcceptedIncarnation, again.Incarnation = again.Incarnation, partition.Incarnation{Number: 2, ID: 2}
-	join(t, again)
-	wait("n2 rejoined")
-	if seen.has("n1 rejoined") || seen.has("n3 left") {
-		t.Errorf("got unexpected events: %v", seen.lines)
-	}
+		again := config(g, 2)
+		_ = nodes[1].Close(t.Context())
+		again.AcceptedIncarnation, again.Incarnation = again.Incarnation, partition.Incarnation{Number: 2, ID: 2}
+		join(t, again)
+		wait("n2 rejoined")
+		if seen.has("n1 rejoined") || seen.has("n3 left") {
+			t.Errorf("got unexpected events: %v", seen.lines)
+		}
+	})
 }
 
 func TestHealthHook(t *testing.T) {
 	t.Parallel()
-	_, nodes := newCluster(t)
-	var mu sync.Mutex
-	var health []cluster.Health
-	nodes[0].OnClusterHealth(func(h cluster.Health) {
-		mu.Lock()
-		defer mu.Unlock()
-		health = append(health, h)
-	})
-	waitHealth := func(what string, is func(h cluster.Health) bool) {
-		t.Helper()
-		coordinatortest.Eventually(t, what, func() bool {
+	synctest.Test(t, func(t *testing.T) {
+		_, nodes := newCluster(t)
+		var mu sync.Mutex
+		var health []cluster.Health
+		nodes[0].OnClusterHealth(func(h cluster.Health) {
 			mu.Lock()
 			defer mu.Unlock()
-			return len(health) > 0 && is(health[len(health)-1])
+			health = append(health, h)
 		})
-	}
-	waitHealth("a healthy cluster", cluster.Health.IsHealthy)
-	_ = nodes[2].Close(t.Context())
-	waitHealth("the failure of n3", func(h cluster.Health) bool {
-		return slices.Equal(h.Suspected, []partition.NodeID{"n3"}) && h.Degraded == 8 && h.BelowMinInSync == 0 && h.NoPrimary == 0 && !h.IsHealthy()
+		waitHealth := func(what string, is func(h cluster.Health) bool) {
+			t.Helper()
+			coordinatortest.Eventually(t, what, func() bool {
+				mu.Lock()
+				defer mu.Unlock()
+				return len(health) > 0 && is(health[len(health)-1])
+			})
+		}
+		waitHealth("a healthy cluster", cluster.Health.IsHealthy)
+		_ = nodes[2].Close(t.Context())
+		waitHealth("the failure of n3", func(h cluster.Health) bool {
+			return slices.Equal(h.Suspected, []partition.NodeID{"n3"}) && h.Degraded == 8 && h.BelowMinInSync == 0 && h.NoPrimary == 0 && !h.IsHealthy()
+		})
 	})
 }
 
@@ -136,17 +141,19 @@ func TestHealthHook(t *testing.T) {
 // for this.
 func TestDrainedNodeHandsOver(t *testing.T) {
 	t.Parallel()
-	g, nodes := newCluster(t)
-	n4 := join(t, config(g, 4))
-	for _, c := range append(nodes, n4) {
-		copyNothing(c)
-	}
-	coordinatortest.Eventually(t, "n4 to get its share", func() bool { return len(nodes[0].GetPartitionsForNode("n4")) == 6 })
-	adminRequest(t, g, "/v1/nodes/n1/drain")
-	coordinatortest.Eventually(t, "n1 to be empty", func() bool { return len(nodes[1].GetPartitionsForNode("n1")) == 0 })
-	for i := range nodes[1].Map().Partitions {
-		if p := &nodes[1].Map().Partitions[i]; p.Primary == "" || p.Primary == "n1" || len(p.Replicas) != 3 {
-			t.Errorf("got %+v, want 3 replicas and another primary than n1", p)
+	synctest.Test(t, func(t *testing.T) {
+		g, nodes := newCluster(t)
+		n4 := join(t, config(g, 4))
+		for _, c := range append(nodes, n4) {
+			copyNothing(c)
 		}
-	}
+		coordinatortest.Eventually(t, "n4 to get its share", func() bool { return len(nodes[0].GetPartitionsForNode("n4")) == 6 })
+		adminRequest(t, g, "/v1/nodes/n1/drain")
+		coordinatortest.Eventually(t, "n1 to be empty", func() bool { return len(nodes[1].GetPartitionsForNode("n1")) == 0 })
+		for i := range nodes[1].Map().Partitions {
+			if p := &nodes[1].Map().Partitions[i]; p.Primary == "" || p.Primary == "n1" || len(p.Replicas) != 3 {
+				t.Errorf("got %+v, want 3 replicas and another primary than n1", p)
+			}
+		}
+	})
 }

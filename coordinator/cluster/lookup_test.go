@@ -2,6 +2,7 @@ package cluster_test
 
 import (
 	"testing"
+	"testing/synctest"
 
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
@@ -25,34 +26,36 @@ func primaryOf(t *testing.T, nodes []*cluster.Client, id partition.ID) *cluster.
 // primary.
 func TestPartitionIsSnapshotOfOneMap(t *testing.T) {
 	t.Parallel()
-	_, nodes := newCluster(t)
-	p, err := nodes[0].GetPartition("k")
-	if err != nil {
-		t.Fatal(err)
-	}
-	old := primaryOf(t, nodes, p.Number)
-	if p, err = old.GetPartition("k"); err != nil {
-		t.Fatal(err)
-	}
-	before := old.GetReplicas(p)
-	successor := before[0].ID
-	change := withPrimary(p, successor)
-	coordinatortest.Eventually(t, "the next primary", func() bool {
-		old.Propose(change)
+	synctest.Test(t, func(t *testing.T) {
+		_, nodes := newCluster(t)
+		p, err := nodes[0].GetPartition("k")
+		if err != nil {
+			t.Fatal(err)
+		}
+		old := primaryOf(t, nodes, p.Number)
+		if p, err = old.GetPartition("k"); err != nil {
+			t.Fatal(err)
+		}
+		before := old.GetReplicas(p)
+		successor := before[0].ID
+		change := withPrimary(p, successor)
+		coordinatortest.Eventually(t, "the next primary", func() bool {
+			old.Propose(change)
+			now, err := old.GetPartitionByID(p.Number)
+			return err == nil && now.Epoch > p.Epoch
+		})
+		after := old.GetReplicas(p)
+		if len(after) != 2 || after[0].ID != before[0].ID || after[1].ID != before[1].ID {
+			t.Errorf("got replicas %v of epoch %d after a change, want %v", names(after), p.Epoch, names(before))
+		}
+		if !old.IsPrimary(p) || old.IsReplica(p) || old.GetPrimary(p).ID != old.NodeID() {
+			t.Errorf("%s is not the primary of the partition as looked up in epoch %d", old.NodeID(), p.Epoch)
+		}
 		now, err := old.GetPartitionByID(p.Number)
-		return err == nil && now.Epoch > p.Epoch
+		if err != nil || old.IsPrimary(now) || !old.IsReplica(now) || old.GetPrimary(now).ID != successor {
+			t.Errorf("got %+v, %v in epoch %d, want %s as the primary", now, err, p.Epoch+1, successor)
+		}
 	})
-	after := old.GetReplicas(p)
-	if len(after) != 2 || after[0].ID != before[0].ID || after[1].ID != before[1].ID {
-		t.Errorf("got replicas %v of epoch %d after a change, want %v", names(after), p.Epoch, names(before))
-	}
-	if !old.IsPrimary(p) || old.IsReplica(p) || old.GetPrimary(p).ID != old.NodeID() {
-		t.Errorf("%s is not the primary of the partition as looked up in epoch %d", old.NodeID(), p.Epoch)
-	}
-	now, err := old.GetPartitionByID(p.Number)
-	if err != nil || old.IsPrimary(now) || !old.IsReplica(now) || old.GetPrimary(now).ID != successor {
-		t.Errorf("got %+v, %v in epoch %d, want %s as the primary", now, err, p.Epoch+1, successor)
-	}
 }
 
 func names(nodes []*cluster.Node) (out []partition.NodeID) {
@@ -66,53 +69,57 @@ func names(nodes []*cluster.Node) (out []partition.NodeID) {
 // earlier one must not consider itself a primary or secondary.
 func TestSupersededIncarnationHasNoRole(t *testing.T) {
 	t.Parallel()
-	g, nodes := newCluster(t)
-	earlier := nodes[0]
-	again := config(g, 1)
-	again.AcceptedIncarnation, again.Incarnation = again.Incarnation, partition.Incarnation{Number: 2, ID: 2}
-	for i := range earlier.Map().Partitions {
-		p := &earlier.Map().Partitions[i]
-		again.StoredReplicas = append(again.StoredReplicas, cluster.StoredReplica{Partition: p.ID, Epoch: p.Epoch, Lineage: p.Lineage})
-	}
-	again.Network, again.NothingToCopy = g.Host("n1b"), true
-	cutOff(t, g, nodes[1], "n1")
-	later := join(t, again)
-	g.Heal()
-	coordinatortest.Eventually(t, "the earlier incarnation to see the later one", func() bool {
-		self, there := earlier.Self()
-		return there && self.IncarnationNumber == 2
-	})
-	coordinatortest.Eventually(t, "the later incarnation to have all partitions", func() bool {
-		held := 0
-		for i := range later.Map().Partitions {
-			p, err := later.GetPartitionByID(partition.ID(i)) // lookups of the earlier incarnation fail
-			if err != nil {
-				t.Fatal(err)
-			}
-			if earlier.IsPrimary(p) || earlier.IsReplica(p) {
-				t.Errorf("%v: the earlier incarnation considers itself a replica", p.ID)
-			}
-			if later.IsPrimary(p) || later.IsReplica(p) {
-				held++
-			}
+	synctest.Test(t, func(t *testing.T) {
+		g, nodes := newCluster(t)
+		earlier := nodes[0]
+		again := config(g, 1)
+		again.AcceptedIncarnation, again.Incarnation = again.Incarnation, partition.Incarnation{Number: 2, ID: 2}
+		for i := range earlier.Map().Partitions {
+			p := &earlier.Map().Partitions[i]
+			again.StoredReplicas = append(again.StoredReplicas, cluster.StoredReplica{Partition: p.ID, Epoch: p.Epoch, Lineage: p.Lineage})
 		}
-		return held == 8
+		again.Network, again.NothingToCopy = g.Host("n1b"), true
+		cutOff(t, g, nodes[1], "n1")
+		later := join(t, again)
+		g.Heal()
+		coordinatortest.Eventually(t, "the earlier incarnation to see the later one", func() bool {
+			self, there := earlier.Self()
+			return there && self.IncarnationNumber == 2
+		})
+		coordinatortest.Eventually(t, "the later incarnation to have all partitions", func() bool {
+			held := 0
+			for i := range later.Map().Partitions {
+				p, err := later.GetPartitionByID(partition.ID(i)) // lookups of the earlier incarnation fail
+				if err != nil {
+					t.Fatal(err)
+				}
+				if earlier.IsPrimary(p) || earlier.IsReplica(p) {
+					t.Errorf("%v: the earlier incarnation considers itself a replica", p.ID)
+				}
+				if later.IsPrimary(p) || later.IsReplica(p) {
+					held++
+				}
+			}
+			return held == 8
+		})
 	})
 }
 
 func TestLearnersAreNotReplicas(t *testing.T) {
 	t.Parallel()
-	_, nodes := newCluster(t)
-	_ = nodes[2].Close(t.Context())
-	coordinatortest.Eventually(t, "the removal of n3", func() bool { return len(nodes[0].GetPartitionsForNode("n3")) == 0 })
-	p, err := nodes[0].GetPartition("k")
-	if err != nil {
-		t.Fatal(err)
-	}
-	if got := names(nodes[0].GetLearners(p)); len(got) != 1 || got[0] != "n3" {
-		t.Errorf("learners %v, want n3", got)
-	}
-	if got := names(nodes[0].GetReplicas(p)); len(got) != 1 || got[0] == "n3" {
-		t.Errorf("replicas %v, want one other than n3", got)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		_, nodes := newCluster(t)
+		_ = nodes[2].Close(t.Context())
+		coordinatortest.Eventually(t, "the removal of n3", func() bool { return len(nodes[0].GetPartitionsForNode("n3")) == 0 })
+		p, err := nodes[0].GetPartition("k")
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := names(nodes[0].GetLearners(p)); len(got) != 1 || got[0] != "n3" {
+			t.Errorf("learners %v, want n3", got)
+		}
+		if got := names(nodes[0].GetReplicas(p)); len(got) != 1 || got[0] == "n3" {
+			t.Errorf("replicas %v, want one other than n3", got)
+		}
+	})
 }

@@ -6,7 +6,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/holdfast-io/holdfast/coordinator/bootclock"
 	"github.com/holdfast-io/holdfast/coordinator/ownership"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -23,7 +22,7 @@ type memberLease struct {
 
 // isValid reports whether the program may act as its node now. It reads the clock.
 func (l *memberLease) isValid() bool {
-	return !l.required.Load() || l.IsValid(bootclock.Now())
+	return !l.required.Load() || l.IsValid(l.c.config.Clock())
 }
 
 // extend makes the lease last from the sending of a request that the leader accepted.
@@ -72,7 +71,7 @@ func (l *memberLease) resign(ctx context.Context) {
 	l.update()
 	o := &l.c.owners
 	o.mu.Lock()
-	r := o.mu.holder.Renew(bootclock.Now())
+	r := o.mu.holder.Renew(l.c.config.Clock())
 	r.Resign = true
 	answered := o.send(r)
 	o.mu.Unlock()

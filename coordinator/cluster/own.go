@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
-	"github.com/holdfast-io/holdfast/coordinator/bootclock"
 	"github.com/holdfast-io/holdfast/coordinator/ownership"
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/partition"
@@ -53,6 +53,7 @@ type ownerContext struct {
 	context.Context
 	cancel context.CancelCauseFunc
 	held   *ownership.Ownership
+	clock  func() time.Duration
 }
 
 // Err implements context.Context.
@@ -60,7 +61,7 @@ func (c ownerContext) Err() error {
 	if err := c.Context.Err(); err != nil {
 		return err
 	}
-	if !c.held.IsValid(bootclock.Now()) {
+	if !c.held.IsValid(c.clock()) {
 		c.cancel(ErrLeaseExpired)
 	}
 	return c.Context.Err()

@@ -3,7 +3,6 @@ package cluster
 import (
 	"time"
 
-	"github.com/holdfast-io/holdfast/coordinator/bootclock"
 	"github.com/holdfast-io/holdfast/coordinator/ownership"
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/partition"
@@ -20,7 +19,7 @@ const (
 	maxOwnerPause = 250 * time.Millisecond
 )
 
-// renewals says when the next renewal is due. All times are readings of bootclock.
+// renewals says when the next renewal is due. All times are readings of Config.Clock.
 type renewals struct {
 	sentAt     time.Duration // of the last one
 	requestAt  time.Duration // when requests for changes may be sent again
@@ -29,9 +28,9 @@ type renewals struct {
 }
 
 // hurry lets the next renewal begin soon, because the program wants another change.
-func (r *renewals) hurry() {
+func (r *renewals) hurry(now time.Duration) {
 	r.pause = minOwnerPause
-	r.requestAt = min(r.requestAt, bootclock.Now()+minOwnerPause)
+	r.requestAt = min(r.requestAt, now+minOwnerPause)
 }
 
 // dueAt returns when the next renewal is due.
@@ -88,7 +87,7 @@ func (o *owners) endMoved(m *partition.Map) {
 // a new map may require one earlier.
 func (o *owners) renewIfDue() (wait time.Duration, watchesMap bool) {
 	o.mu.Lock()
-	now := bootclock.Now()
+	now := o.c.config.Clock()
 	lost := o.mu.holder.Expire(now)
 	o.updateWanted()
 	member := &o.c.member
@@ -162,7 +161,7 @@ func (o *owners) take(r *ownership.SentRenewal, a *ownership.Answer) {
 		o.c.member.extend(r.SentAt)
 	}
 	o.mu.Lock()
-	now := bootclock.Now()
+	now := o.c.config.Clock()
 	gained, lost := o.mu.holder.Take(now, r, a)
 	for _, held := range gained {
 		o.begin(held)
@@ -195,7 +194,7 @@ func (o *owners) endLost(lost []*ownership.Ownership) {
 	o.mu.Unlock()
 	for _, own := range ended {
 		cause := ErrNotPrimary // the coordinators knew it first
-		if own.held.HasExpired(bootclock.Now()) {
+		if own.held.HasExpired(o.c.config.Clock()) {
 			cause = ErrLeaseExpired
 		}
 		own.end(cause)

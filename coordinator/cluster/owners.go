@@ -7,7 +7,6 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/holdfast-io/holdfast/coordinator/bootclock"
 	"github.com/holdfast-io/holdfast/coordinator/ownership"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -52,7 +51,7 @@ func (o *owners) acquire(ctx context.Context, id partition.ID) (*Ownership, erro
 		return nil, err
 	}
 	o.mu.waiting[id] = append(o.mu.waiting[id], call)
-	o.mu.hurry()
+	o.mu.hurry(o.c.config.Clock())
 	o.mu.Unlock()
 	signal(o.wake)
 	select {
@@ -112,7 +111,7 @@ func (o *owners) begin(held *ownership.Ownership) {
 		return
 	}
 	ctx, cancel := context.WithCancelCause(calls[0].ctx)
-	granted := &Ownership{owners: o, held: held, ctx: ownerContext{Context: ctx, cancel: cancel, held: held}}
+	granted := &Ownership{owners: o, held: held, ctx: ownerContext{Context: ctx, cancel: cancel, held: held, clock: o.c.config.Clock}}
 	o.mu.working[held.Partition] = granted
 	calls[0].granted <- granted
 	if o.mu.waiting[held.Partition] = calls[1:]; len(calls) == 1 {
@@ -127,7 +126,7 @@ func (o *owners) revoke(own *Ownership) {
 	defer o.mu.Unlock()
 	if o.mu.working[own.held.Partition] == own {
 		o.mu.holder.Revoke(own.held)
-		o.mu.hurry()
+		o.mu.hurry(o.c.config.Clock())
 		signal(o.wake)
 	}
 }
@@ -137,7 +136,7 @@ func (o *owners) release(own *Ownership) {
 	if o.mu.working[own.held.Partition] == own {
 		delete(o.mu.working, own.held.Partition)
 		o.mu.holder.Release(own.held)
-		o.mu.hurry()
+		o.mu.hurry(o.c.config.Clock())
 		o.notifyChanged()
 		signal(o.wake)
 	}
@@ -192,7 +191,7 @@ func (o *owners) closeAll(ctx context.Context, wait bool) {
 		o.updateWanted() // nothing is wanted any more
 		changed := o.mu.changed
 		canTell := o.c.fenced.Load() == nil && !o.mu.holder.IsIdle()
-		done := len(o.mu.working) == 0 && !canTell || o.mu.holder.Remaining(bootclock.Now()) == 0
+		done := len(o.mu.working) == 0 && !canTell || o.mu.holder.Remaining(o.c.config.Clock()) == 0
 		o.mu.Unlock()
 		if done {
 			return

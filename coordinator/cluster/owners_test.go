@@ -8,7 +8,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/holdfast-io/holdfast/coordinator/bootclock"
 	"github.com/holdfast-io/holdfast/coordinator/ownership"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -29,7 +28,7 @@ func askForZero(t *testing.T, c *Client) (*ownerCall, ownership.SentRenewal) {
 	call := &ownerCall{ctx: t.Context(), granted: make(chan *Ownership, 1)}
 	o.mu.waiting[0] = append(o.mu.waiting[0], call)
 	o.updateWanted()
-	return call, o.mu.holder.Renew(bootclock.Now())
+	return call, o.mu.holder.Renew(c.config.Clock())
 }
 
 // grant answers a renewal: the node owns partition 0.
@@ -60,7 +59,7 @@ func TestLateGrantDoesNotBegin(t *testing.T) {
 				t.Errorf("got %+v, want no ownership", own)
 			default:
 			}
-			if next := c.owners.mu.holder.Renew(bootclock.Now()); len(next.Release) != 1 {
+			if next := c.owners.mu.holder.Renew(c.config.Clock()); len(next.Release) != 1 {
 				t.Errorf("got %+v, want the partition given back", next.Renewal)
 			}
 		})
@@ -148,7 +147,7 @@ func TestAcceptNeedsLeaseInEphemeralCluster(t *testing.T) {
 	if err := c.Accept(p, 6); !errors.Is(err, ErrNotReplica) || !errors.Is(err, ErrLeaseExpired) {
 		t.Errorf("without a lease: got %v, want %v", err, ErrLeaseExpired)
 	}
-	if c.member.extend(bootclock.Now()); c.Accept(p, 6) != nil {
+	if c.member.extend(c.config.Clock()); c.Accept(p, 6) != nil {
 		t.Errorf("with a lease: got %v", c.Accept(p, 6))
 	}
 }

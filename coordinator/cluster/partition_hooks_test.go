@@ -45,7 +45,7 @@ func TestOutdatedHookDoesNotCount(t *testing.T) {
 		if got != 2 {
 			t.Errorf("the second call has sequence %d, want 2", got)
 		}
-	case <-time.After(10 * time.Second):
+	case <-time.After(time.Minute):
 		t.Fatal("the new copy counts as finished before the hook has made it")
 	}
 	close(release)

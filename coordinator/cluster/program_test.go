@@ -59,6 +59,8 @@ func (s *nodeStore) of(id partition.ID) map[string]stored {
 
 // testProgram is a replicated program: the storage of all its nodes.
 type testProgram struct {
+	latency time.Duration // of a write to one node
+
 	mu    sync.Mutex
 	nodes map[partition.NodeID]*nodeStore
 }
@@ -106,6 +108,7 @@ func (program *testProgram) put(ctx context.Context, at *nodeStore, key, value s
 	return at.c.Write(ctx, p, func(_ context.Context, w *cluster.Write) error {
 		v := stored{w.Sequence, value}
 		for _, n := range w.Targets() {
+			time.Sleep(program.latency) //nolint:forbidigo // virtual time
 			if slices.Contains(dead, n.ID) {
 				w.MarkFailed(n)
 			} else if err := program.at(n.ID).store(p.Number, w.Epoch, key, v); err != nil {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"time"
 
-	"github.com/holdfast-io/holdfast/coordinator/bootclock"
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -93,7 +92,7 @@ func (c *Client) register(first bool, back rollback) (protocol.Reply, error) {
 	if back.id != 0 && c.config.CurrentReplicas == nil {
 		replicas = c.currentReplicas()
 	}
-	sentAt := bootclock.Now()
+	sentAt := c.config.Clock()
 	reply, err := c.call(l, c.registration(current, c.copies.withoutDropped(replicas)), requestTimeout)
 	switch {
 	case err != nil:

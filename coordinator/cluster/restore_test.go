@@ -12,11 +12,13 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
 
 // backupCoordinators copies the directories of all coordinators while they are stopped.
@@ -47,7 +49,7 @@ func backupCoordinators(t *testing.T, g *coordinatortest.Group) (restore func())
 // recoverMap sends a request to /v1/recover-map of the leader.
 func recoverMap(t *testing.T, g *coordinatortest.Group, body string) (out coordinator.MapRecovery, status int) {
 	t.Helper()
-	r, err := httpClient.Post("http://"+g.Leader().HTTPAddr()+"/v1/recover-map", "application/json", bytes.NewBufferString(body))
+	r, err := memhttp.NewClient().Post("http://"+g.Leader().HTTPAddr()+"/v1/recover-map", "application/json", bytes.NewBufferString(body))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,111 +65,115 @@ func recoverMap(t *testing.T, g *coordinatortest.Group, body string) (out coordi
 // recovered map has a higher version than all maps before.
 func TestRestoreFromBackup(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 3)
-	g.Settings = partition.Settings{Partitions: 1, ReplicationFactor: 1}
-	g.Start()
-	first := config(g, 1)
-	var asked, sealed atomic.Int32
-	first.CurrentReplicas = func(seal uint64) []cluster.StoredReplica {
-		if asked.Add(1); seal != 0 {
-			sealed.Add(1)
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 3)
+		g.Settings = partition.Settings{Partitions: 1, ReplicationFactor: 1}
+		g.Start()
+		first := config(g, 1)
+		var asked, sealed atomic.Int32
+		first.CurrentReplicas = func(seal uint64) []cluster.StoredReplica {
+			if asked.Add(1); seal != 0 {
+				sealed.Add(1)
+			}
+			return []cluster.StoredReplica{{Partition: 0, Epoch: 7, Lineage: 5, Configuration: &partition.Configuration{
+				Epoch: 7, Lineage: 5, Primary: "n1", Replicas: []partition.Replica{{Node: "n1", Store: first.Store}},
+			}}}
 		}
-		return []cluster.StoredReplica{{Partition: 0, Epoch: 7, Lineage: 5, Configuration: &partition.Configuration{
-			Epoch: 7, Lineage: 5, Primary: "n1", Replicas: []partition.Replica{{Node: "n1", Store: first.Store}},
-		}}}
-	}
-	first.Store, first.Incarnation = 77, partition.Incarnation{Number: 1, ID: 5}
-	n := join(t, first)
-	coordinatortest.Eventually(t, "the placement", func() bool { return n.Map().Placed() })
-	restore := backupCoordinators(t, g)
-	g.Leader()
-	added := config(g, 2)
-	m := join(t, added)
-	coordinatortest.Eventually(t, "the next version", func() bool { return n.Map().Version >= m.Map().Version })
-	version := n.Map().Version
+		first.Store, first.Incarnation = 77, partition.Incarnation{Number: 1, ID: 5}
+		n := join(t, first)
+		coordinatortest.Eventually(t, "the placement", func() bool { return n.Map().Placed() })
+		restore := backupCoordinators(t, g)
+		g.Leader()
+		added := config(g, 2)
+		m := join(t, added)
+		coordinatortest.Eventually(t, "the next version", func() bool { return n.Map().Version >= m.Map().Version })
+		version := n.Map().Version
 
-	restore()
-	coordinatortest.Eventually(t, "the report of n1", func() bool { return sealed.Load() > 0 })
-	coordinatortest.Eventually(t, "both reports", func() bool {
-		r, _ := recoverMap(t, g, "{}")
-		return r.Behind && slices.Equal(r.Reported, []partition.NodeID{"n1", "n2"}) && slices.Equal(r.Waiting, []partition.NodeID{"n2"})
+		restore()
+		coordinatortest.Eventually(t, "the report of n1", func() bool { return sealed.Load() > 0 })
+		coordinatortest.Eventually(t, "both reports", func() bool {
+			r, _ := recoverMap(t, g, "{}")
+			return r.Behind && slices.Equal(r.Reported, []partition.NodeID{"n1", "n2"}) && slices.Equal(r.Waiting, []partition.NodeID{"n2"})
+		})
+		if v := n.Map().Version; v != version {
+			t.Errorf("got map version %d, want the node to keep %d", v, version)
+		}
+
+		late := config(g, 3)
+		soon, cancel := context.WithCancel(t.Context())
+		late.OnRefused = func(*cluster.RefusedError) { cancel() }
+		_, err := cluster.Join(soon, late)
+		var waits *cluster.RefusedError
+		if !errors.As(err, &waits) || !waits.Temporary || !strings.Contains(waits.Reason, "recover-map") {
+			t.Errorf("Join with a frozen map: got %v, want a temporary refusal that names recover-map", err)
+		}
+		joined := make(chan error, 1)
+		go func() {
+			c, err := cluster.Join(t.Context(), config(g, 4))
+			if err == nil {
+				t.Cleanup(func() { _ = c.Close(context.Background()) })
+			}
+			joined <- err
+		}()
+		coordinatortest.Eventually(t, "the report of n4", func() bool {
+			r, _ := recoverMap(t, g, "{}")
+			return slices.Contains(r.Reported, partition.NodeID("n4"))
+		})
+
+		if _, status := recoverMap(t, g, `{"lost": ["n9"], "confirm": true}`); status != http.StatusConflict {
+			t.Errorf("recovery without an unknown node: got %d, want 409", status)
+		}
+		preview, _ := recoverMap(t, g, "{}")
+		if preview.Done || !slices.Equal(preview.Frozen, []partition.ID{0}) || preview.Partitions[0].Adopted != 7 {
+			t.Errorf("got preview %+v, want partition 0 frozen with epoch 7 adopted", preview)
+		}
+		if _, status := recoverMap(t, g, `{"reports_revision": 1, "confirm": true}`); status != http.StatusConflict {
+			t.Errorf("recovery from outdated reports: got %d, want 409", status)
+		}
+		done, status := recoverMap(t, g, `{"confirm": true}`)
+		if status != http.StatusOK || !done.Done || done.Version <= version {
+			t.Fatalf("recovery: got %d, %+v, want 200 and a version above %d", status, done, version)
+		}
+		if err := <-joined; err != nil {
+			t.Errorf("the waiting Join returned %v, want nil", err)
+		}
+		for _, c := range []*cluster.Client{n, m} {
+			coordinatortest.Eventually(t, "the recovered map", func() bool { return c.Map().Version >= done.Version })
+			if _, there := c.Self(); !there || c.Map().Partitions[0].Epoch < 1<<20 {
+				t.Errorf("got map %+v, want the node and a raised epoch", c.Map())
+			}
+		}
+		if r, status := recoverMap(t, g, `{"confirm": true}`); status != http.StatusConflict {
+			t.Errorf("second recovery: got %d, %+v, want 409", status, r)
+		}
 	})
-	if v := n.Map().Version; v != version {
-		t.Errorf("got map version %d, want the node to keep %d", v, version)
-	}
-
-	late := config(g, 3)
-	soon, cancel := context.WithCancel(t.Context())
-	late.OnRefused = func(*cluster.RefusedError) { cancel() }
-	_, err := cluster.Join(soon, late)
-	var waits *cluster.RefusedError
-	if !errors.As(err, &waits) || !waits.Temporary || !strings.Contains(waits.Reason, "recover-map") {
-		t.Errorf("Join with a frozen map: got %v, want a temporary refusal that names recover-map", err)
-	}
-	joined := make(chan error, 1)
-	go func() {
-		c, err := cluster.Join(t.Context(), config(g, 4))
-		if err == nil {
-			t.Cleanup(func() { _ = c.Close(context.Background()) })
-		}
-		joined <- err
-	}()
-	coordinatortest.Eventually(t, "the report of n4", func() bool {
-		r, _ := recoverMap(t, g, "{}")
-		return slices.Contains(r.Reported, partition.NodeID("n4"))
-	})
-
-	if _, status := recoverMap(t, g, `{"lost": ["n9"], "confirm": true}`); status != http.StatusConflict {
-		t.Errorf("recovery without an unknown node: got %d, want 409", status)
-	}
-	preview, _ := recoverMap(t, g, "{}")
-	if preview.Done || !slices.Equal(preview.Frozen, []partition.ID{0}) || preview.Partitions[0].Adopted != 7 {
-		t.Errorf("got preview %+v, want partition 0 frozen with epoch 7 adopted", preview)
-	}
-	if _, status := recoverMap(t, g, `{"reports_revision": 1, "confirm": true}`); status != http.StatusConflict {
-		t.Errorf("recovery from outdated reports: got %d, want 409", status)
-	}
-	done, status := recoverMap(t, g, `{"confirm": true}`)
-	if status != http.StatusOK || !done.Done || done.Version <= version {
-		t.Fatalf("recovery: got %d, %+v, want 200 and a version above %d", status, done, version)
-	}
-	if err := <-joined; err != nil {
-		t.Errorf("the waiting Join returned %v, want nil", err)
-	}
-	for _, c := range []*cluster.Client{n, m} {
-		coordinatortest.Eventually(t, "the recovered map", func() bool { return c.Map().Version >= done.Version })
-		if _, there := c.Self(); !there || c.Map().Partitions[0].Epoch < 1<<20 {
-			t.Errorf("got map %+v, want the node and a raised epoch", c.Map())
-		}
-	}
-	if r, status := recoverMap(t, g, `{"confirm": true}`); status != http.StatusConflict {
-		t.Errorf("second recovery: got %d, %+v, want 409", status, r)
-	}
 }
 
 // A program without CurrentReplicas reports the replicas that its map gives it. So a
 // replica that was removed after the backup does not become in sync again.
 func TestRunningProgramReportsReplicas(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 3)
-	g.Settings = partition.Settings{Partitions: 1, ReplicationFactor: 1}
-	g.Start()
-	n := join(t, config(g, 1))
-	coordinatortest.Eventually(t, "the placement", func() bool { return n.Map().Placed() })
-	restore := backupCoordinators(t, g)
-	g.Leader()
-	m := join(t, config(g, 2))
-	coordinatortest.Eventually(t, "the next version", func() bool { return n.Map().Version >= m.Map().Version })
-	restore()
-	coordinatortest.Eventually(t, "both reports", func() bool {
-		r, _ := recoverMap(t, g, "{}")
-		return r.Behind && slices.Equal(r.Reported, []partition.NodeID{"n1", "n2"})
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 3)
+		g.Settings = partition.Settings{Partitions: 1, ReplicationFactor: 1}
+		g.Start()
+		n := join(t, config(g, 1))
+		coordinatortest.Eventually(t, "the placement", func() bool { return n.Map().Placed() })
+		restore := backupCoordinators(t, g)
+		g.Leader()
+		m := join(t, config(g, 2))
+		coordinatortest.Eventually(t, "the next version", func() bool { return n.Map().Version >= m.Map().Version })
+		restore()
+		coordinatortest.Eventually(t, "both reports", func() bool {
+			r, _ := recoverMap(t, g, "{}")
+			return r.Behind && slices.Equal(r.Reported, []partition.NodeID{"n1", "n2"})
+		})
+		if done, status := recoverMap(t, g, `{"confirm": true}`); status != http.StatusOK {
+			t.Fatalf("recovery: got %d, %+v, want 200", status, done)
+		}
+		coordinatortest.Eventually(t, "the recovered map", func() bool { return n.Map().Partitions[0].Epoch > 1<<20 })
+		if c := n.Map().Partitions[0]; c.Primary != "n1" {
+			t.Errorf("got %+v, want n1 as the primary", c)
+		}
 	})
-	if done, status := recoverMap(t, g, `{"confirm": true}`); status != http.StatusOK {
-		t.Fatalf("recovery: got %d, %+v, want 200", status, done)
-	}
-	coordinatortest.Eventually(t, "the recovered map", func() bool { return n.Map().Partitions[0].Epoch > 1<<20 })
-	if c := n.Map().Partitions[0]; c.Primary != "n1" {
-		t.Errorf("got %+v, want n1 as the primary", c)
-	}
 }

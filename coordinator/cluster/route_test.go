@@ -3,6 +3,7 @@ package cluster_test
 import (
 	"errors"
 	"testing"
+	"testing/synctest"
 
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
@@ -12,47 +13,49 @@ import (
 // the process that it names. None of this needs the coordinators.
 func TestRoute(t *testing.T) {
 	t.Parallel()
-	g, nodes := newCluster(t)
-	g.Stop(g.IDs...)
-	coordinatortest.Eventually(t, "the client to notice", func() bool { return nodes[0].Status().Leader == "" })
-	p, err := nodes[0].GetPartition("key")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, sender := range nodes {
-		route, err := sender.Route(t.Context(), "key", "")
-		if err != nil || route.Node.ID != p.Configuration.Primary || route.Local != (sender.NodeID() == route.Node.ID) || route.Partition.Number != p.Number {
-			t.Fatalf("%s: got %+v, %v, want primary %s", sender.NodeID(), route, err, p.Configuration.Primary)
+	synctest.Test(t, func(t *testing.T) {
+		g, nodes := newCluster(t)
+		g.Stop(g.IDs...)
+		coordinatortest.Eventually(t, "the client to notice", func() bool { return nodes[0].Status().Leader == "" })
+		p, err := nodes[0].GetPartition("key")
+		if err != nil {
+			t.Fatal(err)
 		}
-		restarted := *route.Node
-		restarted.IncarnationID++
-		later := cluster.Route{Partition: route.Partition, Node: &restarted}
-		for _, receiver := range nodes {
-			want, self := cluster.ErrMisdirected, receiver.NodeID() == route.Node.ID
-			if self {
-				want = nil
+		for _, sender := range nodes {
+			route, err := sender.Route(t.Context(), "key", "")
+			if err != nil || route.Node.ID != p.Configuration.Primary || route.Local != (sender.NodeID() == route.Node.ID) || route.Partition.Number != p.Number {
+				t.Fatalf("%s: got %+v, %v, want primary %s", sender.NodeID(), route, err, p.Configuration.Primary)
 			}
-			if got, err := receiver.Route(t.Context(), "key", route.String()); !errors.Is(err, want) || got.Local != self {
-				t.Errorf("%s accepts a request for %s: got %+v, %v, want %v", receiver.NodeID(), route, got, err, want)
-			}
-			if err := receiver.CheckReceiver(cluster.Receiver(route.Node)); !errors.Is(err, want) {
-				t.Errorf("%s receives a message for %s: got %v, want %v", receiver.NodeID(), route.Node.ID, err, want)
-			}
-			if _, err := receiver.Route(t.Context(), "key", later.String()); !errors.Is(err, cluster.ErrMisdirected) {
-				t.Errorf("%s accepts a request for %s: got %v, want ErrMisdirected", receiver.NodeID(), later, err)
-			}
-		}
-	}
-	for _, c := range nodes {
-		self, _ := c.Self()
-		own := cluster.Route{Partition: p, Node: self}
-		if _, err := c.Route(t.Context(), "key", own.String()); c.IsPrimary(p) != (err == nil) || err != nil && !errors.Is(err, cluster.ErrNotPrimary) {
-			t.Errorf("%s is the primary: %t; got %v", c.NodeID(), c.IsPrimary(p), err)
-		}
-		for _, malformed := range []string{"/", "x", cluster.Receiver(self), cluster.Receiver(self) + "/", cluster.Receiver(self) + "/-1"} {
-			if _, err := c.Route(t.Context(), "key", malformed); !errors.Is(err, cluster.ErrMisdirected) {
-				t.Errorf("%q: got %v, want ErrMisdirected", malformed, err)
+			restarted := *route.Node
+			restarted.IncarnationID++
+			later := cluster.Route{Partition: route.Partition, Node: &restarted}
+			for _, receiver := range nodes {
+				want, self := cluster.ErrMisdirected, receiver.NodeID() == route.Node.ID
+				if self {
+					want = nil
+				}
+				if got, err := receiver.Route(t.Context(), "key", route.String()); !errors.Is(err, want) || got.Local != self {
+					t.Errorf("%s accepts a request for %s: got %+v, %v, want %v", receiver.NodeID(), route, got, err, want)
+				}
+				if err := receiver.CheckReceiver(cluster.Receiver(route.Node)); !errors.Is(err, want) {
+					t.Errorf("%s receives a message for %s: got %v, want %v", receiver.NodeID(), route.Node.ID, err, want)
+				}
+				if _, err := receiver.Route(t.Context(), "key", later.String()); !errors.Is(err, cluster.ErrMisdirected) {
+					t.Errorf("%s accepts a request for %s: got %v, want ErrMisdirected", receiver.NodeID(), later, err)
+				}
 			}
 		}
-	}
+		for _, c := range nodes {
+			self, _ := c.Self()
+			own := cluster.Route{Partition: p, Node: self}
+			if _, err := c.Route(t.Context(), "key", own.String()); c.IsPrimary(p) != (err == nil) || err != nil && !errors.Is(err, cluster.ErrNotPrimary) {
+				t.Errorf("%s is the primary: %t; got %v", c.NodeID(), c.IsPrimary(p), err)
+			}
+			for _, malformed := range []string{"/", "x", cluster.Receiver(self), cluster.Receiver(self) + "/", cluster.Receiver(self) + "/-1"} {
+				if _, err := c.Route(t.Context(), "key", malformed); !errors.Is(err, cluster.ErrMisdirected) {
+					t.Errorf("%q: got %v, want ErrMisdirected", malformed, err)
+				}
+			}
+		}
+	})
 }

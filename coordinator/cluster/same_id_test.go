@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
@@ -53,49 +54,51 @@ func TestProgramsWithSameIDDoNotAlternate(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			g := coordinatortest.New(t, 3)
-			g.Start()
-			starts := 0
-			program := func(host string) cluster.Config { // the next start of a program on this host
-				starts++
-				c := config(g, 1)
-				c.Network = g.Host(host)
-				configure(&c, starts)
-				return c
-			}
-			first, n2 := join(t, program("a")), join(t, config(g, 2))
-			waitPlaced(t, first, n2, join(t, config(g, 3)))
-			var log incarnationLog
-			follower, err := cluster.Follow(t.Context(), cluster.FollowConfig{Coordinators: g.PeerAddrs(), Network: g.Host("f"), OnMap: log.record})
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer follower.Close(context.Background())
+			synctest.Test(t, func(t *testing.T) {
+				g := coordinatortest.New(t, 3)
+				g.Start()
+				starts := 0
+				program := func(host string) cluster.Config { // the next start of a program on this host
+					starts++
+					c := config(g, 1)
+					c.Network = g.Host(host)
+					configure(&c, starts)
+					return c
+				}
+				first, n2 := join(t, program("a")), join(t, config(g, 2))
+				waitPlaced(t, first, n2, join(t, config(g, 3)))
+				var log incarnationLog
+				follower, err := cluster.Follow(t.Context(), cluster.FollowConfig{Coordinators: g.PeerAddrs(), Network: g.Host("f"), OnMap: log.record})
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer follower.Close(context.Background())
 
-			for range 2 { // its supervisor starts it again
-				refusedWhileHeard(t, program("b"))
-			}
-			cutHost(t, g, "a", n2)
-			waitLive(t, n2)
-			if err := first.Err(); err != nil {
-				t.Errorf("the first program was cut off for a while: got %v, want it to go on", err)
-			}
-			firstID := incarnationID(first)
-			log.want(t, "after a cut of the first program", firstID)
+				for range 2 { // its supervisor starts it again
+					refusedWhileHeard(t, program("b"))
+				}
+				cutHost(t, g, "a", n2)
+				waitLive(t, n2)
+				if err := first.Err(); err != nil {
+					t.Errorf("the first program was cut off for a while: got %v, want it to go on", err)
+				}
+				firstID := incarnationID(first)
+				log.want(t, "after a cut of the first program", firstID)
 
-			for _, id := range g.IDs {
-				g.Network.CutBoth("a", id)
-			}
-			second := join(t, program("b"))
-			g.Network.HealAll()
-			coordinatortest.Eventually(t, "the first program to be fenced", func() bool { return errors.Is(first.Fenced(), cluster.ErrFenced) })
-			refusedWhileHeard(t, program("a"))
-			cutHost(t, g, "b", n2)
-			waitLive(t, n2)
-			if first.Fenced() == nil || second.Fenced() != nil {
-				t.Errorf("got Fenced() = %v of the first and %v of the second program, want only the first fenced", first.Fenced(), second.Fenced())
-			}
-			log.want(t, "after a cut of the second program", firstID, incarnationID(second))
+				for _, id := range g.IDs {
+					g.Network.CutBoth("a", id)
+				}
+				second := join(t, program("b"))
+				g.Network.HealAll()
+				coordinatortest.Eventually(t, "the first program to be fenced", func() bool { return errors.Is(first.Fenced(), cluster.ErrFenced) })
+				refusedWhileHeard(t, program("a"))
+				cutHost(t, g, "b", n2)
+				waitLive(t, n2)
+				if first.Fenced() == nil || second.Fenced() != nil {
+					t.Errorf("got Fenced() = %v of the first and %v of the second program, want only the first fenced", first.Fenced(), second.Fenced())
+				}
+				log.want(t, "after a cut of the second program", firstID, incarnationID(second))
+			})
 		})
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"testing/synctest"
 
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -107,22 +108,24 @@ func TestWriteErrors(t *testing.T) {
 // write then, with a higher sequence. It gives up after a second.
 func TestRejectedWriteIsRepeated(t *testing.T) {
 	t.Parallel()
-	c := newPrimary(t)
-	p := partitionZero(t, c)
-	for name, rejection := range map[string]error{"a later epoch": ErrStaleEpoch, "no replica yet": ErrNotReplica} {
-		var sequences []uint64
-		err := c.Write(t.Context(), p, func(_ context.Context, w *Write) error {
-			if sequences = append(sequences, w.Sequence); len(sequences) < 3 {
-				return fmt.Errorf("n2: %w", rejection)
+	synctest.Test(t, func(t *testing.T) {
+		c := newPrimary(t)
+		p := partitionZero(t, c)
+		for name, rejection := range map[string]error{"a later epoch": ErrStaleEpoch, "no replica yet": ErrNotReplica} {
+			var sequences []uint64
+			err := c.Write(t.Context(), p, func(_ context.Context, w *Write) error {
+				if sequences = append(sequences, w.Sequence); len(sequences) < 3 {
+					return fmt.Errorf("n2: %w", rejection)
+				}
+				return nil
+			})
+			if err != nil || len(sequences) != 3 || !slices.IsSorted(sequences) || sequences[0] == sequences[2] {
+				t.Errorf("%s: got %v and sequences %v, want success with the third one", name, err, sequences)
 			}
-			return nil
-		})
-		if err != nil || len(sequences) != 3 || !slices.IsSorted(sequences) || sequences[0] == sequences[2] {
-			t.Errorf("%s: got %v and sequences %v, want success with the third one", name, err, sequences)
 		}
-	}
-	err := c.Write(t.Context(), p, func(context.Context, *Write) error { return ErrStaleEpoch })
-	if !errors.Is(err, ErrOutcomeUnknown) || !errors.Is(err, ErrStaleEpoch) {
-		t.Errorf("got %v from a write that is always rejected, want an unknown outcome", err)
-	}
+		err := c.Write(t.Context(), p, func(context.Context, *Write) error { return ErrStaleEpoch })
+		if !errors.Is(err, ErrOutcomeUnknown) || !errors.Is(err, ErrStaleEpoch) {
+			t.Errorf("got %v from a write that is always rejected, want an unknown outcome", err)
+		}
+	})
 }

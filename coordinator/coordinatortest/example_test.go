@@ -6,6 +6,7 @@ import (
 	"maps"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"go.uber.org/goleak"
 
@@ -86,46 +87,48 @@ func (s *server) all() map[string]string {
 // When the primary is killed, the other server takes over with all acknowledged values.
 func TestFailover(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 3)
-	g.Settings = partition.Settings{Partitions: 1, ReplicationFactor: 2, MinInSync: 1}
-	g.Start()
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 3)
+		g.Settings = partition.Settings{Partitions: 1, ReplicationFactor: 2, MinInSync: 1}
+		g.Start()
 
-	servers, takeovers := map[partition.NodeID]*server{}, make(chan partition.NodeID, 2)
-	for _, node := range []partition.NodeID{"n1", "n2"} {
-		s := start(t, g, node, servers)
-		s.client.OnTakeover(func(_ context.Context, w *cluster.Write) error {
-			takeovers <- node
-			return s.replicate(w, s.all())
-		})
-	}
-	var primary, secondary *server
-	coordinatortest.Eventually(t, "both servers to know their roles", func() bool {
-		for _, s := range servers {
-			switch p, err := s.client.GetPartition("greeting"); {
-			case err != nil:
-			case s.client.IsPrimary(p):
-				primary = s
-			case s.client.IsReplica(p):
-				secondary = s
-			}
+		servers, takeovers := map[partition.NodeID]*server{}, make(chan partition.NodeID, 2)
+		for _, node := range []partition.NodeID{"n1", "n2"} {
+			s := start(t, g, node, servers)
+			s.client.OnTakeover(func(_ context.Context, w *cluster.Write) error {
+				takeovers <- node
+				return s.replicate(w, s.all())
+			})
 		}
-		return primary != nil && secondary != nil
-	})
-	if err := primary.put(t.Context(), "greeting", "hello"); err != nil {
-		t.Fatal(err)
-	}
-	if got := <-takeovers; got != primary.client.NodeID() {
-		t.Errorf("%s took over first, want %s", got, primary.client.NodeID())
-	}
+		var primary, secondary *server
+		coordinatortest.Eventually(t, "both servers to know their roles", func() bool {
+			for _, s := range servers {
+				switch p, err := s.client.GetPartition("greeting"); {
+				case err != nil:
+				case s.client.IsPrimary(p):
+					primary = s
+				case s.client.IsReplica(p):
+					secondary = s
+				}
+			}
+			return primary != nil && secondary != nil
+		})
+		if err := primary.put(t.Context(), "greeting", "hello"); err != nil {
+			t.Fatal(err)
+		}
+		if got := <-takeovers; got != primary.client.NodeID() {
+			t.Errorf("%s took over first, want %s", got, primary.client.NodeID())
+		}
 
-	_ = primary.client.Close(t.Context()) // the coordinators see a crash
-	coordinatortest.Eventually(t, "the other server to accept writes", func() bool {
-		return secondary.put(t.Context(), "name", "world") == nil
+		_ = primary.client.Close(t.Context()) // the coordinators see a crash
+		coordinatortest.Eventually(t, "the other server to accept writes", func() bool {
+			return secondary.put(t.Context(), "name", "world") == nil
+		})
+		if got := <-takeovers; got != secondary.client.NodeID() {
+			t.Errorf("%s took over after the crash, want %s", got, secondary.client.NodeID())
+		}
+		if got := secondary.all()["greeting"]; got != "hello" {
+			t.Errorf("got %q after the crash, want the acknowledged value", got)
+		}
 	})
-	if got := <-takeovers; got != secondary.client.NodeID() {
-		t.Errorf("%s took over after the crash, want %s", got, secondary.client.NodeID())
-	}
-	if got := secondary.all()["greeting"]; got != "hello" {
-		t.Errorf("got %q after the crash, want the acknowledged value", got)
-	}
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"syscall"
 	"testing"
+	"testing/synctest"
 
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
@@ -41,14 +42,16 @@ func TestCutOffPrimaryIsReplaced(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			g, primary, secondary := startTwoServers(t)
-			cut(g, string(primary.NodeID()))
-			if !primary.Status().Coordinators[0].Connected {
-				t.Error("the connection ended, want it to stay open")
-			}
-			coordinatortest.WaitPrimary(t, "key", secondary)
-			g.Heal()
-			coordinatortest.WaitPrimary(t, "key", secondary, primary)
+			synctest.Test(t, func(t *testing.T) {
+				g, primary, secondary := startTwoServers(t)
+				cut(g, string(primary.NodeID()))
+				if !primary.Status().Coordinators[0].Connected {
+					t.Error("the connection ended, want it to stay open")
+				}
+				coordinatortest.WaitPrimary(t, "key", secondary)
+				g.Heal()
+				coordinatortest.WaitPrimary(t, "key", secondary, primary)
+			})
 		})
 	}
 }
@@ -57,61 +60,67 @@ func TestCutOffPrimaryIsReplaced(t *testing.T) {
 // of changes.
 func TestServerThatReceivesNothingStaysPrimary(t *testing.T) {
 	t.Parallel()
-	g, primary, secondary := startTwoServers(t)
-	g.CutOff(string(primary.NodeID()), coordinatortest.Receiving)
-	old := primary.Map().Version
-	third, err := cluster.Join(t.Context(), g.ClusterConfig("n3"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer third.Close(context.Background())
-	coordinatortest.Eventually(t, "the other server to see n3", func() bool { return len(secondary.Map().Nodes) == 3 })
-	if p, err := secondary.GetPartition("key"); err != nil || secondary.GetPrimary(p).ID != primary.NodeID() {
-		t.Errorf("got %+v, %v, want %s to stay the primary", p, err, primary.NodeID())
-	}
-	if got := primary.Map().Version; got != old {
-		t.Errorf("the server has received version %d, want it to keep %d", got, old)
-	}
-	g.Heal()
-	coordinatortest.Eventually(t, "the server to see n3", func() bool { return len(primary.Map().Nodes) == 3 })
+	synctest.Test(t, func(t *testing.T) {
+		g, primary, secondary := startTwoServers(t)
+		g.CutOff(string(primary.NodeID()), coordinatortest.Receiving)
+		old := primary.Map().Version
+		third, err := cluster.Join(t.Context(), g.ClusterConfig("n3"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer third.Close(context.Background())
+		coordinatortest.Eventually(t, "the other server to see n3", func() bool { return len(secondary.Map().Nodes) == 3 })
+		if p, err := secondary.GetPartition("key"); err != nil || secondary.GetPrimary(p).ID != primary.NodeID() {
+			t.Errorf("got %+v, %v, want %s to stay the primary", p, err, primary.NodeID())
+		}
+		if got := primary.Map().Version; got != old {
+			t.Errorf("the server has received version %d, want it to keep %d", got, old)
+		}
+		g.Heal()
+		coordinatortest.Eventually(t, "the server to see n3", func() bool { return len(primary.Map().Nodes) == 3 })
+	})
 }
 
 func TestPausedLeaderIsReplaced(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 3)
-	g.Start()
-	old := g.Leader()
-	g.Pause(old.ID())
-	next := g.Leader(old.ID())
-	g.Heal()
-	coordinatortest.Eventually(t, "the old leader to follow", func() bool { return !old.Leading() && old.Leader() == next.Leader() })
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 3)
+		g.Start()
+		old := g.Leader()
+		g.Pause(old.ID())
+		next := g.Leader(old.ID())
+		g.Heal()
+		coordinatortest.Eventually(t, "the old leader to follow", func() bool { return !old.Leading() && old.Leader() == next.Leader() })
+	})
 }
 
 func TestDiskFaults(t *testing.T) {
 	t.Parallel()
-	g := coordinatortest.New(t, 3)
-	g.Start()
-	first := g.Leader()
-	g.Disk(first.ID()).Stall()
-	second := g.Leader(first.ID())
-	g.Disk(first.ID()).Repair()
-	coordinatortest.Eventually(t, "the first leader to follow", func() bool { return first.Leader() == second.ID() })
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 3)
+		g.Start()
+		first := g.Leader()
+		g.Disk(first.ID()).Stall()
+		second := g.Leader(first.ID())
+		g.Disk(first.ID()).Repair()
+		coordinatortest.Eventually(t, "the first leader to follow", func() bool { return first.Leader() == second.ID() })
 
-	g.Disk(second.ID()).Fail()
-	n1, err := cluster.Join(t.Context(), g.ClusterConfig("n1")) // the leader must write this down
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer n1.Close(context.Background())
-	<-second.Done()
-	if err := second.Err(); !errors.Is(err, syscall.EIO) {
-		t.Errorf("got error %v, want EIO", err)
-	}
-	g.Stop(second.ID())
-	if _, err := g.TryStart(second.ID()); !errors.Is(err, syscall.EIO) {
-		t.Errorf("start on a failing disk: got error %v, want EIO", err)
-	}
-	g.Disk(second.ID()).Repair()
-	g.Start(second.ID())
-	coordinatortest.Eventually(t, "the coordinator to follow", func() bool { return g.Coordinator(second.ID()).Leader() != "" })
+		g.Disk(second.ID()).Fail()
+		n1, err := cluster.Join(t.Context(), g.ClusterConfig("n1")) // the leader must write this down
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer n1.Close(context.Background())
+		<-second.Done()
+		if err := second.Err(); !errors.Is(err, syscall.EIO) {
+			t.Errorf("got error %v, want EIO", err)
+		}
+		g.Stop(second.ID())
+		if _, err := g.TryStart(second.ID()); !errors.Is(err, syscall.EIO) {
+			t.Errorf("start on a failing disk: got error %v, want EIO", err)
+		}
+		g.Disk(second.ID()).Repair()
+		g.Start(second.ID())
+		coordinatortest.Eventually(t, "the coordinator to follow", func() bool { return g.Coordinator(second.ID()).Leader() != "" })
+	})
 }

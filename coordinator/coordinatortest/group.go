@@ -1,6 +1,7 @@
 // Package coordinatortest runs coordinators inside a test. Use it to test a server that
-// joins a cluster with package cluster. The coordinators talk over an in-memory network.
-// Only their HTTP ports are real, on 127.0.0.1. Only tests import this package.
+// joins a cluster with package cluster. All their connections are in memory, so a test can run
+// in the virtual time of testing/synctest. Package transport/memnet/memhttp has clients for their
+// HTTP ports. Only tests import this package.
 package coordinatortest
 
 import (
@@ -18,6 +19,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/memnet"
+	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
 
 // Group is a Raft group of coordinators named c1, c2 and so on. Most tests need only New,
@@ -38,6 +40,7 @@ type Group struct {
 	Configure func(*coordinator.Config)
 
 	dir     string
+	began   time.Time
 	mu      sync.Mutex
 	running map[string]*coordinator.Coordinator
 	disks   map[string]*Disk
@@ -47,7 +50,8 @@ type Group struct {
 // to start them. They stop when the test ends.
 func New(t testing.TB, coordinators int) *Group {
 	g := &Group{
-		t: t, Network: memnet.New(), dir: t.TempDir(), running: make(map[string]*coordinator.Coordinator), disks: make(map[string]*Disk),
+		t: t, Network: memnet.New(), dir: t.TempDir(), began: time.Now(),
+		running: make(map[string]*coordinator.Coordinator), disks: make(map[string]*Disk),
 		Settings: partition.Settings{Partitions: 8, ReplicationFactor: 3},
 	}
 	for i := range coordinators {
@@ -69,6 +73,7 @@ func New(t testing.TB, coordinators int) *Group {
 func (g *Group) ClusterConfig(node partition.NodeID) cluster.Config {
 	return cluster.Config{
 		NodeID: node, Coordinators: g.PeerAddrs(), Application: g.Application, Network: g.Host(string(node)), Logger: Logger(g.t),
+		Clock: func() time.Duration { return time.Hour + time.Since(g.began) }, // unlike the default, it follows virtual time
 	}
 }
 
@@ -96,9 +101,9 @@ func (g *Group) Config(id string) coordinator.Config {
 	}
 	c := coordinator.Config{
 		ID: id, DataDir: g.DataDir(id), HTTPAddr: "127.0.0.1:0", PeerAddr: PeerAddr(id), InitialCluster: initial,
-		Settings: g.Settings, Application: g.Application, Network: g.Host(id), Logger: Logger(g.t),
+		Settings: g.Settings, Application: g.Application, Network: g.Host(id), ListenHTTP: memhttp.Listen, Logger: Logger(g.t),
 	}
-	c.Timings.FoundingDelay, c.Timings.LeaderTimeout = time.Millisecond, coordinator.DedicatedLeaderTimeout
+	c.Timings.FoundingDelay, c.Timings.LeaderTimeout = -1, coordinator.DedicatedLeaderTimeout
 	if g.Configure != nil {
 		g.Configure(&c)
 	}

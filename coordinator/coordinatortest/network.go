@@ -31,7 +31,7 @@ func (g *Group) CutOff(name string, stopped Direction) {
 
 // Pause makes a coordinator or a program look like a stopped process until Heal: it stays connected,
 // and answers nothing. Its own timers go on, so it notices the silence of the others. HTTP requests
-// are not affected, because they do not use the network in memory.
+// are not affected, because they do not use Network.
 func (g *Group) Pause(name string) { g.Network.Pause(name) }
 
 // Heal ends all faults of the network. Delayed messages arrive.

@@ -44,10 +44,10 @@ type update struct {
 	Entries    map[string]entry
 }
 
-func newCache(client *cluster.Client) *cache {
+func newCache(client *cluster.Client, peers http.RoundTripper) *cache {
 	c := &cache{
 		client: client, shards: make([]shard, client.Map().Settings.Partitions),
-		peers: &http.Client{Timeout: peerTimeout, Transport: &http.Transport{MaxIdleConnsPerHost: 64}},
+		peers: &http.Client{Timeout: peerTimeout, Transport: peers},
 	}
 	client.OnTakeover(c.takeOver)
 	client.OnPartitionEvent(c.copyPartition)

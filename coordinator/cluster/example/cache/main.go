@@ -40,7 +40,11 @@ func main() {
 	defer stop()
 	logger := slog.New(slog.NewTextHandler(os.Stderr, nil))
 	config := cluster.Config{NodeID: partition.NodeID(*id), Coordinators: strings.Split(*coordinators, ","), Logger: logger}
-	if err := run(ctx, config, *addr); err != nil {
+	listener, err := (&net.ListenConfig{}).Listen(ctx, "tcp", *addr)
+	if err == nil {
+		err = run(ctx, config, listener, &http.Transport{MaxIdleConnsPerHost: 64})
+	}
+	if err != nil {
 		logger.Error("server failed", "err", err)
 		stop()
 		os.Exit(1) //nolint:forbidigo // the command's own exit code
@@ -49,11 +53,7 @@ func main() {
 
 // run serves until ctx ends, or until the coordinators have removed this server because it was cut off
 // from them. Then it returns an error, and must be started again.
-func run(ctx context.Context, config cluster.Config, addr string) error {
-	listener, err := (&net.ListenConfig{}).Listen(ctx, "tcp", addr)
-	if err != nil {
-		return err
-	}
+func run(ctx context.Context, config cluster.Config, listener net.Listener, peers http.RoundTripper) error {
 	defer listener.Close()
 	ctx, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
@@ -63,7 +63,7 @@ func run(ctx context.Context, config cluster.Config, addr string) error {
 	if err != nil {
 		return err
 	}
-	server := &http.Server{Handler: newCache(client).handler(), ReadHeaderTimeout: 5 * time.Second}
+	server := &http.Server{Handler: newCache(client, peers).handler(), ReadHeaderTimeout: 5 * time.Second}
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(listener) }()
 	select {

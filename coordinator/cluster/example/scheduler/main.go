@@ -44,7 +44,7 @@ func main() {
 		}
 	} else {
 		config := cluster.Config{NodeID: partition.NodeID(*id), Coordinators: strings.Split(*coordinators, ","), Logger: logger}
-		err = run(ctx, config, *jobs)
+		err = run(ctx, config, *jobs, http.DefaultTransport)
 	}
 	if err != nil {
 		logger.Error("scheduler failed", "err", err)

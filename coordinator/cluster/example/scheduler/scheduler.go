@@ -32,6 +32,7 @@ type job struct {
 	url       string
 	partition *cluster.Partition // its owner runs the job
 	next      time.Time
+	transport http.RoundTripper
 }
 
 func (j *job) schedule() { j.next = time.Now().Truncate(j.every).Add(j.every) }
@@ -62,7 +63,7 @@ func readJobs(path string) ([]*job, error) {
 
 // run runs this server's share of the jobs until ctx ends, or until the coordinators have removed this
 // server because it was cut off from them. Then it returns an error, and must be started again.
-func run(ctx context.Context, config cluster.Config, path string) error {
+func run(ctx context.Context, config cluster.Config, path string, transport http.RoundTripper) error {
 	jobs, err := readJobs(path)
 	if err != nil {
 		return err
@@ -79,6 +80,7 @@ func run(ctx context.Context, config cluster.Config, path string) error {
 	}
 	byPartition := map[string][]*job{}
 	for _, j := range jobs {
+		j.transport = transport
 		if j.partition, err = client.GetPartition(j.name); err != nil {
 			return errors.Join(err, client.Close(context.WithoutCancel(ctx)))
 		}
@@ -143,7 +145,7 @@ func (j *job) run(ctx context.Context, token uint64) error {
 		return err
 	}
 	r.Header.Set(tokenHeader, strconv.FormatUint(token, 10))
-	response, err := http.DefaultTransport.RoundTrip(r)
+	response, err := j.transport.RoundTrip(r)
 	if err != nil {
 		return err
 	}

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
@@ -18,6 +19,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -68,46 +70,47 @@ func TestReceiverRefusesLowerTokens(t *testing.T) {
 // When a server stops, the other one continues its job with a higher token.
 func TestJobContinuesAtNextServer(t *testing.T) {
 	t.Parallel()
-	var mu sync.Mutex
-	var tokens []uint64
-	web := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		token, _ := strconv.ParseUint(r.Header.Get(tokenHeader), 10, 64)
-		mu.Lock()
-		defer mu.Unlock()
-		tokens = append(tokens, token)
-	}))
-	defer web.Close()
-	latest := func() uint64 {
-		mu.Lock()
-		defer mu.Unlock()
-		if len(tokens) == 0 {
-			return 0
+	synctest.Test(t, func(t *testing.T) {
+		var mu sync.Mutex
+		var tokens []uint64
+		web := memhttp.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			token, _ := strconv.ParseUint(r.Header.Get(tokenHeader), 10, 64)
+			mu.Lock()
+			defer mu.Unlock()
+			tokens = append(tokens, token)
+		}))
+		defer web.Close()
+		latest := func() uint64 {
+			mu.Lock()
+			defer mu.Unlock()
+			if len(tokens) == 0 {
+				return 0
+			}
+			return tokens[len(tokens)-1]
 		}
-		return tokens[len(tokens)-1]
-	}
-	g := coordinatortest.New(t, 1)
-	g.Application, g.Settings = "scheduler", partition.Settings{Partitions: 1, ReplicationFactor: 1, ExpectNodes: 2, Ephemeral: true}
-	g.Configure = func(c *coordinator.Config) { c.Settings = g.Settings }
-	g.Start()
-	jobs := writeJobs(t, "report 10ms "+web.URL)
-	stops, ended := map[partition.NodeID]context.CancelFunc{}, make(chan error, 2)
-	for _, id := range []partition.NodeID{"n1", "n2"} {
-		ctx, stop := context.WithCancel(t.Context())
-		stops[id] = stop
-		go func() { ended <- run(ctx, g.ClusterConfig(id), jobs) }()
-	}
-	coordinatortest.Eventually(t, "the job to run", func() bool { return latest() > 0 })
-	first := latest()
-	stops[g.Leader().Map().Partitions[0].Primary]()
-	if err := <-ended; err != nil {
-		t.Error(err)
-	}
-	coordinatortest.Eventually(t, "the job to run at the other server", func() bool { return latest() > first })
-	for _, stop := range stops {
-		stop()
-	}
-	if err := <-ended; err != nil {
-		t.Error(err)
-	}
-	http.DefaultTransport.(*http.Transport).CloseIdleConnections()
+		g := coordinatortest.New(t, 1)
+		g.Application, g.Settings = "scheduler", partition.Settings{Partitions: 1, ReplicationFactor: 1, ExpectNodes: 2, Ephemeral: true}
+		g.Configure = func(c *coordinator.Config) { c.Settings = g.Settings }
+		g.Start()
+		jobs := writeJobs(t, "report 10ms "+web.URL)
+		stops, ended := map[partition.NodeID]context.CancelFunc{}, make(chan error, 2)
+		for _, id := range []partition.NodeID{"n1", "n2"} {
+			ctx, stop := context.WithCancel(t.Context())
+			stops[id] = stop
+			go func() { ended <- run(ctx, g.ClusterConfig(id), jobs, memhttp.NewClient().Transport) }()
+		}
+		coordinatortest.Eventually(t, "the job to run", func() bool { return latest() > 0 })
+		first := latest()
+		stops[g.Leader().Map().Partitions[0].Primary]()
+		if err := <-ended; err != nil {
+			t.Error(err)
+		}
+		coordinatortest.Eventually(t, "the job to run at the other server", func() bool { return latest() > first })
+		for _, stop := range stops {
+			stop()
+		}
+		if err := <-ended; err != nil {
+			t.Error(err)
+		}
+	})
 }

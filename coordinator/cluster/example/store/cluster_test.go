@@ -16,6 +16,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -111,26 +112,25 @@ func (w *testCluster) startAt(addr string, id partition.NodeID, old *node) {
 	var handler http.Handler
 	var ready sync.WaitGroup
 	ready.Add(1)
-	web := listenAt(w.t, addr, http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
+	web := memhttp.NewServerAt(addr, http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 		ready.Wait()
 		handler.ServeHTTP(rw, r)
 	}))
 	n := &node{http: web, store: partition.StoreID(1 + rand.Uint64N(1<<62)), incarnation: partition.Incarnation{Number: 1, ID: partition.IncarnationID(1 + rand.Uint64N(1<<62))}}
-	config := cluster.Config{
-		NodeID: id, Coordinators: w.g.PeerAddrs(), PeerAddr: string(id) + ":1", Network: w.g.Host(string(id)), Logger: coordinatortest.Logger(w.t),
-	}
+	config := w.g.ClusterConfig(id)
+	config.PeerAddr = string(id) + ":1"
 	if old != nil {
 		n.store, n.incarnation.Number = old.store, old.incarnation.Number+1
 		config.AcceptedIncarnation, config.StoredReplicas = old.incarnation, old.inSync()
 	}
 	config.Store, config.Incarnation = n.store, n.incarnation
-	s, err := join(ctx, config, strings.TrimPrefix(web.URL, "http://"))
+	peers := slowTransport{memhttp.NewTransport(), 8 * time.Millisecond}
+	if w.omitted.copiesAtOnce { // slower writes, so that the copy misses some
+		peers.maxDelay = 100 * time.Millisecond
+	}
+	s, err := join(ctx, config, web.Listener.Addr().String(), peers)
 	if err != nil {
 		w.t.Fatal(err)
-	}
-	s.http.Transport = slowTransport{s.http.Transport, 8 * time.Millisecond}
-	if w.omitted.copiesAtOnce { // slower writes, so that the copy misses some
-		s.http.Transport = slowTransport{s.http.Transport.(slowTransport).RoundTripper, 100 * time.Millisecond}
 	}
 	n.server = s
 	if old != nil {

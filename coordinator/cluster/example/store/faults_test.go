@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
@@ -103,16 +104,18 @@ func (w *testCluster) runFaults(faults ...func(*testCluster)) []string {
 // drained, disconnected and restarted.
 func TestNoAcknowledgedWriteIsLost(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t, omittedRules{}, 4)
-	faults := []func(*testCluster){(*testCluster).restartEmpty, (*testCluster).drain, (*testCluster).cutOff, (*testCluster).leave, (*testCluster).restartWithDisk, (*testCluster).drain, (*testCluster).restartEmpty}
-	for _, violation := range w.runFaults(faults...) {
-		t.Error(violation)
-	}
-	if n := len(w.history.operations); n < 500 {
-		t.Errorf("got %d operations, want at least 500", n)
-	} else {
-		t.Logf("%d operations", n)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestCluster(t, omittedRules{}, 4)
+		faults := []func(*testCluster){(*testCluster).restartEmpty, (*testCluster).drain, (*testCluster).cutOff, (*testCluster).leave, (*testCluster).restartWithDisk, (*testCluster).drain, (*testCluster).restartEmpty}
+		for _, violation := range w.runFaults(faults...) {
+			t.Error(violation)
+		}
+		if n := len(w.history.operations); n < 500 {
+			t.Errorf("got %d operations, want at least 500", n)
+		} else {
+			t.Logf("%d operations", n)
+		}
+	})
 }
 
 // Each rule of the library's documentation is necessary: without it, the test finds a
@@ -131,14 +134,16 @@ func TestOmittedRulesAreDetected(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			w := newTestCluster(t, test.without, 4)
-			for range 20 {
-				if violations := w.runFaults(test.fault); len(violations) > 0 {
-					t.Logf("detected: %s", violations[0])
-					return
+			synctest.Test(t, func(t *testing.T) {
+				w := newTestCluster(t, test.without, 4)
+				for range 20 {
+					if violations := w.runFaults(test.fault); len(violations) > 0 {
+						t.Logf("detected: %s", violations[0])
+						return
+					}
 				}
-			}
-			t.Error("found no violation, want one")
+				t.Error("found no violation, want one")
+			})
 		})
 	}
 }

@@ -10,11 +10,13 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/anishathalye/porcupine"
 
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
 
 // Half of the requests use a few hot keys, so that reads and writes overlap. The others use
@@ -71,7 +73,7 @@ func (w *testCluster) startLoad(ctx context.Context) *sync.WaitGroup {
 	var wg sync.WaitGroup
 	for i := range 8 {
 		wg.Go(func() {
-			web := &http.Client{Timeout: 4 * time.Second, Transport: &http.Transport{}}
+			web := &http.Client{Timeout: 4 * time.Second, Transport: memhttp.NewTransport()}
 			defer web.CloseIdleConnections()
 			for n := 0; ctx.Err() == nil; n++ {
 				o := operation{key: anyKey(), put: rand.IntN(10) < 6}
@@ -82,7 +84,7 @@ func (w *testCluster) startLoad(ctx context.Context) *sync.WaitGroup {
 				if w.do(web, &o) {
 					w.record(i, o, call, time.Since(w.started))
 				}
-				pause(ctx, rand.N(4*time.Millisecond))
+				pause(ctx, rand.N(16*time.Millisecond))
 			}
 		})
 	}
@@ -160,7 +162,15 @@ func (w *testCluster) findViolations() (violations []string) {
 		}
 	}
 	slices.Sort(violations)
-	if result := porcupine.CheckOperationsTimeout(register, w.history.operations, 20*time.Second); result == porcupine.Illegal {
+	// Virtual time stands still while the checker computes, so a number of steps limits it.
+	const maxSteps = 20_000_000
+	var steps atomic.Int64
+	limited := register
+	limited.Step = func(state, input, output any) (bool, any) {
+		isLegal, next := register.Step(state, input, output)
+		return steps.Add(1) < maxSteps && isLegal, next
+	}
+	if !porcupine.CheckOperations(limited, w.history.operations) && steps.Load() < maxSteps {
 		violations = append(violations, "the clients' history is not linearizable")
 	}
 	return violations

@@ -39,7 +39,11 @@ func main() {
 	config := cluster.Config{
 		NodeID: partition.NodeID(*id), Coordinators: strings.Split(*coordinators, ","), Application: "store", Logger: logger,
 	}
-	if err := run(ctx, config, *dir, *addr); err != nil {
+	listener, err := (&net.ListenConfig{}).Listen(ctx, "tcp", *addr)
+	if err == nil {
+		err = run(ctx, config, *dir, listener, &http.Transport{MaxIdleConnsPerHost: 64})
+	}
+	if err != nil {
 		logger.Error("server failed", "err", err)
 		stop()
 		os.Exit(1) //nolint:forbidigo // the command's own exit code
@@ -47,11 +51,7 @@ func main() {
 }
 
 // run serves until ctx ends, the disk fails, or the coordinators refuse this server.
-func run(ctx context.Context, config cluster.Config, dir, addr string) error {
-	listener, err := (&net.ListenConfig{}).Listen(ctx, "tcp", addr)
-	if err != nil {
-		return err
-	}
+func run(ctx context.Context, config cluster.Config, dir string, listener net.Listener, peers http.RoundTripper) error {
 	defer listener.Close()
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
@@ -65,7 +65,7 @@ func run(ctx context.Context, config cluster.Config, dir, addr string) error {
 			fail(err)
 		}
 	}
-	s, err := join(ctx, config, listener.Addr().String())
+	s, err := join(ctx, config, listener.Addr().String(), peers)
 	if err != nil {
 		return err
 	}

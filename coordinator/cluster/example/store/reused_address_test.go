@@ -1,32 +1,16 @@
 package main
 
 import (
-	"net"
 	"net/http"
-	"net/http/httptest"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
-
-// listenAt starts an HTTP server at an address, or at a free one if addr is "".
-func listenAt(t *testing.T, addr string, handler http.Handler) *httptest.Server {
-	t.Helper()
-	s := httptest.NewUnstartedServer(handler)
-	if addr != "" {
-		l, err := (&net.ListenConfig{}).Listen(t.Context(), "tcp", addr)
-		if err != nil {
-			t.Fatal(err)
-		}
-		_ = s.Listener.Close()
-		s.Listener = l
-	}
-	s.Start()
-	return s
-}
 
 // serverOfOtherCluster starts a cluster of one server, which has all partitions.
 func (w *testCluster) serverOfOtherCluster(id partition.NodeID) *node {
@@ -52,7 +36,7 @@ func (w *testCluster) reuseInOtherCluster() {
 	other := w.serverOfOtherCluster(id)
 	old := w.kill(id)
 	handler := other.handler()
-	web := listenAt(w.t, old.http.Listener.Addr().String(), http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
+	web := memhttp.NewServerAt(old.http.Listener.Addr().String(), http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 		if r.Header.Get(cluster.ReceiverHeader) == "" { // a late request of a client, which cannot know whose server this is
 			http.Error(rw, "another cluster", http.StatusServiceUnavailable)
 			return
@@ -78,11 +62,13 @@ func (w *testCluster) reuseInSameCluster() {
 // No server takes the answers of a new process for those of the killed one, whose address it has.
 func TestReusedAddress(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t, omittedRules{}, 4)
-	for _, violation := range w.runFaults((*testCluster).reuseInOtherCluster, (*testCluster).reuseInSameCluster, (*testCluster).reuseInOtherCluster) {
-		t.Error(violation)
-	}
-	if n := len(w.history.operations); n < 200 {
-		t.Errorf("got %d operations, want at least 200", n)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestCluster(t, omittedRules{}, 4)
+		for _, violation := range w.runFaults((*testCluster).reuseInOtherCluster, (*testCluster).reuseInSameCluster, (*testCluster).reuseInOtherCluster) {
+			t.Error(violation)
+		}
+		if n := len(w.history.operations); n < 200 {
+			t.Errorf("got %d operations, want at least 200", n)
+		}
+	})
 }

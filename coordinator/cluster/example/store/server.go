@@ -51,8 +51,9 @@ type server struct {
 	cancelRequests context.CancelFunc
 }
 
-// join makes the server a node of the cluster. Other servers reach it at addr.
-func join(ctx context.Context, config cluster.Config, addr string) (*server, error) {
+// join makes the server a node of the cluster. Other servers reach it at addr, and it reaches them
+// through peers.
+func join(ctx context.Context, config cluster.Config, addr string, peers http.RoundTripper) (*server, error) {
 	config.Services = map[string]string{service: addr}
 	c, err := cluster.Join(ctx, config)
 	if err != nil {
@@ -60,7 +61,7 @@ func join(ctx context.Context, config cluster.Config, addr string) (*server, err
 	}
 	s := &server{
 		client: c, replicas: make([]replica, c.Map().Settings.Partitions),
-		http: &http.Client{Timeout: peerTimeout, Transport: &http.Transport{MaxIdleConnsPerHost: 64}}, targets: (*cluster.Write).Targets,
+		http: &http.Client{Timeout: peerTimeout, Transport: peers}, targets: (*cluster.Write).Targets,
 		checkReceiver: c.CheckReceiver,
 	}
 	s.requestContext, s.cancelRequests = context.WithCancel(context.WithoutCancel(ctx))

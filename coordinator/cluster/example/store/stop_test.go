@@ -3,73 +3,76 @@ package main
 import (
 	"context"
 	"io"
-	"net"
 	"net/http"
 	"testing"
+	"testing/synctest"
 
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
+	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
 
 // A server that stops finishes the requests that it has begun to read. It forwards them to the next
 // primaries.
 func TestStopFinishesRequests(t *testing.T) {
 	t.Parallel()
-	w := newTestCluster(t, omittedRules{}, 3)
-	ctx, stop := context.WithCancel(t.Context())
-	defer stop()
-	ended := make(chan error, 1)
-	go func() { ended <- run(ctx, w.g.ClusterConfig("n4"), "", "127.0.0.1:0") }()
-	transport, addr := &http.Transport{ExpectContinueTimeout: coordinatortest.Timeout}, ""
-	defer transport.CloseIdleConnections()
-	coordinatortest.Eventually(t, "n4 to answer", func() bool {
-		node, known := w.any().client.Map().Node("n4")
-		if !known {
-			return false
-		}
-		addr = node.Services[service]
-		r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+addr+"/kv/key", http.NoBody)
+	synctest.Test(t, func(t *testing.T) {
+		w := newTestCluster(t, omittedRules{}, 3)
+		ctx, stop := context.WithCancel(t.Context())
+		defer stop()
+		ended := make(chan error, 1)
+		listener, err := memhttp.Listen("")
 		if err != nil {
 			t.Fatal(err)
 		}
-		answer, err := transport.RoundTrip(r)
-		if err == nil {
-			_ = answer.Body.Close()
-		}
-		return err == nil
-	})
-
-	body, rest := io.Pipe()
-	r, err := http.NewRequestWithContext(t.Context(), http.MethodPut, "http://"+addr+"/kv/key", body)
-	if err != nil {
-		t.Fatal(err)
-	}
-	r.Header.Set("Expect", "100-continue")
-	answered := make(chan error, 1)
-	go func() {
-		answer, err := transport.RoundTrip(r)
-		if err == nil {
-			_ = answer.Body.Close()
-			if answer.StatusCode != http.StatusNoContent {
-				t.Errorf("got %s, want 204", answer.Status)
+		go func() { ended <- run(ctx, w.g.ClusterConfig("n4"), "", listener, memhttp.NewTransport()) }()
+		transport, addr := memhttp.NewTransport(), listener.Addr().String()
+		transport.ExpectContinueTimeout = coordinatortest.Timeout
+		defer transport.CloseIdleConnections()
+		coordinatortest.Eventually(t, "n4 to answer", func() bool {
+			r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "http://"+addr+"/kv/key", http.NoBody)
+			if err != nil {
+				t.Fatal(err)
 			}
+			answer, err := transport.RoundTrip(r)
+			if err == nil {
+				_ = answer.Body.Close()
+			}
+			return err == nil
+		})
+
+		body, rest := io.Pipe()
+		r, err := http.NewRequestWithContext(t.Context(), http.MethodPut, "http://"+addr+"/kv/key", body)
+		if err != nil {
+			t.Fatal(err)
 		}
-		answered <- err
-	}()
-	_, _ = io.WriteString(rest, "the beginning, ") // the client sends it when n4 reads the request
-	stop()
-	coordinatortest.Eventually(t, "n4 to accept no connection", func() bool {
-		conn, err := (&net.Dialer{}).DialContext(t.Context(), "tcp", addr)
-		if err == nil {
-			_ = conn.Close()
+		r.Header.Set("Expect", "100-continue")
+		answered := make(chan error, 1)
+		go func() {
+			answer, err := transport.RoundTrip(r)
+			if err == nil {
+				_ = answer.Body.Close()
+				if answer.StatusCode != http.StatusNoContent {
+					t.Errorf("got %s, want 204", answer.Status)
+				}
+			}
+			answered <- err
+		}()
+		_, _ = io.WriteString(rest, "the beginning, ") // the client sends it when n4 reads the request
+		stop()
+		coordinatortest.Eventually(t, "n4 to accept no connection", func() bool {
+			conn, err := memhttp.Dial(t.Context(), "tcp", addr)
+			if err == nil {
+				_ = conn.Close()
+			}
+			return err != nil
+		})
+		_, _ = io.WriteString(rest, "the end")
+		_ = rest.Close()
+		if err := <-answered; err != nil {
+			t.Error(err)
 		}
-		return err != nil
+		if err := <-ended; err != nil {
+			t.Error(err)
+		}
 	})
-	_, _ = io.WriteString(rest, "the end")
-	_ = rest.Close()
-	if err := <-answered; err != nil {
-		t.Error(err)
-	}
-	if err := <-ended; err != nil {
-		t.Error(err)
-	}
 }

@@ -3,9 +3,11 @@ package main
 import (
 	"net/http"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
+	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
 
 // A primary dies after its last write has reached only one replica. If a read at the next
@@ -13,16 +15,20 @@ import (
 // too.
 func TestReplicasAgreeAfterTakeover(t *testing.T) {
 	t.Parallel()
-	if !replicasAgreeAfterTakeover(t, omittedRules{}) {
-		t.Error("the replicas differ after a read, want the same value")
-	}
+	synctest.Test(t, func(t *testing.T) {
+		if !replicasAgreeAfterTakeover(t, omittedRules{}) {
+			t.Error("the replicas differ after a read, want the same value")
+		}
+	})
 }
 
 func TestOmittedTakeoverIsDetected(t *testing.T) {
 	t.Parallel()
-	if replicasAgreeAfterTakeover(t, omittedRules{noTakeover: true}) {
-		t.Error("the replicas agree without a takeover, want a difference")
-	}
+	synctest.Test(t, func(t *testing.T) {
+		if replicasAgreeAfterTakeover(t, omittedRules{noTakeover: true}) {
+			t.Error("the replicas agree without a takeover, want a difference")
+		}
+	})
 }
 
 func replicasAgreeAfterTakeover(t *testing.T, without omittedRules) bool {
@@ -44,7 +50,7 @@ func replicasAgreeAfterTakeover(t *testing.T, without omittedRules) bool {
 		t.Fatal(err)
 	}
 	w.kill(p.Configuration.Primary)
-	web := &http.Client{Timeout: 4 * time.Second, Transport: &http.Transport{}}
+	web := &http.Client{Timeout: 4 * time.Second, Transport: memhttp.NewTransport()}
 	defer web.CloseIdleConnections()
 	coordinatortest.Eventually(t, "the next primary to answer", func() bool { return w.do(web, &operation{key: key}) })
 	for _, n := range others {
