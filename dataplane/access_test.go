@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-io/holdfast/transport/access"
@@ -38,50 +39,54 @@ func newAccessTable() (t *access.Table, text string) {
 // coordinator. Without a table it lets no token in.
 func TestAccessTableSurvivesRestart(t *testing.T) {
 	t.Parallel()
-	c := newConfiguredCluster(t, 1, 8, func(c *Config) { c.Authorization.Enabled = true })
-	table, text := newAccessTable()
-	check := func(when string, wantOwn, wantOther int) {
-		t.Helper()
-		for path, want := range map[string]int{"/v1/kv/a/k": wantOwn, "/v1/kv/b": wantOther} {
-			if got := c.getWithToken(path, text); got != want {
-				t.Errorf("%s: %s: got %d, want %d", when, path, got, want)
+	synctest.Test(t, func(t *testing.T) {
+		c := newConfiguredCluster(t, 1, 8, func(c *Config) { c.Authorization.Enabled = true })
+		table, text := newAccessTable()
+		check := func(when string, wantOwn, wantOther int) {
+			t.Helper()
+			for path, want := range map[string]int{"/v1/kv/a/k": wantOwn, "/v1/kv/b": wantOther} {
+				if got := c.getWithToken(path, text); got != want {
+					t.Errorf("%s: %s: got %d, want %d", when, path, got, want)
+				}
 			}
 		}
-	}
-	check("before the first table", http.StatusServiceUnavailable, http.StatusServiceUnavailable)
-	if got := c.clusterClient("n1").config; got.AccessTable != nil || got.OnAccessTable(table) != nil {
-		t.Fatalf("got table %+v at the first start, want none", got.AccessTable)
-	}
-	check("with a table", http.StatusNotFound, http.StatusForbidden)
-	c.stop("n1")
-	path := filepath.Join(c.dirs["n1"], "access.json")
-	if content, err := os.ReadFile(path); err != nil || strings.Contains(string(content), text[12:]) {
-		t.Errorf("got %s, %v, want no secret on disk", content, err)
-	}
-	c.start("n1")
-	check("after a restart", http.StatusNotFound, http.StatusForbidden)
-	if got := c.clusterClient("n1").config.AccessTable; got == nil || got.Version != 7 {
-		t.Errorf("got table %+v for the coordinators, want version 7", got)
-	}
-	c.stop("n1")
-	if err := os.WriteFile(path, []byte("damaged"), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	c.start("n1")
-	check("with a damaged table", http.StatusServiceUnavailable, http.StatusServiceUnavailable)
+		check("before the first table", http.StatusServiceUnavailable, http.StatusServiceUnavailable)
+		if got := c.clusterClient("n1").config; got.AccessTable != nil || got.OnAccessTable(table) != nil {
+			t.Fatalf("got table %+v at the first start, want none", got.AccessTable)
+		}
+		check("with a table", http.StatusNotFound, http.StatusForbidden)
+		c.stop("n1")
+		path := filepath.Join(c.dirs["n1"], "access.json")
+		if content, err := os.ReadFile(path); err != nil || strings.Contains(string(content), text[12:]) {
+			t.Errorf("got %s, %v, want no secret on disk", content, err)
+		}
+		c.start("n1")
+		check("after a restart", http.StatusNotFound, http.StatusForbidden)
+		if got := c.clusterClient("n1").config.AccessTable; got == nil || got.Version != 7 {
+			t.Errorf("got table %+v for the coordinators, want version 7", got)
+		}
+		c.stop("n1")
+		if err := os.WriteFile(path, []byte("damaged"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		c.start("n1")
+		check("with a damaged table", http.StatusServiceUnavailable, http.StatusServiceUnavailable)
+	})
 }
 
 // With --access-table-timeout, a node without contact to the coordinators soon lets no token in.
 func TestTokensNeedCoordinators(t *testing.T) {
 	t.Parallel()
-	c := newConfiguredCluster(t, 1, 8, func(c *Config) {
-		c.Authorization.Enabled, c.Authorization.TableTimeout = true, 1200*time.Millisecond // the node confirms the table every second
+	synctest.Test(t, func(t *testing.T) {
+		c := newConfiguredCluster(t, 1, 8, func(c *Config) {
+			c.Authorization.Enabled, c.Authorization.TableTimeout = true, 1200*time.Millisecond // the node confirms the table every second
+		})
+		table, text := newAccessTable()
+		if err := c.clusterClient("n1").config.OnAccessTable(table); err != nil {
+			t.Fatal(err)
+		}
+		eventually(t, "the token to be valid", func() bool { return c.getWithToken("/v1/kv/a/k", text) == http.StatusNotFound })
+		c.coordinators.isAway.Store(true)
+		eventually(t, "the token to be refused", func() bool { return c.getWithToken("/v1/kv/a/k", text) == http.StatusServiceUnavailable })
 	})
-	table, text := newAccessTable()
-	if err := c.clusterClient("n1").config.OnAccessTable(table); err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, "the token to be valid", func() bool { return c.getWithToken("/v1/kv/a/k", text) == http.StatusNotFound })
-	c.coordinators.isAway.Store(true)
-	eventually(t, "the token to be refused", func() bool { return c.getWithToken("/v1/kv/a/k", text) == http.StatusServiceUnavailable })
 }

@@ -15,17 +15,21 @@ import (
 	"testing"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/memnet"
+	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
 
-// testCluster has the nodes n1, n2 and so on in this process. They use fake coordinators, and a
-// network in memory.
+// testCluster has the nodes n1, n2 and so on in this process. They use fake coordinators, and
+// networks in memory. Tests run it in the virtual time of package synctest.
 type testCluster struct {
 	t            *testing.T
 	coordinators *fakeCoordinators
 	network      *memnet.Network
+	began        time.Time
 	client       *http.Client
 	dir          string // has the data directories of all nodes
 	configure    func(*Config)
@@ -45,7 +49,7 @@ func newConfiguredCluster(t *testing.T, nodes, partitions int, configure func(*C
 	t.Helper()
 	c := &testCluster{
 		t: t, dir: t.TempDir(), network: memnet.New(), configure: configure, nodes: map[partition.NodeID]*Node{}, dirs: map[partition.NodeID]string{},
-		client: &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: 32}},
+		client: &http.Client{Transport: memhttp.NewTransport()}, began: time.Now(),
 		coordinators: newFakeCoordinators(&partition.Map{Version: 1, ClusterID: "test cluster", Settings: partition.Settings{
 			Partitions: partitions, ReplicationFactor: min(nodes, 3), MinInSync: min(nodes, 2), ExpectNodes: nodes,
 		}}),
@@ -75,6 +79,20 @@ func newConfiguredCluster(t *testing.T, nodes, partitions int, configure func(*C
 	return c
 }
 
+// now is the clock of the nodes. Unlike the default one, it follows virtual time.
+func (c *testCluster) now() replica.Time { return replica.Time(time.Hour + time.Since(c.began)) }
+
+// goClient returns a Go client of one node.
+func (c *testCluster) goClient(id partition.NodeID) *client.Client {
+	c.t.Helper()
+	user, err := client.New(client.Config{Servers: []string{c.node(id).HTTPAddr()}, Transport: c.client.Transport})
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	c.t.Cleanup(user.Close)
+	return user
+}
+
 // wipe gives a node an empty data directory for its next start.
 func (c *testCluster) wipe(id partition.NodeID) {
 	c.t.Helper()
@@ -90,7 +108,7 @@ func (c *testCluster) wipe(id partition.NodeID) {
 func (c *testCluster) start(id partition.NodeID) {
 	c.t.Helper()
 	level := slog.LevelError
-	if testing.Verbose() {
+	if os.Getenv("HOLDFAST_TEST_LOG") != "" {
 		level = slog.LevelDebug
 	}
 	c.mu.Lock()
@@ -98,7 +116,7 @@ func (c *testCluster) start(id partition.NodeID) {
 	c.mu.Unlock()
 	config := Config{
 		NodeID: id, DataDir: dir, HTTPAddr: "127.0.0.1:0", PeerAddr: string(id) + ":7071",
-		Coordinators: []string{"none:1"}, Network: transport.New(c.network.Host(string(id))),
+		Coordinators: []string{"none:1"}, Network: transport.New(c.network.Host(string(id))), ListenHTTP: memhttp.Listen, Clock: c.now,
 		Logger: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level})).With("node", string(id)),
 	}
 	c.configure(&config)

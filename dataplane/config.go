@@ -12,6 +12,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"runtime"
 
 	"github.com/hashicorp/raft-wal/types"
@@ -126,6 +127,8 @@ type Config struct {
 	Insecure     bool
 	// Network makes the connections between processes. Default: transport.TCP.
 	Network transport.Network
+	// ListenHTTP opens HTTPAddr. Default: over TCP. Tests use a network in memory.
+	ListenHTTP func(addr string) (net.Listener, error)
 	// Logger and Registerer may be shared by the nodes of a process, if they add the node's ID.
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer
@@ -166,6 +169,9 @@ func (c Config) WithDefaults() Config {
 	}
 	if c.Network == nil {
 		c.Network = transport.TCP()
+	}
+	if c.ListenHTTP == nil {
+		c.ListenHTTP = transport.ListenTCP
 	}
 	if c.Registerer == nil && c.Gatherer == nil {
 		registry := prometheus.NewRegistry()

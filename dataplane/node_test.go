@@ -4,108 +4,119 @@ import (
 	"errors"
 	"os"
 	"testing"
+	"testing/synctest"
 
 	"github.com/holdfast-io/holdfast/partition"
 )
 
 func TestFailedNodeReportsReason(t *testing.T) {
 	t.Parallel()
-	failed := make(chan error, 1)
-	c := newConfiguredCluster(t, 1, 8, func(c *Config) { c.Failed = func(err error) { failed <- err } })
-	n := c.nodes["n1"]
-	if n.Err() != nil {
-		t.Fatal(n.Err())
-	}
-	first := errors.New("the disk failed")
-	n.fail(first)
-	n.fail(errors.New("second failure"))
-	<-n.Done()
-	if err := <-failed; !errors.Is(err, first) || !errors.Is(n.Err(), first) {
-		t.Errorf("Failed got %v, Err returned %v, want %v", err, n.Err(), first)
-	}
-	if err := (backend{n}).Ready(); !errors.Is(err, first) {
-		t.Errorf("Ready: got %v, want %v", err, first)
-	}
-	if r := n.heartbeat(); !r.Leaving {
-		t.Error("heartbeat of a failed node: got Leaving false, want true")
-	}
+	synctest.Test(t, func(t *testing.T) {
+		failed := make(chan error, 1)
+		c := newConfiguredCluster(t, 1, 8, func(c *Config) { c.Failed = func(err error) { failed <- err } })
+		n := c.nodes["n1"]
+		if n.Err() != nil {
+			t.Fatal(n.Err())
+		}
+		first := errors.New("the disk failed")
+		n.fail(first)
+		n.fail(errors.New("second failure"))
+		<-n.Done()
+		if err := <-failed; !errors.Is(err, first) || !errors.Is(n.Err(), first) {
+			t.Errorf("Failed got %v, Err returned %v, want %v", err, n.Err(), first)
+		}
+		if err := (backend{n}).Ready(); !errors.Is(err, first) {
+			t.Errorf("Ready: got %v, want %v", err, first)
+		}
+		if r := n.heartbeat(); !r.Leaving {
+			t.Error("heartbeat of a failed node: got Leaving false, want true")
+		}
+	})
 }
 
 func TestThrottleFollowsMap(t *testing.T) {
 	t.Parallel()
-	n := newCluster(t, 1, 8).nodes["n1"]
-	eventually(t, "the newest map on all executors", func() bool { return n.executors.MapStamp().Version >= n.cluster.Map().Version })
-	for _, want := range []int64{123 << 10, 0, 456 << 10} {
-		m := *n.cluster.Map()
-		m.Rebalance.Throttle = want
-		n.setMap(&m)
-		if got := n.snapshots.throttle.Rate(); got != want {
-			t.Errorf("throttle: got %d, want %d", got, want)
+	synctest.Test(t, func(t *testing.T) {
+		n := newCluster(t, 1, 8).nodes["n1"]
+		eventually(t, "the newest map on all executors", func() bool { return n.executors.MapStamp().Version >= n.cluster.Map().Version })
+		for _, want := range []int64{123 << 10, 0, 456 << 10} {
+			m := *n.cluster.Map()
+			m.Rebalance.Throttle = want
+			n.setMap(&m)
+			if got := n.snapshots.throttle.Rate(); got != want {
+				t.Errorf("throttle: got %d, want %d", got, want)
+			}
 		}
-	}
+	})
 }
 
 // Coordinators that were restored from an old backup ask for the replicas again. The answer must
 // have the current epochs, not those from the start of the node.
 func TestRepeatedRegistrationHasCurrentEpochs(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 1, 8)
-	c.putAll(0, 8, "n1")
-	c.stop("n1")
-	c.start("n1")
-	c.checkAll(0, 8, "n1")
-	config, m := c.clusterClient("n1").config, c.coordinators.currentMap()
-	if len(config.StoredReplicas) != 8 || config.StoredReplicas[0].Epoch != 1 {
-		t.Fatalf("replicas at the start: got %+v, want 8 in epoch 1", config.StoredReplicas)
-	}
-	replicas := config.CurrentReplicas(0)
-	if len(replicas) != 8 {
-		t.Fatalf("current replicas: got %+v, want 8", replicas)
-	}
-	for _, got := range replicas {
-		want := &m.Partitions[got.Partition]
-		if got.Epoch != want.Epoch || got.Lineage != want.Lineage {
-			t.Errorf("%v: got epoch %d and lineage %d, want %d and %d", got.Partition, got.Epoch, got.Lineage, want.Epoch, want.Lineage)
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, 8)
+		c.putAll(0, 8, "n1")
+		c.stop("n1")
+		c.start("n1")
+		c.checkAll(0, 8, "n1")
+		config, m := c.clusterClient("n1").config, c.coordinators.currentMap()
+		if len(config.StoredReplicas) != 8 || config.StoredReplicas[0].Epoch != 1 {
+			t.Fatalf("replicas at the start: got %+v, want 8 in epoch 1", config.StoredReplicas)
 		}
-		if got.Configuration == nil || !got.Configuration.Equal(want) {
-			t.Errorf("%v: got configuration %+v, want %+v", got.Partition, got.Configuration, want)
+		replicas := config.CurrentReplicas(0)
+		if len(replicas) != 8 {
+			t.Fatalf("current replicas: got %+v, want 8", replicas)
 		}
-	}
+		for _, got := range replicas {
+			want := &m.Partitions[got.Partition]
+			if got.Epoch != want.Epoch || got.Lineage != want.Lineage {
+				t.Errorf("%v: got epoch %d and lineage %d, want %d and %d", got.Partition, got.Epoch, got.Lineage, want.Epoch, want.Lineage)
+			}
+			if got.Configuration == nil || !got.Configuration.Equal(want) {
+				t.Errorf("%v: got configuration %+v, want %+v", got.Partition, got.Configuration, want)
+			}
+		}
+	})
 }
 
 func TestHasSuccessor(t *testing.T) {
 	t.Parallel()
-	n := newCluster(t, 1, 8).nodes["n1"]
-	for _, test := range []struct {
-		inSync    []partition.NodeID
-		minInSync int
-		want      bool
-	}{
-		{[]partition.NodeID{"n1", "n2", "n3"}, 2, true},
-		{[]partition.NodeID{"n1", "n2"}, 2, false},
-		{[]partition.NodeID{"n1", "n2"}, 1, true},
-		{[]partition.NodeID{"n1"}, 1, false},
-		{[]partition.NodeID{"n1"}, 0, false},
-	} {
-		c := &partition.Configuration{}
-		for _, id := range test.inSync {
-			c.Replicas = append(c.Replicas, partition.Replica{Node: id, Store: 1})
+	synctest.Test(t, func(t *testing.T) {
+		n := newCluster(t, 1, 8).nodes["n1"]
+		for _, test := range []struct {
+			inSync    []partition.NodeID
+			minInSync int
+			want      bool
+		}{
+			{[]partition.NodeID{"n1", "n2", "n3"}, 2, true},
+			{[]partition.NodeID{"n1", "n2"}, 2, false},
+			{[]partition.NodeID{"n1", "n2"}, 1, true},
+			{[]partition.NodeID{"n1"}, 1, false},
+			{[]partition.NodeID{"n1"}, 0, false},
+		} {
+			c := &partition.Configuration{}
+			for _, id := range test.inSync {
+				c.Replicas = append(c.Replicas, partition.Replica{Node: id, Store: 1})
+			}
+			if got := n.hasSuccessor(c, test.minInSync); got != test.want {
+				t.Errorf("%v in sync, min-in-sync %d: got %t, want %t", test.inSync, test.minInSync, got, test.want)
+			}
 		}
-		if got := n.hasSuccessor(c, test.minInSync); got != test.want {
-			t.Errorf("%v in sync, min-in-sync %d: got %t, want %t", test.inSync, test.minInSync, got, test.want)
-		}
-	}
+	})
 }
 
 // The files of a program that embeds a node are private too.
 func TestExistingDirectoryIsClosedToOtherUsers(t *testing.T) {
 	t.Parallel()
-	dir := t.TempDir()
-	if err := os.Chmod(dir, 0o755); err != nil {
-		t.Fatal(err)
-	}
-	newConfiguredCluster(t, 1, 1, func(c *Config) { c.DataDir = dir })
-	if info, err := os.Stat(dir); err != nil || info.Mode().Perm() != 0o700 {
-		t.Errorf("got mode %v, %v, want 0700", info.Mode(), err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		dir := t.TempDir()
+		if err := os.Chmod(dir, 0o755); err != nil {
+			t.Fatal(err)
+		}
+		newConfiguredCluster(t, 1, 1, func(c *Config) { c.DataDir = dir })
+		if info, err := os.Stat(dir); err != nil || info.Mode().Perm() != 0o700 {
+			t.Errorf("got mode %v, %v, want 0700", info.Mode(), err)
+		}
+	})
 }

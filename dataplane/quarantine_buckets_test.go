@@ -9,6 +9,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.etcd.io/bbolt"
@@ -23,41 +24,44 @@ func TestReplicaWithDamagedIndexIsReplaced(t *testing.T) {
 	for _, bucket := range []string{"expiry", "keyed", "keyed-since"} {
 		t.Run(bucket, func(t *testing.T) {
 			t.Parallel()
-			c := newConfiguredCluster(t, 3, 2, func(c *Config) {
-				smallLimits(c)
-				c.ScrubRate = 1 << 30
+			synctest.Test(t, func(t *testing.T) {
+				c := newConfiguredCluster(t, 3, 2, func(c *Config) {
+					smallLimits(c)
+					c.ScrubRate = 1 << 30
+				})
+				value := func(i int) []byte { return bytes.Repeat(fmt.Appendf(nil, "value %d;", i), 50) }
+				for i := range 100 {
+					if status := c.tryPut(fmt.Sprintf("kept-%d?ttl=1h", i), fmt.Sprintf("id-%d", i), value(i)); status/100 != 2 {
+						t.Fatalf("put kept-%d: got %d, want 2xx", i, status)
+					}
+				}
+				var load sync.WaitGroup
+				var end atomic.Bool
+				load.Go(func() {
+					for i := 0; !end.Load(); i++ {
+						c.tryPut(fmt.Sprintf("hot-%d", i%16), "", value(i)) // some fail while n2 restarts
+						time.Sleep(10 * time.Millisecond)                   //nolint:forbidigo // virtual time
+					}
+				})
+				defer load.Wait()
+				defer end.Store(true)
+				damaged := c.node("n2")
+				eventually(t, "the damage found by n2", func() bool {
+					c.corruptItem("n2", bucket) // again, in case a flush has just moved the item
+					select {
+					case <-damaged.RestartRequested():
+						return true
+					case <-time.After(time.Second):
+						return false
+					}
+				})
+				c.waitRestart("n2")
+				for i := range 100 {
+					if status, body := c.do("n2", http.MethodGet, fmt.Sprintf("kept-%d", i), nil); status != http.StatusOK || body != string(value(i)) {
+						t.Fatalf("get kept-%d: got %d and %d bytes, want 200 and %d", i, status, len(body), len(value(i)))
+					}
+				}
 			})
-			value := func(i int) []byte { return bytes.Repeat(fmt.Appendf(nil, "value %d;", i), 50) }
-			for i := range 100 {
-				if status := c.tryPut(fmt.Sprintf("kept-%d?ttl=1h", i), fmt.Sprintf("id-%d", i), value(i)); status/100 != 2 {
-					t.Fatalf("put kept-%d: got %d, want 2xx", i, status)
-				}
-			}
-			var load sync.WaitGroup
-			var end atomic.Bool
-			load.Go(func() {
-				for i := 0; !end.Load(); i++ {
-					c.tryPut(fmt.Sprintf("hot-%d", i%16), "", value(i)) // some fail while n2 restarts
-				}
-			})
-			defer load.Wait()
-			defer end.Store(true)
-			damaged := c.node("n2")
-			eventually(t, "the damage found by n2", func() bool {
-				c.corruptItem("n2", bucket) // again, in case a flush has just moved the item
-				select {
-				case <-damaged.RestartRequested():
-					return true
-				case <-time.After(time.Second):
-					return false
-				}
-			})
-			c.waitRestart("n2")
-			for i := range 100 {
-				if status, body := c.do("n2", http.MethodGet, fmt.Sprintf("kept-%d", i), nil); status != http.StatusOK || body != string(value(i)) {
-					t.Fatalf("get kept-%d: got %d and %d bytes, want 200 and %d", i, status, len(body), len(value(i)))
-				}
-			}
 		})
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
@@ -98,20 +99,22 @@ func TestReplicaThatDiffersIsReplaced(t *testing.T) {
 	for _, id := range []partition.NodeID{"n2", "n1"} { // both have primaries
 		t.Run(string(id), func(t *testing.T) {
 			t.Parallel()
-			c := newConfiguredCluster(t, 3, 2, func(c *Config) {
-				c.Timings = replica.DefaultTimings()
-				c.Timings.HashCheckInterval = 200 * time.Millisecond
-			})
-			c.putAll(0, 50, "n1", "n2", "n3")
-			equal := func(id partition.NodeID) float64 { return c.metric(id, "holdfast_hash_checks_total", "equal") }
-			eventually(t, "a hash check with equal hashes", func() bool { return equal("n1")+equal("n2") > 0 })
-			c.stop(id)
-			c.corruptLog(id)
-			c.start(id)
-			c.waitRestart(id)
-			c.checkAll(0, 50, id)
-			eventually(t, "hash checks with equal hashes after the restart", func() bool {
-				return max(equal("n1"), equal("n2"), equal("n3")) > 2
+			synctest.Test(t, func(t *testing.T) {
+				c := newConfiguredCluster(t, 3, 2, func(c *Config) {
+					c.Timings = replica.DefaultTimings()
+					c.Timings.HashCheckInterval = 200 * time.Millisecond
+				})
+				c.putAll(0, 50, "n1", "n2", "n3")
+				equal := func(id partition.NodeID) float64 { return c.metric(id, "holdfast_hash_checks_total", "equal") }
+				eventually(t, "a hash check with equal hashes", func() bool { return equal("n1")+equal("n2") > 0 })
+				c.stop(id)
+				c.corruptLog(id)
+				c.start(id)
+				c.waitRestart(id)
+				c.checkAll(0, 50, id)
+				eventually(t, "hash checks with equal hashes after the restart", func() bool {
+					return max(equal("n1"), equal("n2"), equal("n3")) > 2
+				})
 			})
 		})
 	}
@@ -119,26 +122,28 @@ func TestReplicaThatDiffersIsReplaced(t *testing.T) {
 
 func TestReplicaWithDamagedFileIsReplaced(t *testing.T) {
 	t.Parallel()
-	c := newConfiguredCluster(t, 3, 4, func(c *Config) {
-		smallLimits(c)
-		c.ScrubRate = 1 << 30
+	synctest.Test(t, func(t *testing.T) {
+		c := newConfiguredCluster(t, 3, 4, func(c *Config) {
+			smallLimits(c)
+			c.ScrubRate = 1 << 30
+		})
+		value := func(i int) []byte { return bytes.Repeat(fmt.Appendf(nil, "value %d;", i), 200) }
+		for i := range 200 {
+			if status, body := c.do("n1", http.MethodPut, fmt.Sprintf("big-%d", i), value(i)); status/100 != 2 {
+				t.Fatalf("put big-%d: got %d %s, want 2xx", i, status, body)
+			}
+		}
+		c.corruptFiles("n2", []byte("big-"))
+		c.waitRestart("n2")
+		for i := range 200 {
+			if status, body := c.do("n2", http.MethodGet, fmt.Sprintf("big-%d", i), nil); status != http.StatusOK || body != string(value(i)) {
+				t.Fatalf("get big-%d: got %d and %d bytes, want 200 and %d", i, status, len(body), len(value(i)))
+			}
+		}
+		if kept, err := filepath.Glob(filepath.Join(c.dirs["n2"], storage.QuarantineDir, "*.db")); err != nil || len(kept) == 0 {
+			t.Errorf("files in quarantine: got %v, %v, want the damaged one", kept, err)
+		}
 	})
-	value := func(i int) []byte { return bytes.Repeat(fmt.Appendf(nil, "value %d;", i), 200) }
-	for i := range 200 {
-		if status, body := c.do("n1", http.MethodPut, fmt.Sprintf("big-%d", i), value(i)); status/100 != 2 {
-			t.Fatalf("put big-%d: got %d %s, want 2xx", i, status, body)
-		}
-	}
-	c.corruptFiles("n2", []byte("big-"))
-	c.waitRestart("n2")
-	for i := range 200 {
-		if status, body := c.do("n2", http.MethodGet, fmt.Sprintf("big-%d", i), nil); status != http.StatusOK || body != string(value(i)) {
-			t.Fatalf("get big-%d: got %d and %d bytes, want 200 and %d", i, status, len(body), len(value(i)))
-		}
-	}
-	if kept, err := filepath.Glob(filepath.Join(c.dirs["n2"], storage.QuarantineDir, "*.db")); err != nil || len(kept) == 0 {
-		t.Errorf("files in quarantine: got %v, %v, want the damaged one", kept, err)
-	}
 }
 
 // corruptFiles changes the byte after each occurrence of a text in one partition file of a running
@@ -190,29 +195,33 @@ func (c *testCluster) corruptFile(path string, text []byte) (changed int) {
 // If the only in-sync replica is damaged, a restart would remove what is left of the partition.
 func TestOnlyReplicaIsKeptWhenDamaged(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 1, 8)
-	c.putAll(0, 20, "n1")
-	n := c.nodes["n1"]
-	for id := range partition.ID(3) {
-		n.onCorruption(id, storage.ErrCorrupt)
-	}
-	// When the queue is empty, all reports but the last have been handled.
-	eventually(t, "the reports handled", func() bool { return len(n.quarantine.reports) == 0 })
-	select {
-	case <-n.RestartRequested():
-		t.Error("node requested a restart without its only replicas")
-	default:
-	}
-	c.checkAll(0, 20, "n1")
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, 8)
+		c.putAll(0, 20, "n1")
+		n := c.nodes["n1"]
+		for id := range partition.ID(3) {
+			n.onCorruption(id, storage.ErrCorrupt)
+		}
+		// When the queue is empty, all reports but the last have been handled.
+		eventually(t, "the reports handled", func() bool { return len(n.quarantine.reports) == 0 })
+		select {
+		case <-n.RestartRequested():
+			t.Error("node requested a restart without its only replicas")
+		default:
+		}
+		c.checkAll(0, 20, "n1")
+	})
 }
 
 func TestDeletedReplicaIsNotReportedAsCorrupt(t *testing.T) {
 	t.Parallel()
-	n := newCluster(t, 1, 8).nodes["n1"]
-	n.onCorruption(3, storage.ErrCorrupt)
-	n.onCorruption(4, storage.ErrCorrupt)
-	n.deleteReplica(3)
-	if got := n.corruptReplicas(); len(got) != 1 || got[0].Partition != 4 {
-		t.Errorf("corrupt replicas: got %v, want partition 4 only", got)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		n := newCluster(t, 1, 8).nodes["n1"]
+		n.onCorruption(3, storage.ErrCorrupt)
+		n.onCorruption(4, storage.ErrCorrupt)
+		n.deleteReplica(3)
+		if got := n.corruptReplicas(); len(got) != 1 || got[0].Partition != 4 {
+			t.Errorf("corrupt replicas: got %v, want partition 4 only", got)
+		}
+	})
 }

@@ -2,6 +2,7 @@ package dataplane
 
 import (
 	"testing"
+	"testing/synctest"
 
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -55,41 +56,43 @@ func TestNodeIsReadyAfterCatchUp(t *testing.T) {
 // the primaries.
 func TestNodeWithoutPrimariesIsNotReady(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 3, 1)
-	all := []partition.NodeID{"n1", "n2", "n3"}
-	allNodes := func(check func(backend) error) func() bool {
-		return func() bool {
-			for _, id := range all {
-				if check(backend{c.nodes[id]}) != nil {
-					return false
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, 1)
+		all := []partition.NodeID{"n1", "n2", "n3"}
+		allNodes := func(check func(backend) error) func() bool {
+			return func() bool {
+				for _, id := range all {
+					if check(backend{c.nodes[id]}) != nil {
+						return false
+					}
 				}
+				return true
 			}
-			return true
 		}
-	}
-	eventually(t, "all nodes in sync", allNodes(backend.InSync))
-	m := backend{c.nodes["n1"]}.Map()
-	first, primary := all[0], m.Partitions[0].Primary
-	if primary == first {
-		first = all[1]
-	}
-	c.stop(primary)
-	eventually(t, "a secondary without its primary not in sync", func() bool { return backend{c.nodes[first]}.InSync() != nil })
-	for _, id := range all {
-		if id != primary {
-			c.stop(id)
+		eventually(t, "all nodes in sync", allNodes(backend.InSync))
+		m := backend{c.nodes["n1"]}.Map()
+		first, primary := all[0], m.Partitions[0].Primary
+		if primary == first {
+			first = all[1]
 		}
-	}
-	c.start(first)
-	if err := (backend{c.nodes[first]}).Ready(); err == nil {
-		t.Errorf("%s is ready without %s, its primary", first, primary)
-	}
-	for _, id := range all {
-		if id != first {
-			c.start(id)
+		c.stop(primary)
+		eventually(t, "a secondary without its primary not in sync", func() bool { return backend{c.nodes[first]}.InSync() != nil })
+		for _, id := range all {
+			if id != primary {
+				c.stop(id)
+			}
 		}
-	}
-	eventually(t, "all nodes ready", allNodes(backend.Ready))
+		c.start(first)
+		if err := (backend{c.nodes[first]}).Ready(); err == nil {
+			t.Errorf("%s is ready without %s, its primary", first, primary)
+		}
+		for _, id := range all {
+			if id != first {
+				c.start(id)
+			}
+		}
+		eventually(t, "all nodes ready", allNodes(backend.Ready))
+	})
 }
 
 // A node may stop only if every partition has one replica more than it needs.

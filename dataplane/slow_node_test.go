@@ -7,6 +7,7 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/replica"
@@ -17,34 +18,35 @@ import (
 // set. When n3 is fast again, it returns.
 func TestSlowNodeIsReportedAndRemoved(t *testing.T) {
 	t.Parallel()
-	c := newConfiguredCluster(t, 3, 1, func(c *Config) {
-		c.Timings = replica.DefaultTimings()
-		c.Timings.SlowReplicaAfter, c.Timings.SteadyAfter = time.Second, 2*time.Second
-		c.Timings.SecondaryTimeout = 10 * time.Second // on a busy machine, a secondary may miss the default
-	})
-	c.coordinators.changeMap(func(m *partition.Map) {
-		p := &m.Partitions[0]
-		p.Epoch++
-		p.Primary = "n1"
-	})
-	put := func() int {
-		status, _ := c.do("n1", http.MethodPut, "key", []byte("v"))
-		return status
-	}
-	eventually(t, "writes accepted by n1", func() bool { return put()/100 == 2 })
-	isInSync := func() bool {
-		p, _ := c.coordinators.currentMap().Partition(0)
-		return p.InSync("n3")
-	}
-	c.network.Delay("n3", "n1", 400*time.Millisecond)
-	eventually(t, "n3 reported as slow and removed", func() bool {
-		put()
-		return slices.Equal(c.nodes["n1"].heartbeat().SlowNodes, []partition.NodeID{"n3"}) && c.metric("n1", "holdfast_slow_nodes") == 1 && !isInSync()
-	})
-	c.network.Delay("n3", "n1", 0)
-	eventually(t, "n3 in sync again", func() bool {
-		put()
-		return isInSync() && len(c.nodes["n1"].heartbeat().SlowNodes) == 0
+	synctest.Test(t, func(t *testing.T) {
+		c := newConfiguredCluster(t, 3, 1, func(c *Config) {
+			c.Timings = replica.DefaultTimings()
+			c.Timings.SlowReplicaAfter, c.Timings.SteadyAfter = time.Second, 2*time.Second
+		})
+		c.coordinators.changeMap(func(m *partition.Map) {
+			p := &m.Partitions[0]
+			p.Epoch++
+			p.Primary = "n1"
+		})
+		put := func() int {
+			status, _ := c.do("n1", http.MethodPut, "key", []byte("v"))
+			return status
+		}
+		eventually(t, "writes accepted by n1", func() bool { return put()/100 == 2 })
+		isInSync := func() bool {
+			p, _ := c.coordinators.currentMap().Partition(0)
+			return p.InSync("n3")
+		}
+		c.network.Delay("n3", "n1", 400*time.Millisecond)
+		eventually(t, "n3 reported as slow and removed", func() bool {
+			put()
+			return slices.Equal(c.nodes["n1"].heartbeat().SlowNodes, []partition.NodeID{"n3"}) && c.metric("n1", "holdfast_slow_nodes") == 1 && !isInSync()
+		})
+		c.network.Delay("n3", "n1", 0)
+		eventually(t, "n3 in sync again", func() bool {
+			put()
+			return isInSync() && len(c.nodes["n1"].heartbeat().SlowNodes) == 0
+		})
 	})
 }
 
@@ -62,63 +64,66 @@ func keyOf(id partition.ID, partitions, n int) string {
 // (K1).
 func TestNoWriteIsRefusedForASlowLearner(t *testing.T) {
 	t.Parallel()
-	c := newConfiguredCluster(t, 4, 2, func(c *Config) {
-		c.MemtableSize, c.LogRetention, c.LearnerMemory = 1<<20, 1<<20, 6<<20
-		c.Timings = replica.DefaultTimings()
-		c.Timings.ReadmitBackoff = time.Second
-	})
-	place := func(learners ...partition.NodeID) {
-		c.coordinators.changeMap(func(m *partition.Map) {
-			for i := range m.Partitions {
-				p := &m.Partitions[i]
-				p.Epoch++
-				p.Primary, p.Replicas, p.Learners = "n1", nil, nil
-				for _, n := range m.Nodes[:3] {
-					p.Replicas = append(p.Replicas, partition.Replica{Node: n.ID, Store: n.Store})
-				}
-			}
-			for _, id := range learners {
-				n, _ := m.Node(id)
-				m.Partitions[0].Learners = append(m.Partitions[0].Learners, partition.Replica{Node: id, Store: n.Store})
-			}
+	synctest.Test(t, func(t *testing.T) {
+		c := newConfiguredCluster(t, 4, 2, func(c *Config) {
+			c.MemtableSize, c.LogRetention, c.LearnerMemory = 1<<20, 1<<20, 6<<20
+			c.Timings = replica.DefaultTimings()
+			c.Timings.ReadmitBackoff = time.Second
 		})
-	}
-	place()
-	put := func(key string, value string) int {
-		status, _ := c.do("n1", http.MethodPut, key, []byte(value))
-		return status
-	}
-	eventually(t, "writes accepted by both partitions", func() bool {
-		return put(keyOf(0, 2, 0), "v")/100 == 2 && put(keyOf(1, 2, 0), "v")/100 == 2
-	})
-	// The learner has much to copy from the start. Otherwise it could get in sync before the first
-	// writes, and n4 would then be removed as a slow node.
-	random := make([]byte, 32<<10) // cannot be compressed
-	_, _ = rand.Read(random)
-	value := string(random)
-	for i := range 40 {
-		put(keyOf(0, 2, i), value)
-	}
-	c.network.Throttle("n1", "n4", 100<<10)
-	place("n4")
-	pauses := func() float64 { return c.metric("n1", "holdfast_learners_given_up_total") }
-	var writing sync.WaitGroup
-	for w := range 4 {
-		writing.Go(func() {
-			for i := 0; i < 2000 && pauses() < 2 && !t.Failed(); i++ {
-				if s := put(keyOf(partition.ID(i%2), 2, w*10+i%10), value); s/100 != 2 {
-					t.Errorf("put: got %d, want 2xx", s)
+		place := func(learners ...partition.NodeID) {
+			c.coordinators.changeMap(func(m *partition.Map) {
+				for i := range m.Partitions {
+					p := &m.Partitions[i]
+					p.Epoch++
+					p.Primary, p.Replicas, p.Learners = "n1", nil, nil
+					for _, n := range m.Nodes[:3] {
+						p.Replicas = append(p.Replicas, partition.Replica{Node: n.ID, Store: n.Store})
+					}
 				}
-			}
+				for _, id := range learners {
+					n, _ := m.Node(id)
+					m.Partitions[0].Learners = append(m.Partitions[0].Learners, partition.Replica{Node: id, Store: n.Store})
+				}
+			})
+		}
+		place()
+		put := func(key string, value string) int {
+			status, _ := c.do("n1", http.MethodPut, key, []byte(value))
+			return status
+		}
+		eventually(t, "writes accepted by both partitions", func() bool {
+			return put(keyOf(0, 2, 0), "v")/100 == 2 && put(keyOf(1, 2, 0), "v")/100 == 2
 		})
-	}
-	writing.Wait()
-	if got := pauses(); got < 2 {
-		t.Errorf("learner was paused %v times, want at least 2", got)
-	}
-	c.network.Throttle("n1", "n4", 0)
-	eventually(t, "n4 in sync", func() bool {
-		p, _ := c.coordinators.currentMap().Partition(0)
-		return p.InSync("n4")
+		// The learner has much to copy from the start. Otherwise it could get in sync before the first
+		// writes, and n4 would then be removed as a slow node.
+		random := make([]byte, 32<<10) // cannot be compressed
+		_, _ = rand.Read(random)
+		value := string(random)
+		for i := range 40 {
+			put(keyOf(0, 2, i), value)
+		}
+		c.network.Throttle("n1", "n4", 100<<10)
+		place("n4")
+		pauses := func() float64 { return c.metric("n1", "holdfast_learners_given_up_total") }
+		var writing sync.WaitGroup
+		for w := range 4 {
+			writing.Go(func() {
+				for i := 0; i < 2000 && (i%20 > 0 || pauses() < 2) && !t.Failed(); i++ {
+					time.Sleep(20 * time.Millisecond) //nolint:forbidigo // virtual time
+					if s := put(keyOf(partition.ID(i%2), 2, w*10+i%10), value); s/100 != 2 {
+						t.Errorf("put: got %d, want 2xx", s)
+					}
+				}
+			})
+		}
+		writing.Wait()
+		if got := pauses(); got < 2 {
+			t.Errorf("learner was paused %v times, want at least 2", got)
+		}
+		c.network.Throttle("n1", "n4", 0)
+		eventually(t, "n4 in sync", func() bool {
+			p, _ := c.coordinators.currentMap().Partition(0)
+			return p.InSync("n4")
+		})
 	})
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"slices"
 	"sync"
 
@@ -100,9 +99,9 @@ func (n *Node) listen(context.Context) (err error) {
 }
 
 // serveHTTP starts the gateway. It answers 503 until the node is ready.
-func (n *Node) serveHTTP(ctx context.Context) error {
+func (n *Node) serveHTTP(context.Context) error {
 	var err error
-	if n.http, err = (&net.ListenConfig{}).Listen(ctx, "tcp", n.cfg.HTTPAddr); err != nil {
+	if n.http, err = n.cfg.ListenHTTP(n.cfg.HTTPAddr); err != nil {
 		return fmt.Errorf("listen on HTTP address %s: %w", n.cfg.HTTPAddr, err)
 	}
 	n.gateway, err = gateway.New(gateway.Options{

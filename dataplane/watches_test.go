@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"github.com/holdfast-io/holdfast/dataplane/watch"
 	"github.com/holdfast-io/holdfast/partition"
@@ -97,52 +98,54 @@ func (w *watcher) awaitKeys(from, to int) {
 // another node, also after the loss of a primary.
 func TestEveryNodeWatchesAllKeys(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 4, 8)
-	all := []partition.NodeID{"n1", "n2", "n3", "n4"}
-	c.putAll(0, 20, all...)
-	var watchers []*watcher
-	for _, id := range all {
-		watchers = append(watchers, startWatch(t, c.node(id), ""))
-	}
-	for _, w := range watchers {
-		w.awaitKeys(0, 20)
-	}
-	large := strings.Repeat("large", 400_000)
-	c.putAll(20, 60, all...)
-	if status, body := c.do("n2", http.MethodPut, "key-large", []byte(large)); status != http.StatusCreated {
-		t.Fatalf("put: got %d %s", status, body)
-	}
-	for _, w := range watchers {
-		w.awaitKeys(20, 60)
-		eventually(t, "a large value", func() bool {
-			w.mu.Lock()
-			defer w.mu.Unlock()
-			return w.keys["key-large"] == large
-		})
-		eventually(t, "a cursor", func() bool {
-			w.mu.Lock()
-			defer w.mu.Unlock()
-			return w.cursor != ""
-		})
-	}
-	watchers[3].stop()
-	c.putAll(60, 70, "n1")
-	for i, id := range all[:3] {
-		resumed := startWatch(t, c.node(id), watchers[3].cursor)
-		resumed.awaitKeys(60, 70)
-		resumed.mu.Lock()
-		if resumed.resyncs != 0 || resumed.changes["key-60"] != 1 || resumed.changes["key-0"] != 0 {
-			t.Errorf("resumed at %s: got %d resyncs, %d changes of key-60, %d of key-0; want 0, 1, 0", id, resumed.resyncs, resumed.changes["key-60"], resumed.changes["key-0"])
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 4, 8)
+		all := []partition.NodeID{"n1", "n2", "n3", "n4"}
+		c.putAll(0, 20, all...)
+		var watchers []*watcher
+		for _, id := range all {
+			watchers = append(watchers, startWatch(t, c.node(id), ""))
 		}
-		resumed.mu.Unlock()
-		watchers[i].mu.Lock()
-		for key, n := range watchers[i].changes {
-			if n != 1 {
-				t.Errorf("watch at %s: got %d changes of %s, want 1", id, n, key)
+		for _, w := range watchers {
+			w.awaitKeys(0, 20)
+		}
+		large := strings.Repeat("large", 400_000)
+		c.putAll(20, 60, all...)
+		if status, body := c.do("n2", http.MethodPut, "key-large", []byte(large)); status != http.StatusCreated {
+			t.Fatalf("put: got %d %s", status, body)
+		}
+		for _, w := range watchers {
+			w.awaitKeys(20, 60)
+			eventually(t, "a large value", func() bool {
+				w.mu.Lock()
+				defer w.mu.Unlock()
+				return w.keys["key-large"] == large
+			})
+			eventually(t, "a cursor", func() bool {
+				w.mu.Lock()
+				defer w.mu.Unlock()
+				return w.cursor != ""
+			})
+		}
+		watchers[3].stop()
+		c.putAll(60, 70, "n1")
+		for i, id := range all[:3] {
+			resumed := startWatch(t, c.node(id), watchers[3].cursor)
+			resumed.awaitKeys(60, 70)
+			resumed.mu.Lock()
+			if resumed.resyncs != 0 || resumed.changes["key-60"] != 1 || resumed.changes["key-0"] != 0 {
+				t.Errorf("resumed at %s: got %d resyncs, %d changes of key-60, %d of key-0; want 0, 1, 0", id, resumed.resyncs, resumed.changes["key-60"], resumed.changes["key-0"])
 			}
+			resumed.mu.Unlock()
+			watchers[i].mu.Lock()
+			for key, n := range watchers[i].changes {
+				if n != 1 {
+					t.Errorf("watch at %s: got %d changes of %s, want 1", id, n, key)
+				}
+			}
+			watchers[i].mu.Unlock()
 		}
-		watchers[i].mu.Unlock()
-	}
+	})
 }
 
 func TestNodesOfReplicas(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
@@ -32,22 +33,24 @@ func TestOnlyUnappliedOperationsAreRepeated(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			var requests atomic.Int32
-			url, _ := serve(t, func(w http.ResponseWriter, r *http.Request) {
-				body, err := io.ReadAll(r.Body)
-				n := int(requests.Add(1))
-				if err != nil || n > len(test.answers) || r.Header.Get("Idempotency-Key") != "" || n == 2 && strings.Count(string(body), `"op"`) != strings.Count(test.answers[0], "503") {
-					t.Errorf("request %d: got body %s with %v, %v", n, body, r.Header, err)
+			synctest.Test(t, func(t *testing.T) {
+				var requests atomic.Int32
+				url, _ := serve(t, func(w http.ResponseWriter, r *http.Request) {
+					body, err := io.ReadAll(r.Body)
+					n := int(requests.Add(1))
+					if err != nil || n > len(test.answers) || r.Header.Get("Idempotency-Key") != "" || n == 2 && strings.Count(string(body), `"op"`) != strings.Count(test.answers[0], "503") {
+						t.Errorf("request %d: got body %s with %v, %v", n, body, r.Header, err)
+					}
+					if n > len(test.answers) || test.answers[n-1] == "" {
+						panic(http.ErrAbortHandler)
+					}
+					fmt.Fprintf(w, `{"results":[%s]}`, test.answers[n-1])
+				})
+				_, err := newClient(t, url).Batch(t.Context(), []client.Op{client.PutOp("a", nil), client.PutOp("b", nil)})
+				if !errors.Is(err, test.want) || int(requests.Load()) != len(test.answers) {
+					t.Errorf("got error %v after %d requests, want %v after %d", err, requests.Load(), test.want, len(test.answers))
 				}
-				if n > len(test.answers) || test.answers[n-1] == "" {
-					panic(http.ErrAbortHandler)
-				}
-				fmt.Fprintf(w, `{"results":[%s]}`, test.answers[n-1])
 			})
-			_, err := newClient(t, url).Batch(t.Context(), []client.Op{client.PutOp("a", nil), client.PutOp("b", nil)})
-			if !errors.Is(err, test.want) || int(requests.Load()) != len(test.answers) {
-				t.Errorf("got error %v after %d requests, want %v after %d", err, requests.Load(), test.want, len(test.answers))
-			}
 		})
 	}
 }
@@ -56,20 +59,22 @@ func TestOnlyUnappliedOperationsAreRepeated(t *testing.T) {
 // because without it the results of all operations are lost.
 func TestBatchLeavesTimeForItsAnswer(t *testing.T) {
 	t.Parallel()
-	const timeout = 10 * time.Second
-	url, _ := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		wait, err := time.ParseDuration(r.URL.Query().Get("timeout"))
-		if err != nil || wait > timeout-time.Second {
-			t.Errorf("the batch was sent with timeout %v (%v), want at most %v", wait, err, timeout-time.Second)
+	synctest.Test(t, func(t *testing.T) {
+		const timeout = 10 * time.Second
+		url, _ := serve(t, func(w http.ResponseWriter, r *http.Request) {
+			wait, err := time.ParseDuration(r.URL.Query().Get("timeout"))
+			if err != nil || wait > timeout-time.Second {
+				t.Errorf("the batch was sent with timeout %v (%v), want at most %v", wait, err, timeout-time.Second)
+			}
+			fmt.Fprint(w, `{"results":[{"status":200,"etag":"\"0000002a-7\""}]}`)
+		})
+		c, err := client.New(client.Config{Servers: []string{url}, Timeout: timeout})
+		if err != nil {
+			t.Fatal(err)
 		}
-		fmt.Fprint(w, `{"results":[{"status":200,"etag":"\"0000002a-7\""}]}`)
+		defer c.Close()
+		if _, err := c.Batch(t.Context(), []client.Op{client.PutOp("a", nil)}); err != nil {
+			t.Error(err)
+		}
 	})
-	c, err := client.New(client.Config{Servers: []string{url}, Timeout: timeout})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	if _, err := c.Batch(t.Context(), []client.Op{client.PutOp("a", nil)}); err != nil {
-		t.Error(err)
-	}
 }

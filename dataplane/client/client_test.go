@@ -4,15 +4,15 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
-	"net/http/httptest"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
 
 // serve runs a server that identifies itself as node n1, and counts its requests.
@@ -28,7 +28,7 @@ func serve(t *testing.T, handler http.HandlerFunc) (url string, requests *atomic
 func serveIntermediary(t *testing.T, handler http.HandlerFunc) (url string, requests *atomic.Int32) {
 	t.Helper()
 	requests = new(atomic.Int32)
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	server := memhttp.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		requests.Add(1)
 		handler(w, r)
 	}))
@@ -65,62 +65,53 @@ func problem(status int, code string) http.HandlerFunc {
 	}
 }
 
-// unusedAddress returns an address on which no server listens.
-func unusedAddress(t *testing.T) string {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	l.Close()
-	return l.Addr().String()
-}
-
 func TestRequestFormat(t *testing.T) {
 	t.Parallel()
-	var saw *http.Request
-	var body string
-	url, _ := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		b, _ := io.ReadAll(r.Body)
-		saw, body = r, string(b)
-		w.Header().Set("ETag", `"0000002a-7"`)
-		w.Header().Set("Holdfast-Node", "n4")
-		w.Header().Set("Holdfast-Partition", "partition-12")
-		w.Header().Set("Holdfast-Route", "n4 > n2 (primary)")
-		switch r.Method {
-		case http.MethodPut:
-			w.WriteHeader(http.StatusCreated)
-		case http.MethodDelete:
-			w.Header().Set("Holdfast-Existed", "true")
-			w.WriteHeader(http.StatusNoContent)
-		default:
-			w.Write([]byte("the value"))
+	synctest.Test(t, func(t *testing.T) {
+		var saw *http.Request
+		var body string
+		url, _ := serve(t, func(w http.ResponseWriter, r *http.Request) {
+			b, _ := io.ReadAll(r.Body)
+			saw, body = r, string(b)
+			w.Header().Set("ETag", `"0000002a-7"`)
+			w.Header().Set("Holdfast-Node", "n4")
+			w.Header().Set("Holdfast-Partition", "partition-12")
+			w.Header().Set("Holdfast-Route", "n4 > n2 (primary)")
+			switch r.Method {
+			case http.MethodPut:
+				w.WriteHeader(http.StatusCreated)
+			case http.MethodDelete:
+				w.Header().Set("Holdfast-Existed", "true")
+				w.WriteHeader(http.StatusNoContent)
+			default:
+				w.Write([]byte("the value"))
+			}
+		})
+		c := newClient(t, url)
+		v, err := c.Get(t.Context(), "a/b c%", client.Stale(), client.Explain())
+		if err != nil || string(v.Data) != "the value" || v.ETag != `"0000002a-7"` || v.Info.Node != "n4" || v.Info.Route != "n4 > n2 (primary)" || v.Info.Attempts != 1 {
+			t.Fatalf("Get: got %+v, %v", v, err)
+		}
+		if saw.URL.EscapedPath() != "/v1/kv/a%2Fb%20c%25" || saw.URL.Query().Get("consistency") != "stale" || saw.Header.Get("Holdfast-Explain") != "1" {
+			t.Errorf("Get sent %s with %v", saw.URL, saw.Header)
+		}
+		if wait, err := time.ParseDuration(saw.URL.Query().Get("timeout")); err != nil || wait > 2*time.Second || wait < time.Second {
+			t.Errorf("Get sent timeout %v (%v), want 1s to 2s", wait, err)
+		}
+		w, err := c.Put(t.Context(), "k", []byte("v"), client.IfMatch(`"1-1"`, `"1-2"`))
+		if err != nil || !w.Created || w.ETag != `"0000002a-7"` || body != "v" || saw.Header.Get("If-Match") != `"1-1", "1-2"` {
+			t.Errorf("Put with IfMatch: got %+v, %v; it sent body %q with %v", w, err, body, saw.Header)
+		}
+		if _, err = c.Put(t.Context(), "k", nil, client.IfAbsent()); err != nil || saw.Header.Get("Content-Length") != "0" || saw.Header.Get("If-None-Match") != "*" {
+			t.Errorf("Put of an empty value with IfAbsent: got %v; it sent %v", err, saw.Header)
+		}
+		if _, err = c.Put(t.Context(), "k", []byte("v"), client.TTL(90*time.Second)); err != nil || saw.URL.Query().Get("ttl") != "1m30s" {
+			t.Errorf("Put with TTL: got %v; it sent %s", err, saw.URL)
+		}
+		if d, err := c.Delete(t.Context(), "k", client.IfExists()); err != nil || !d.Existed || saw.Header.Get("If-Match") != "*" {
+			t.Errorf("Delete with IfExists: got %+v, %v; it sent %v", d, err, saw.Header)
 		}
 	})
-	c := newClient(t, url)
-	v, err := c.Get(t.Context(), "a/b c%", client.Stale(), client.Explain())
-	if err != nil || string(v.Data) != "the value" || v.ETag != `"0000002a-7"` || v.Info.Node != "n4" || v.Info.Route != "n4 > n2 (primary)" || v.Info.Attempts != 1 {
-		t.Fatalf("Get: got %+v, %v", v, err)
-	}
-	if saw.URL.EscapedPath() != "/v1/kv/a%2Fb%20c%25" || saw.URL.Query().Get("consistency") != "stale" || saw.Header.Get("Holdfast-Explain") != "1" {
-		t.Errorf("Get sent %s with %v", saw.URL, saw.Header)
-	}
-	if wait, err := time.ParseDuration(saw.URL.Query().Get("timeout")); err != nil || wait > 2*time.Second || wait < time.Second {
-		t.Errorf("Get sent timeout %v (%v), want 1s to 2s", wait, err)
-	}
-	w, err := c.Put(t.Context(), "k", []byte("v"), client.IfMatch(`"1-1"`, `"1-2"`))
-	if err != nil || !w.Created || w.ETag != `"0000002a-7"` || body != "v" || saw.Header.Get("If-Match") != `"1-1", "1-2"` {
-		t.Errorf("Put with IfMatch: got %+v, %v; it sent body %q with %v", w, err, body, saw.Header)
-	}
-	if _, err = c.Put(t.Context(), "k", nil, client.IfAbsent()); err != nil || saw.Header.Get("Content-Length") != "0" || saw.Header.Get("If-None-Match") != "*" {
-		t.Errorf("Put of an empty value with IfAbsent: got %v; it sent %v", err, saw.Header)
-	}
-	if _, err = c.Put(t.Context(), "k", []byte("v"), client.TTL(90*time.Second)); err != nil || saw.URL.Query().Get("ttl") != "1m30s" {
-		t.Errorf("Put with TTL: got %v; it sent %s", err, saw.URL)
-	}
-	if d, err := c.Delete(t.Context(), "k", client.IfExists()); err != nil || !d.Existed || saw.Header.Get("If-Match") != "*" {
-		t.Errorf("Delete with IfExists: got %+v, %v; it sent %v", d, err, saw.Header)
-	}
 }
 
 func TestErrorsAndRetries(t *testing.T) {
@@ -145,68 +136,72 @@ func TestErrorsAndRetries(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			first, _ := serve(t, c.first)
-			second, asked := serve(t, succeed)
-			if _, err := newClient(t, first, second).Get(t.Context(), "k"); !errors.Is(err, c.read) {
-				t.Errorf("read: got %v, want %v", err, c.read)
-			}
-			if got := asked.Load() > 0; got != c.retried {
-				t.Errorf("read: tried the second server: %v, want %v", got, c.retried)
-			}
-			before := asked.Load()
-			_, err := newClient(t, first, second).Put(t.Context(), "k", []byte("v"))
-			if !errors.Is(err, c.write) {
-				t.Errorf("write: got %v, want %v", err, c.write)
-			}
-			if got := asked.Load() > before; got != c.retried {
-				t.Errorf("write: tried the second server: %v, want %v", got, c.retried)
-			}
+			synctest.Test(t, func(t *testing.T) {
+				first, _ := serve(t, c.first)
+				second, asked := serve(t, succeed)
+				if _, err := newClient(t, first, second).Get(t.Context(), "k"); !errors.Is(err, c.read) {
+					t.Errorf("read: got %v, want %v", err, c.read)
+				}
+				if got := asked.Load() > 0; got != c.retried {
+					t.Errorf("read: tried the second server: %v, want %v", got, c.retried)
+				}
+				before := asked.Load()
+				_, err := newClient(t, first, second).Put(t.Context(), "k", []byte("v"))
+				if !errors.Is(err, c.write) {
+					t.Errorf("write: got %v, want %v", err, c.write)
+				}
+				if got := asked.Load() > before; got != c.retried {
+					t.Errorf("write: tried the second server: %v, want %v", got, c.retried)
+				}
+			})
 		})
 	}
 }
 
 func TestWritesHaveUniqueIdempotencyKeys(t *testing.T) {
 	t.Parallel()
-	keys := make(chan string, 1)
-	url, _ := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		keys <- r.Header.Get("Idempotency-Key")
-		succeed(w, r)
-	})
-	c := newClient(t, url)
-	put := func(options ...client.Option) string {
-		if _, err := c.Put(t.Context(), "k", []byte("v"), options...); err != nil {
-			t.Fatal(err)
-		}
-		return <-keys
-	}
-	remove := func(options ...client.Option) string {
-		if _, err := c.Delete(t.Context(), "k", options...); err != nil {
-			t.Fatal(err)
-		}
-		return <-keys
-	}
-	seen := map[string]bool{}
-	for _, options := range [][]client.Option{
-		nil, nil, {client.IfMatch(`"0000002a-1"`)}, {client.IfExists()}, {client.IfAbsent()}, {client.Explain()},
-	} {
-		for _, key := range []string{put(options...), remove(options...), put(append(options, client.TTL(time.Minute))...)} {
-			if len(key) < 16 || seen[key] {
-				t.Errorf("write with %d options: key %q is too short or not unique", len(options), key)
+	synctest.Test(t, func(t *testing.T) {
+		keys := make(chan string, 1)
+		url, _ := serve(t, func(w http.ResponseWriter, r *http.Request) {
+			keys <- r.Header.Get("Idempotency-Key")
+			succeed(w, r)
+		})
+		c := newClient(t, url)
+		put := func(options ...client.Option) string {
+			if _, err := c.Put(t.Context(), "k", []byte("v"), options...); err != nil {
+				t.Fatal(err)
 			}
-			seen[key] = true
+			return <-keys
 		}
-	}
-	for _, got := range []string{put(client.IdempotencyKey("mine"), client.IfAbsent()), remove(client.IdempotencyKey("mine"))} {
-		if got != "mine" {
-			t.Errorf("with the IdempotencyKey option: got key %q, want %q", got, "mine")
+		remove := func(options ...client.Option) string {
+			if _, err := c.Delete(t.Context(), "k", options...); err != nil {
+				t.Fatal(err)
+			}
+			return <-keys
 		}
-	}
-	if _, err := c.Get(t.Context(), "k"); err != nil {
-		t.Fatal(err)
-	}
-	if got := <-keys; got != "" {
-		t.Errorf("read: got key %q, want none", got)
-	}
+		seen := map[string]bool{}
+		for _, options := range [][]client.Option{
+			nil, nil, {client.IfMatch(`"0000002a-1"`)}, {client.IfExists()}, {client.IfAbsent()}, {client.Explain()},
+		} {
+			for _, key := range []string{put(options...), remove(options...), put(append(options, client.TTL(time.Minute))...)} {
+				if len(key) < 16 || seen[key] {
+					t.Errorf("write with %d options: key %q is too short or not unique", len(options), key)
+				}
+				seen[key] = true
+			}
+		}
+		for _, got := range []string{put(client.IdempotencyKey("mine"), client.IfAbsent()), remove(client.IdempotencyKey("mine"))} {
+			if got != "mine" {
+				t.Errorf("with the IdempotencyKey option: got key %q, want %q", got, "mine")
+			}
+		}
+		if _, err := c.Get(t.Context(), "k"); err != nil {
+			t.Fatal(err)
+		}
+		if got := <-keys; got != "" {
+			t.Errorf("read: got key %q, want none", got)
+		}
+	})
 }
 
 func TestNewReportsAllFaults(t *testing.T) {

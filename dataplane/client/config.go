@@ -142,8 +142,11 @@ func headerFault(name string, values []string) string {
 	return ""
 }
 
+// dialTCP opens connections. The tests of this package replace it.
+var dialTCP = (&net.Dialer{Timeout: dialTimeout}).DialContext
+
 func dial(ctx context.Context, network, address string) (net.Conn, error) {
-	conn, err := (&net.Dialer{Timeout: dialTimeout}).DialContext(ctx, network, address)
+	conn, err := dialTCP(ctx, network, address)
 	if err == nil {
 		limitSendBuffer(conn)
 	}

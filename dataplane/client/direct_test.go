@@ -7,9 +7,11 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
 
 // fakeCluster is a cluster with one partition. It counts the requests of each node.
@@ -81,83 +83,91 @@ func (m *fakeCluster) counts() string {
 
 func TestDirectRoutingUsesMap(t *testing.T) {
 	t.Parallel()
-	m := newFakeCluster(t, "n1", "n2", "n3")
-	c := m.client(t, "n3")
-	for range 4 {
-		if w, err := c.Put(t.Context(), "k", []byte("v")); err != nil || w.Info.Role != "primary" {
-			t.Fatalf("Put: got %+v, %v, want role primary", w, err)
+	synctest.Test(t, func(t *testing.T) {
+		m := newFakeCluster(t, "n1", "n2", "n3")
+		c := m.client(t, "n3")
+		for range 4 {
+			if w, err := c.Put(t.Context(), "k", []byte("v")); err != nil || w.Info.Role != "primary" {
+				t.Fatalf("Put: got %+v, %v, want role primary", w, err)
+			}
 		}
-	}
-	if got := m.counts(); got != "4 0 0" {
-		t.Errorf("after four writes: requests by node %s, want 4 0 0", got)
-	}
-	for range 4 {
-		if _, err := c.Get(t.Context(), "k"); err != nil {
-			t.Fatal(err)
+		if got := m.counts(); got != "4 0 0" {
+			t.Errorf("after four writes: requests by node %s, want 4 0 0", got)
 		}
-	}
-	if got := m.counts(); got != "6 2 0" {
-		t.Errorf("after four reads: requests by node %s, want 6 2 0", got)
-	}
-	if got := m.mapRequests.Load(); got != 1 {
-		t.Errorf("%d map requests, want 1", got)
-	}
+		for range 4 {
+			if _, err := c.Get(t.Context(), "k"); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if got := m.counts(); got != "6 2 0" {
+			t.Errorf("after four reads: requests by node %s, want 6 2 0", got)
+		}
+		if got := m.mapRequests.Load(); got != 1 {
+			t.Errorf("%d map requests, want 1", got)
+		}
+	})
 }
 
 func TestDirectRoutingFollowsTheMap(t *testing.T) {
 	t.Parallel()
-	m := newFakeCluster(t, "n1", "n2", "n3")
-	c := m.client(t, "n3")
-	put := func() string {
-		w, err := c.Put(t.Context(), "k", []byte("v"))
-		if err != nil {
-			t.Fatal(err)
+	synctest.Test(t, func(t *testing.T) {
+		m := newFakeCluster(t, "n1", "n2", "n3")
+		c := m.client(t, "n3")
+		put := func() string {
+			w, err := c.Put(t.Context(), "k", []byte("v"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			return w.Info.Node
 		}
-		return w.Info.Node
-	}
-	if at := put(); at != "n1" {
-		t.Fatalf("first write: got node %s, want n1", at)
-	}
-	m.mu.Lock()
-	m.version, m.primary = 2, "n2"
-	m.mu.Unlock()
-	put() // n1 forwards it and answers with the role replica
-	deadline := time.Now().Add(5 * time.Second)
-	for put() != "n2" {
-		if time.Now().After(deadline) {
-			t.Fatal("5s after the primary changed, writes still go to the old one")
+		if at := put(); at != "n1" {
+			t.Fatalf("first write: got node %s, want n1", at)
 		}
-	}
+		m.mu.Lock()
+		m.version, m.primary = 2, "n2"
+		m.mu.Unlock()
+		put() // n1 forwards it and answers with the role replica
+		deadline := time.Now().Add(5 * time.Second)
+		for ; put() != "n2"; pass(10 * time.Millisecond) {
+			if time.Now().After(deadline) {
+				t.Fatal("5s after the primary changed, writes still go to the old one")
+			}
+		}
+	})
 }
 
 func TestDirectRoutingWithoutMap(t *testing.T) {
 	t.Parallel()
-	url, requests := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		if !strings.HasPrefix(r.URL.Path, "/v1/kv/") {
-			problem(http.StatusNotFound, "no-such-route")(w, r)
-			return
+	synctest.Test(t, func(t *testing.T) {
+		url, requests := serve(t, func(w http.ResponseWriter, r *http.Request) {
+			if !strings.HasPrefix(r.URL.Path, "/v1/kv/") {
+				problem(http.StatusNotFound, "no-such-route")(w, r)
+				return
+			}
+			succeed(w, r)
+		})
+		c, err := client.New(client.Config{Servers: []string{url}, Timeout: 2 * time.Second, Routing: client.Direct})
+		if err != nil {
+			t.Fatal(err)
 		}
-		succeed(w, r)
+		defer c.Close()
+		if _, err := c.Put(t.Context(), "k", nil); err != nil || requests.Load() == 0 {
+			t.Errorf("got %v after %d requests, want a success", err, requests.Load())
+		}
 	})
-	c, err := client.New(client.Config{Servers: []string{url}, Timeout: 2 * time.Second, Routing: client.Direct})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	if _, err := c.Put(t.Context(), "k", nil); err != nil || requests.Load() == 0 {
-		t.Errorf("got %v after %d requests, want a success", err, requests.Load())
-	}
 }
 
 func TestDirectRoutingSkipsDeadNode(t *testing.T) {
 	t.Parallel()
-	m := newFakeCluster(t, "n1", "n2", "n3")
-	m.urls["n1"] = "http://" + unusedAddress(t)
-	c := m.client(t, "n3")
-	for range 3 {
-		w, err := c.Put(t.Context(), "k", nil)
-		if err != nil || w.Info.Node != "n3" || w.Info.Attempts > 2 {
-			t.Fatalf("got %+v, %v, want node n3 after at most 2 attempts", w, err)
+	synctest.Test(t, func(t *testing.T) {
+		m := newFakeCluster(t, "n1", "n2", "n3")
+		m.urls["n1"] = "http://" + memhttp.FreeAddr()
+		c := m.client(t, "n3")
+		for range 3 {
+			w, err := c.Put(t.Context(), "k", nil)
+			if err != nil || w.Info.Node != "n3" || w.Info.Attempts > 2 {
+				t.Fatalf("got %+v, %v, want node n3 after at most 2 attempts", w, err)
+			}
 		}
-	}
+	})
 }

@@ -6,13 +6,16 @@ import (
 	"testing"
 
 	"go.uber.org/goleak"
+
+	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
 
 // servers returns the address of a node that the examples and some tests share. Your programs name nodes of
 // your cluster, as in "10.0.0.1:7070".
 func servers() []string { return []string{sharedNode().URL} }
 
-var sharedNode = sync.OnceValue(func() *httptest.Server { return httptest.NewServer(newFakeNode()) })
+var sharedNode = sync.OnceValue(func() *httptest.Server { return memhttp.NewServer(newFakeNode()) })
 
 // withNode stops the shared node after the tests.
 type withNode struct{ *testing.M }
@@ -23,4 +26,7 @@ func (m withNode) Run() int {
 	return m.M.Run()
 }
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(withNode{m}) }
+func TestMain(m *testing.M) {
+	*client.DialTCP = memhttp.Dial
+	goleak.VerifyTestMain(withNode{m})
+}

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
@@ -74,8 +75,10 @@ func TestIntermediaryResponsesAreNotTrusted(t *testing.T) {
 	for name, handler := range foreign {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			url, _ := serveIntermediary(t, handler)
-			checkNotTrusted(t, url, name)
+			synctest.Test(t, func(t *testing.T) {
+				url, _ := serveIntermediary(t, handler)
+				checkNotTrusted(t, url, name)
+			})
 		})
 	}
 }
@@ -110,8 +113,10 @@ func TestUndocumentedResponsesAreNotTrusted(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			url, _ := serve(t, handler)
-			checkNotTrusted(t, url, name)
+			synctest.Test(t, func(t *testing.T) {
+				url, _ := serve(t, handler)
+				checkNotTrusted(t, url, name)
+			})
 		})
 	}
 	for name, headers := range map[string][]string{
@@ -189,23 +194,25 @@ func checkNotTrusted(t *testing.T, url, name string) {
 // The map may have the address of a node that now belongs to another machine.
 func TestDirectRoutingTrustsOnlyNodes(t *testing.T) {
 	t.Parallel()
-	m := newFakeCluster(t, "n1", "n2", "n3")
-	m.urls["n1"], _ = serveIntermediary(t, htmlPage(200, "ETag", `"0000002a-7"`))
-	c := m.client(t, "n3")
-	w, err := c.Put(t.Context(), "k", nil)
-	if err != nil || w.Info.Node != "n3" || w.Info.Attempts != 2 {
-		t.Errorf("Put: got %+v, %v, want node n3 at the second attempt", w, err)
-	}
-	v, err := c.Get(t.Context(), "k")
-	for i := 0; err == nil && i < 3; i++ {
-		if len(v.Data) != 0 || v.Info.Node == "" {
-			t.Fatalf("Get: got %+v, want an empty value of a node", v)
+	synctest.Test(t, func(t *testing.T) {
+		m := newFakeCluster(t, "n1", "n2", "n3")
+		m.urls["n1"], _ = serveIntermediary(t, htmlPage(200, "ETag", `"0000002a-7"`))
+		c := m.client(t, "n3")
+		w, err := c.Put(t.Context(), "k", nil)
+		if err != nil || w.Info.Node != "n3" || w.Info.Attempts != 2 {
+			t.Errorf("Put: got %+v, %v, want node n3 at the second attempt", w, err)
 		}
-		v, err = c.Get(t.Context(), "k")
-	}
-	if err != nil {
-		t.Error(err)
-	}
+		v, err := c.Get(t.Context(), "k")
+		for i := 0; err == nil && i < 3; i++ {
+			if len(v.Data) != 0 || v.Info.Node == "" {
+				t.Fatalf("Get: got %+v, want an empty value of a node", v)
+			}
+			v, err = c.Get(t.Context(), "k")
+		}
+		if err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // If another request with the same Idempotency-Key is in progress, the client waits for it.
@@ -229,36 +236,38 @@ func TestInProgressWriteIsRetried(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
-			var requests atomic.Int32
-			url, _ := serve(t, func(w http.ResponseWriter, r *http.Request) {
-				if requests.Add(1) <= 2 {
-					inProgress(w, r)
-					return
+			synctest.Test(t, func(t *testing.T) {
+				var requests atomic.Int32
+				url, _ := serve(t, func(w http.ResponseWriter, r *http.Request) {
+					if requests.Add(1) <= 2 {
+						inProgress(w, r)
+						return
+					}
+					test.then(w, r)
+				})
+				for operation, do := range map[string]func(*client.Client) error{
+					"put": func(c *client.Client) error {
+						_, err := c.Put(t.Context(), "k", nil, client.IdempotencyKey("mine"))
+						return err
+					},
+					"delete": func(c *client.Client) error {
+						_, err := c.Delete(t.Context(), "k", client.IdempotencyKey("mine"))
+						return err
+					},
+				} {
+					requests.Store(0)
+					err := do(newClient(t, url))
+					if !errors.Is(err, test.want) || errors.Is(err, client.ErrNotApplied) {
+						t.Errorf("%s: got %v, want %v", operation, err, test.want)
+					}
+					if err != nil && !strings.Contains(err.Error(), "test detail (409 in-progress)") {
+						t.Errorf("%s: got %q, want the detail of the first response", operation, err)
+					}
+					if n := requests.Load(); n < 3 {
+						t.Errorf("%s: %d attempts, want at least 3", operation, n)
+					}
 				}
-				test.then(w, r)
 			})
-			for operation, do := range map[string]func(*client.Client) error{
-				"put": func(c *client.Client) error {
-					_, err := c.Put(t.Context(), "k", nil, client.IdempotencyKey("mine"))
-					return err
-				},
-				"delete": func(c *client.Client) error {
-					_, err := c.Delete(t.Context(), "k", client.IdempotencyKey("mine"))
-					return err
-				},
-			} {
-				requests.Store(0)
-				err := do(newClient(t, url))
-				if !errors.Is(err, test.want) || errors.Is(err, client.ErrNotApplied) {
-					t.Errorf("%s: got %v, want %v", operation, err, test.want)
-				}
-				if err != nil && !strings.Contains(err.Error(), "test detail (409 in-progress)") {
-					t.Errorf("%s: got %q, want the detail of the first response", operation, err)
-				}
-				if n := requests.Load(); n < 3 {
-					t.Errorf("%s: %d attempts, want at least 3", operation, n)
-				}
-			}
 		})
 	}
 }
@@ -267,68 +276,72 @@ func TestInProgressWriteIsRetried(t *testing.T) {
 // client would not learn that the first one may have been applied.
 func TestNetHTTPDoesNotRetryWrites(t *testing.T) {
 	t.Parallel()
-	var requests atomic.Int32
-	url, _ := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		switch requests.Add(1) {
-		case 1:
-			succeed(w, r)
-		case 2:
-			panic(http.ErrAbortHandler)
-		default:
-			problem(412, "precondition-failed")(w, r)
+	synctest.Test(t, func(t *testing.T) {
+		var requests atomic.Int32
+		url, _ := serve(t, func(w http.ResponseWriter, r *http.Request) {
+			switch requests.Add(1) {
+			case 1:
+				succeed(w, r)
+			case 2:
+				panic(http.ErrAbortHandler)
+			default:
+				problem(412, "precondition-failed")(w, r)
+			}
+		})
+		for operation, do := range map[string]func(*client.Client) error{
+			"put": func(c *client.Client) error {
+				_, err := c.Put(t.Context(), "k", []byte("v"), client.IfExists())
+				return err
+			},
+			"put an empty value": func(c *client.Client) error {
+				_, err := c.Put(t.Context(), "k", nil, client.IfExists())
+				return err
+			},
+			"delete": func(c *client.Client) error {
+				_, err := c.Delete(t.Context(), "k", client.IfExists())
+				return err
+			},
+		} {
+			requests.Store(0)
+			c := newClient(t, url)
+			if _, err := c.Get(t.Context(), "k"); err != nil {
+				t.Fatal(err)
+			}
+			if err := do(c); !errors.Is(err, client.ErrOutcomeUnknown) || requests.Load() != 3 {
+				t.Errorf("%s: got %v after %d requests, want %v after 3", operation, err, requests.Load(), client.ErrOutcomeUnknown)
+			}
 		}
 	})
-	for operation, do := range map[string]func(*client.Client) error{
-		"put": func(c *client.Client) error {
-			_, err := c.Put(t.Context(), "k", []byte("v"), client.IfExists())
-			return err
-		},
-		"put an empty value": func(c *client.Client) error {
-			_, err := c.Put(t.Context(), "k", nil, client.IfExists())
-			return err
-		},
-		"delete": func(c *client.Client) error {
-			_, err := c.Delete(t.Context(), "k", client.IfExists())
-			return err
-		},
-	} {
-		requests.Store(0)
-		c := newClient(t, url)
-		if _, err := c.Get(t.Context(), "k"); err != nil {
-			t.Fatal(err)
-		}
-		if err := do(c); !errors.Is(err, client.ErrOutcomeUnknown) || requests.Load() != 3 {
-			t.Errorf("%s: got %v after %d requests, want %v after 3", operation, err, requests.Load(), client.ErrOutcomeUnknown)
-		}
-	}
 }
 
 // An empty IdempotencyKey is sent as it is, so that the server refuses it. With a random key
 // instead, a write that the program repeats would be applied twice.
 func TestHeaderArgumentsAreValidated(t *testing.T) {
 	t.Parallel()
-	keys := make(chan string, 1)
-	url, asked := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		key, named := r.Header["Idempotency-Key"]
-		keys <- fmt.Sprint(key, named)
-		problem(400, "bad-idempotency-key")(w, r)
-	})
-	c := newClient(t, url)
-	if _, err := c.Put(t.Context(), "k", nil, client.IdempotencyKey("")); !errors.Is(err, client.ErrNotApplied) {
-		t.Errorf("empty key: got %v, want %v", err, client.ErrNotApplied)
-	}
-	if got := <-keys; got != "[] true" {
-		t.Errorf("empty key: the server received %s, want an empty header", got)
-	}
-	before := asked.Load()
-	for name, option := range map[string]client.Option{"key": client.IdempotencyKey("a\nb"), "ETag": client.IfMatch("\"a\x00\"")} {
-		start := time.Now()
-		_, err := c.Put(t.Context(), "k", nil, option)
-		if !errors.Is(err, client.ErrNotApplied) || !strings.Contains(err.Error(), "control character") || time.Since(start) > time.Second {
-			t.Errorf("%s with a control character: got %v after %v, want %v at once", name, err, time.Since(start), client.ErrNotApplied)
+	synctest.Test(t, func(t *testing.T) {
+		keys := make(chan string, 1)
+		url, asked := serve(t, func(w http.ResponseWriter, r *http.Request) {
+			key, named := r.Header["Idempotency-Key"]
+			keys <- fmt.Sprint(key, named)
+			problem(400, "bad-idempotency-key")(w, r)
+		})
+		c := newClient(t, url)
+		if _, err := c.Put(t.Context(), "k", nil, client.IdempotencyKey("")); !errors.Is(err, client.ErrNotApplied) {
+			t.Errorf("empty key: got %v, want %v", err, client.ErrNotApplied)
 		}
-	}
-	if n := asked.Load(); n != before {
-		t.Errorf("%d requests with a control character were sent, want 0", n-before)
-	}
+		if got := <-keys; got != "[] true" {
+			t.Errorf("empty key: the server received %s, want an empty header", got)
+		}
+		before := asked.Load()
+		for name, option := range map[string]client.Option{"key": client.IdempotencyKey("a\nb"), "ETag": client.IfMatch("\"a\x00\"")} {
+			start := time.Now()
+			_, err := c.Put(t.Context(), "k", nil, option)
+			if !errors.Is(err, client.ErrNotApplied) || !strings.Contains(err.Error(), "control character") || time.Since(start) > time.Second {
+				t.Errorf("%s with a control character: got %v after %v, want %v at once", name, err, time.Since(start), client.ErrNotApplied)
+			}
+		}
+		if n := asked.Load(); n != before {
+			t.Errorf("%d requests with a control character were sent, want 0", n-before)
+		}
+	})
 }

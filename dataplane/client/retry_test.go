@@ -7,9 +7,11 @@ import (
 	"net/http"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
 
 // After an attempt with an unknown outcome, the error of a later attempt says nothing about
@@ -27,155 +29,163 @@ func TestOnlySuccessResolvesUnknownOutcome(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
-			keys := make(chan string, 2)
-			seen := func(then http.HandlerFunc) http.HandlerFunc {
-				return func(w http.ResponseWriter, r *http.Request) {
-					keys <- r.Header.Get("Idempotency-Key")
-					then(w, r)
+			synctest.Test(t, func(t *testing.T) {
+				keys := make(chan string, 2)
+				seen := func(then http.HandlerFunc) http.HandlerFunc {
+					return func(w http.ResponseWriter, r *http.Request) {
+						keys <- r.Header.Get("Idempotency-Key")
+						then(w, r)
+					}
 				}
-			}
-			first, _ := serve(t, seen(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
-			second, _ := serve(t, seen(test.then))
-			if _, err := newClient(t, first, second).Put(t.Context(), "k", []byte("v")); !errors.Is(err, test.want) {
-				t.Errorf("got %v, want %v", err, test.want)
-			}
-			if a, b := <-keys, <-keys; a != b || len(a) < 16 {
-				t.Errorf("the attempts had the keys %q and %q, want the same", a, b)
-			}
+				first, _ := serve(t, seen(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
+				second, _ := serve(t, seen(test.then))
+				if _, err := newClient(t, first, second).Put(t.Context(), "k", []byte("v")); !errors.Is(err, test.want) {
+					t.Errorf("got %v, want %v", err, test.want)
+				}
+				if a, b := <-keys, <-keys; a != b || len(a) < 16 {
+					t.Errorf("the attempts had the keys %q and %q, want the same", a, b)
+				}
+			})
 		})
 	}
 }
 
 func TestUnreachableServerIsSkipped(t *testing.T) {
 	t.Parallel()
-	url, asked := serve(t, succeed)
-	c := newClient(t, unusedAddress(t), url)
-	w, err := c.Put(t.Context(), "k", []byte("v"))
-	if err != nil || w.Info.Attempts != 2 || asked.Load() != 1 {
-		t.Errorf("got %+v, %v, want a success at the second server", w, err)
-	}
-	alone := newClient(t, unusedAddress(t))
-	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-	defer cancel()
-	if _, err := alone.Put(ctx, "k", []byte("v")); !errors.Is(err, client.ErrNotApplied) {
-		t.Errorf("without another server: got %v, want %v", err, client.ErrNotApplied)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		url, asked := serve(t, succeed)
+		c := newClient(t, memhttp.FreeAddr(), url)
+		w, err := c.Put(t.Context(), "k", []byte("v"))
+		if err != nil || w.Info.Attempts != 2 || asked.Load() != 1 {
+			t.Errorf("got %+v, %v, want a success at the second server", w, err)
+		}
+		alone := newClient(t, memhttp.FreeAddr())
+		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+		defer cancel()
+		if _, err := alone.Put(ctx, "k", []byte("v")); !errors.Is(err, client.ErrNotApplied) {
+			t.Errorf("without another server: got %v, want %v", err, client.ErrNotApplied)
+		}
+	})
 }
 
 func TestFailFast(t *testing.T) {
 	t.Parallel()
-	c, err := client.New(client.Config{Servers: []string{unusedAddress(t), unusedAddress(t)}, FailFast: true, Timeout: time.Hour})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	if _, err := c.Get(t.Context(), "k"); !errors.Is(err, client.ErrUnavailable) {
-		t.Errorf("got %v, want %v", err, client.ErrUnavailable)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		c, err := client.New(client.Config{Servers: []string{memhttp.FreeAddr(), memhttp.FreeAddr()}, FailFast: true, Timeout: time.Hour})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		if _, err := c.Get(t.Context(), "k"); !errors.Is(err, client.ErrUnavailable) {
+			t.Errorf("got %v, want %v", err, client.ErrUnavailable)
+		}
+	})
 }
 
 func TestWriteWithoutResponseIsUnknown(t *testing.T) {
 	t.Parallel()
-	release := make(chan struct{})
-	stalled, _ := serve(t, func(http.ResponseWriter, *http.Request) { <-release })
-	other, asked := serve(t, succeed)
-	t.Cleanup(func() { close(release) })
-	c := newClient(t, stalled, other)
-	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-	defer cancel()
-	if _, err := c.Put(ctx, "k", []byte("v")); !errors.Is(err, client.ErrOutcomeUnknown) || asked.Load() != 0 {
-		t.Errorf("got %v after %d requests to the other server, want %v after none", err, asked.Load(), client.ErrOutcomeUnknown)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		release := make(chan struct{})
+		stalled, _ := serve(t, func(http.ResponseWriter, *http.Request) { <-release })
+		other, asked := serve(t, succeed)
+		t.Cleanup(func() { close(release) })
+		c := newClient(t, stalled, other)
+		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+		defer cancel()
+		if _, err := c.Put(ctx, "k", []byte("v")); !errors.Is(err, client.ErrOutcomeUnknown) || asked.Load() != 0 {
+			t.Errorf("got %v after %d requests to the other server, want %v after none", err, asked.Load(), client.ErrOutcomeUnknown)
+		}
+	})
 }
 
 func TestRetryAfterIsHonoured(t *testing.T) {
 	t.Parallel()
-	for status, code := range map[int]string{429: "overloaded", 507: "disk-full"} {
-		var requests atomic.Int32
-		url, _ := serve(t, func(w http.ResponseWriter, r *http.Request) {
-			if requests.Add(1) == 1 {
-				w.Header().Set("Retry-After", "1")
-				problem(status, code)(w, r)
-				return
+	synctest.Test(t, func(t *testing.T) {
+		for status, code := range map[int]string{429: "overloaded", 507: "disk-full"} {
+			var requests atomic.Int32
+			url, _ := serve(t, func(w http.ResponseWriter, r *http.Request) {
+				if requests.Add(1) == 1 {
+					w.Header().Set("Retry-After", "1")
+					problem(status, code)(w, r)
+					return
+				}
+				succeed(w, r)
+			})
+			w, err := newClient(t, url).Put(t.Context(), "k", nil)
+			if err != nil || w.Info.Attempts != 2 || w.Info.Duration < time.Second {
+				t.Errorf("%d: got %+v, %v, want a success at the second attempt after 1s", status, w, err)
 			}
-			succeed(w, r)
-		})
-		w, err := newClient(t, url).Put(t.Context(), "k", nil)
-		if err != nil || w.Info.Attempts != 2 || w.Info.Duration < time.Second {
-			t.Errorf("%d: got %+v, %v, want a success at the second attempt after 1s", status, w, err)
+			requests.Store(0)
+			ctx, cancel := context.WithTimeout(t.Context(), 900*time.Millisecond)
+			defer cancel()
+			var e *client.Error
+			if _, err := newClient(t, url).Put(ctx, "k", nil); !errors.As(err, &e) || e.Status != status || e.RetryAfter != time.Second || !errors.Is(err, client.ErrNotApplied) {
+				t.Errorf("%d with a shorter deadline: got %v, want %v", status, err, client.ErrNotApplied)
+			}
 		}
-		requests.Store(0)
-		ctx, cancel := context.WithTimeout(t.Context(), 900*time.Millisecond)
-		defer cancel()
-		var e *client.Error
-		if _, err := newClient(t, url).Put(ctx, "k", nil); !errors.As(err, &e) || e.Status != status || e.RetryAfter != time.Second || !errors.Is(err, client.ErrNotApplied) {
-			t.Errorf("%d with a shorter deadline: got %v, want %v", status, err, client.ErrNotApplied)
-		}
-	}
+	})
 }
 
 func TestUnavailableServerIsRetried(t *testing.T) {
 	t.Parallel()
-	var requests atomic.Int32
-	url, _ := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		if requests.Add(1) < 4 {
-			problem(503, "not-ready")(w, r)
-			return
+	synctest.Test(t, func(t *testing.T) {
+		var requests atomic.Int32
+		url, _ := serve(t, func(w http.ResponseWriter, r *http.Request) {
+			if requests.Add(1) < 4 {
+				problem(503, "not-ready")(w, r)
+				return
+			}
+			succeed(w, r)
+		})
+		if w, err := newClient(t, url).Put(t.Context(), "k", nil); err != nil || w.Info.Attempts != 4 {
+			t.Errorf("got %+v, %v, want a success at the fourth attempt", w, err)
 		}
-		succeed(w, r)
 	})
-	if w, err := newClient(t, url).Put(t.Context(), "k", nil); err != nil || w.Info.Attempts != 4 {
-		t.Errorf("got %+v, %v, want a success at the fourth attempt", w, err)
-	}
 }
 
 func TestRoundRobin(t *testing.T) {
 	t.Parallel()
-	a, askedA := serve(t, succeed)
-	b, askedB := serve(t, succeed)
-	c, err := client.New(client.Config{Servers: []string{a, b}, RoundRobin: true})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	for range 10 {
-		if _, err := c.Get(t.Context(), "k"); err != nil {
+	synctest.Test(t, func(t *testing.T) {
+		a, askedA := serve(t, succeed)
+		b, askedB := serve(t, succeed)
+		c, err := client.New(client.Config{Servers: []string{a, b}, RoundRobin: true})
+		if err != nil {
 			t.Fatal(err)
 		}
-	}
-	if askedA.Load() != 5 || askedB.Load() != 5 {
-		t.Errorf("the servers got %d and %d requests, want 5 each", askedA.Load(), askedB.Load())
-	}
+		defer c.Close()
+		for range 10 {
+			if _, err := c.Get(t.Context(), "k"); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if askedA.Load() != 5 || askedB.Load() != 5 {
+			t.Errorf("the servers got %d and %d requests, want 5 each", askedA.Load(), askedB.Load())
+		}
+	})
 }
 
 // A retry that the deadline ends early would turn "not applied" into an unknown outcome.
 func TestNoWriteRetryNearDeadline(t *testing.T) {
 	t.Parallel()
-	url, requests := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		wait, err := time.ParseDuration(r.URL.Query().Get("timeout"))
-		if err != nil {
-			t.Error(err)
-		}
-		io.Copy(io.Discard, r.Body)
-		timer := time.NewTimer(wait)
-		defer timer.Stop()
-		<-timer.C
-		problem(http.StatusServiceUnavailable, "unavailable")(w, r)
-	})
-	for range 20 {
-		requests.Store(0)
+	synctest.Test(t, func(t *testing.T) {
+		url, requests := serve(t, func(w http.ResponseWriter, r *http.Request) {
+			wait, err := time.ParseDuration(r.URL.Query().Get("timeout"))
+			if err != nil {
+				t.Error(err)
+			}
+			io.Copy(io.Discard, r.Body)
+			timer := time.NewTimer(wait)
+			defer timer.Stop()
+			<-timer.C
+			problem(http.StatusServiceUnavailable, "unavailable")(w, r)
+		})
 		ctx, cancel := context.WithTimeout(t.Context(), 600*time.Millisecond)
 		_, err := newClient(t, url).Put(ctx, "k", []byte("v"))
 		cancel()
 		n := requests.Load()
-		if n == 1 && errors.Is(err, client.ErrOutcomeUnknown) {
-			continue // the machine was too busy to deliver the answer within the deadline
-		}
 		var e *client.Error
 		if !errors.Is(err, client.ErrNotApplied) || !errors.As(err, &e) || e.Status != 503 || n != 1 {
 			t.Errorf("got %v after %d attempts, want %v with status 503 after one", err, n, client.ErrNotApplied)
 		}
-		return
-	}
-	t.Error("no answer arrived within the deadline, in 20 tries")
+	})
 }

@@ -90,34 +90,36 @@ func TestTokenIsSentOnlyOverTLS(t *testing.T) {
 // A client takes a new token from the file when the old one is refused, and sends the request again.
 func TestRefusedTokenIsReadAgain(t *testing.T) {
 	t.Parallel()
-	path := filepath.Join(t.TempDir(), "token")
-	writeToken(t, path, "old")
-	var bodies []string
-	url, requests := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		body, _ := io.ReadAll(r.Body)
-		bodies = append(bodies, string(body))
-		if r.Header.Get("Authorization") != "Bearer new" {
-			problem(http.StatusUnauthorized, "unauthenticated")(w, r)
-			return
+	synctest.Test(t, func(t *testing.T) {
+		path := filepath.Join(t.TempDir(), "token")
+		writeToken(t, path, "old")
+		var bodies []string
+		url, requests := serve(t, func(w http.ResponseWriter, r *http.Request) {
+			body, _ := io.ReadAll(r.Body)
+			bodies = append(bodies, string(body))
+			if r.Header.Get("Authorization") != "Bearer new" {
+				problem(http.StatusUnauthorized, "unauthenticated")(w, r)
+				return
+			}
+			succeed(w, r)
+		})
+		c, err := client.New(client.Config{Servers: []string{url}, Token: client.TokenFile(path)})
+		if err != nil {
+			t.Fatal(err)
 		}
-		succeed(w, r)
+		defer c.Close()
+		var refused *client.Error
+		if _, err := c.Put(t.Context(), "k", []byte("v")); !errors.As(err, &refused) || refused.Code != "unauthenticated" || !errors.Is(err, client.ErrNotApplied) || requests.Load() != 1 {
+			t.Errorf("with the old token: got %v after %d requests, want unauthenticated after 1", err, requests.Load())
+		}
+		writeToken(t, path, "new")
+		if _, err := c.Put(t.Context(), "k", []byte("v")); err != nil || strings.Join(bodies, ",") != "v,v,v" {
+			t.Errorf("with a new token in the file: got %v, and requests with the bodies %q, want success at the second request", err, bodies)
+		}
+		if _, err := c.Delete(t.Context(), "k"); err != nil || requests.Load() != 4 {
+			t.Errorf("delete: got %v after %d requests, want success after 4", err, requests.Load())
+		}
 	})
-	c, err := client.New(client.Config{Servers: []string{url}, Token: client.TokenFile(path)})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	var refused *client.Error
-	if _, err := c.Put(t.Context(), "k", []byte("v")); !errors.As(err, &refused) || refused.Code != "unauthenticated" || !errors.Is(err, client.ErrNotApplied) || requests.Load() != 1 {
-		t.Errorf("with the old token: got %v after %d requests, want unauthenticated after 1", err, requests.Load())
-	}
-	writeToken(t, path, "new")
-	if _, err := c.Put(t.Context(), "k", []byte("v")); err != nil || strings.Join(bodies, ",") != "v,v,v" {
-		t.Errorf("with a new token in the file: got %v, and requests with the bodies %q, want success at the second request", err, bodies)
-	}
-	if _, err := c.Delete(t.Context(), "k"); err != nil || requests.Load() != 4 {
-		t.Errorf("delete: got %v after %d requests, want success after 4", err, requests.Load())
-	}
 }
 
 // A connection that a program opens later uses the token that the file has by then.
@@ -143,38 +145,42 @@ func TestTokenFileIsReadRegularly(t *testing.T) {
 // A watch that reconnects sends the token that the file has by then, and not the old one first.
 func TestWatchReconnectsWithNewToken(t *testing.T) {
 	t.Parallel()
-	path := filepath.Join(t.TempDir(), "token")
-	writeToken(t, path, "old")
-	var sent []string
-	url, _ := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		if sent = append(sent, r.Header.Get("Authorization")); len(sent) > 1 {
-			problem(http.StatusBadRequest, "bad-body")(w, r) // ends the watch
-			return
+	synctest.Test(t, func(t *testing.T) {
+		path := filepath.Join(t.TempDir(), "token")
+		writeToken(t, path, "old")
+		var sent []string
+		url, _ := serve(t, func(w http.ResponseWriter, r *http.Request) {
+			if sent = append(sent, r.Header.Get("Authorization")); len(sent) > 1 {
+				problem(http.StatusBadRequest, "bad-body")(w, r) // ends the watch
+				return
+			}
+			w.Header().Set("Content-Type", "application/x-ndjson")
+			w.Write(message("", []fakeEvent{{Type: "synced"}}))
+			writeToken(t, path, "new")
+		})
+		c, err := client.New(client.Config{Servers: []string{url}, Token: client.TokenFile(path)})
+		if err != nil {
+			t.Fatal(err)
 		}
-		w.Header().Set("Content-Type", "application/x-ndjson")
-		w.Write(message("", []fakeEvent{{Type: "synced"}}))
-		writeToken(t, path, "new")
+		defer c.Close()
+		for _, err = range c.Watch(t.Context(), "") {
+		}
+		if got := strings.Join(sent, ","); got != "Bearer old,Bearer new" {
+			t.Errorf("the watch sent %s, and ended with %v; want the new token at the second request", got, err)
+		}
 	})
-	c, err := client.New(client.Config{Servers: []string{url}, Token: client.TokenFile(path)})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	for _, err = range c.Watch(t.Context(), "") {
-	}
-	if got := strings.Join(sent, ","); got != "Bearer old,Bearer new" {
-		t.Errorf("the watch sent %s, and ended with %v; want the new token at the second request", got, err)
-	}
 }
 
 // A client that may only write does not learn whether the key existed.
 func TestDeleteWithUnknownExistence(t *testing.T) {
 	t.Parallel()
-	url, _ := serve(t, func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Holdfast-Existed", "unknown")
-		w.WriteHeader(http.StatusNoContent)
+	synctest.Test(t, func(t *testing.T) {
+		url, _ := serve(t, func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Holdfast-Existed", "unknown")
+			w.WriteHeader(http.StatusNoContent)
+		})
+		if d, err := newClient(t, url).Delete(t.Context(), "k"); err != nil || d.Existed {
+			t.Errorf("got %+v, %v, want success", d, err)
+		}
 	})
-	if d, err := newClient(t, url).Delete(t.Context(), "k"); err != nil || d.Existed {
-		t.Errorf("got %+v, %v, want success", d, err)
-	}
 }

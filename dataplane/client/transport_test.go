@@ -8,9 +8,11 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
 
 func contains(b []byte, text string) bool { return bytes.Contains(b, []byte(text)) }
@@ -34,17 +36,19 @@ func (l *lossyTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 // The caller's transport may hide whether it has sent a request. Then the outcome of a write is unknown.
 func TestCustomTransport(t *testing.T) {
 	t.Parallel()
-	hidden := roundTripper(func(*http.Request) (*http.Response, error) { return nil, errors.New("no connection") })
-	for transport, want := range map[http.RoundTripper]error{&http.Transport{}: client.ErrNotApplied, &hidden: client.ErrOutcomeUnknown} {
-		c, err := client.New(client.Config{Servers: []string{unusedAddress(t)}, Transport: transport, Timeout: 500 * time.Millisecond})
-		if err != nil {
-			t.Fatal(err)
+	synctest.Test(t, func(t *testing.T) {
+		hidden := roundTripper(func(*http.Request) (*http.Response, error) { return nil, errors.New("no connection") })
+		for transport, want := range map[http.RoundTripper]error{memhttp.NewTransport(): client.ErrNotApplied, &hidden: client.ErrOutcomeUnknown} {
+			c, err := client.New(client.Config{Servers: []string{memhttp.FreeAddr()}, Transport: transport, Timeout: 500 * time.Millisecond})
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(c.Close)
+			if _, err := c.Delete(t.Context(), "k"); !errors.Is(err, want) {
+				t.Errorf("%T: got %v, want %v", transport, err, want)
+			}
 		}
-		t.Cleanup(c.Close)
-		if _, err := c.Delete(t.Context(), "k"); !errors.Is(err, want) {
-			t.Errorf("%T: got %v, want %v", transport, err, want)
-		}
-	}
+	})
 }
 
 type roundTripper func(*http.Request) (*http.Response, error)
@@ -54,34 +58,36 @@ func (f *roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { retu
 
 func TestHeaderOfEveryRequest(t *testing.T) {
 	t.Parallel()
-	headers := make(chan http.Header, 1)
-	url, _ := serve(t, func(w http.ResponseWriter, r *http.Request) {
-		headers <- r.Header
-		succeed(w, r)
+	synctest.Test(t, func(t *testing.T) {
+		headers := make(chan http.Header, 1)
+		url, _ := serve(t, func(w http.ResponseWriter, r *http.Request) {
+			headers <- r.Header
+			succeed(w, r)
+		})
+		for _, header := range []http.Header{nil, {"user-agent": {"shop/1.2"}, "Authorization": {"Bearer t"}}} {
+			c, err := client.New(client.Config{Servers: []string{url}, Header: header})
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(c.Close)
+			if _, err := c.Put(t.Context(), "k", nil, client.ContentType("text/plain")); err != nil {
+				t.Fatal(err)
+			}
+			want := "holdfast-client,"
+			if header != nil {
+				want = "shop/1.2,Bearer t"
+			}
+			if got := <-headers; got.Get("User-Agent")+","+got.Get("Authorization") != want || got.Get("Content-Type") != "text/plain" {
+				t.Errorf("got %v, want %s", got, want)
+			}
+		}
+		_, err := client.New(client.Config{Servers: []string{url}, Header: http.Header{"idempotency-key": {"x"}, "X": {"a\nb"}}, Transport: http.DefaultTransport, MaxIdleConnsPerServer: 1})
+		for _, want := range []string{"Idempotency-Key", "control character", "transport"} {
+			if err == nil || !strings.Contains(err.Error(), want) {
+				t.Errorf("got %v, want an error that contains %q", err, want)
+			}
+		}
 	})
-	for _, header := range []http.Header{nil, {"user-agent": {"shop/1.2"}, "Authorization": {"Bearer t"}}} {
-		c, err := client.New(client.Config{Servers: []string{url}, Header: header})
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(c.Close)
-		if _, err := c.Put(t.Context(), "k", nil, client.ContentType("text/plain")); err != nil {
-			t.Fatal(err)
-		}
-		want := "holdfast-client,"
-		if header != nil {
-			want = "shop/1.2,Bearer t"
-		}
-		if got := <-headers; got.Get("User-Agent")+","+got.Get("Authorization") != want || got.Get("Content-Type") != "text/plain" {
-			t.Errorf("got %v, want %s", got, want)
-		}
-	}
-	_, err := client.New(client.Config{Servers: []string{url}, Header: http.Header{"idempotency-key": {"x"}, "X": {"a\nb"}}, Transport: http.DefaultTransport, MaxIdleConnsPerServer: 1})
-	for _, want := range []string{"Idempotency-Key", "control character", "transport"} {
-		if err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("got %v, want an error that contains %q", err, want)
-		}
-	}
 }
 
 // A transport may still read a body after the server has refused it. The caller may change the value then.

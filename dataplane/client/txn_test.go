@@ -7,68 +7,76 @@ import (
 	"net/http"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
 
 // A transaction is applied once, however often the client or the program sends it.
 func TestTxnIsAppliedOnce(t *testing.T) {
 	t.Parallel()
-	const key = "{once}"
-	transport := &lossyTransport{Transport: &http.Transport{}}
-	t.Cleanup(transport.CloseIdleConnections)
-	c, err := client.New(client.Config{Servers: servers(), Transport: transport, Timeout: time.Second})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	txn := c.Txn().Then(client.IncrementOp(key, 1))
-	transport.lose.Store(1000)
-	if _, err := txn.Do(t.Context()); !errors.Is(err, client.ErrOutcomeUnknown) {
-		t.Fatalf("without a response: got %v, want %v", err, client.ErrOutcomeUnknown)
-	}
-	transport.lose.Store(1)
-	if r, err := txn.Do(t.Context()); err != nil || r.Results[0].Sum != 1 || r.Info.Attempts != 2 {
-		t.Errorf("repeated: got %+v, %v, want the first sum at the second attempt", r, err)
-	}
-	if r, err := txn.Do(t.Context()); !errors.Is(err, client.ErrNotApplied) {
-		t.Errorf("after its success: got %+v, %v, want %v", r, err, client.ErrNotApplied)
-	}
-	if r, err := c.Txn().Then(client.IncrementOp(key, 1)).Do(t.Context()); err != nil || r.Results[0].Sum != 2 {
-		t.Errorf("another transaction: got %+v, %v, want sum 2", r, err)
-	}
-	response, err := c.TxnJSON(t.Context(), []byte(`{"then":[{"op":"increment","key":"{once}","delta":40}]}`), client.IdempotencyKey("add 40"))
-	if err != nil || !contains(response, `"value":"42"`) {
-		t.Errorf("in JSON: got %s, %v, want 42", response, err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		const key = "{once}"
+		transport := &lossyTransport{Transport: memhttp.NewTransport()}
+		t.Cleanup(transport.CloseIdleConnections)
+		node := memhttp.NewServer(newFakeNode())
+		defer node.Close()
+		c, err := client.New(client.Config{Servers: []string{node.URL}, Transport: transport, Timeout: time.Second})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close()
+		txn := c.Txn().Then(client.IncrementOp(key, 1))
+		transport.lose.Store(1000)
+		if _, err := txn.Do(t.Context()); !errors.Is(err, client.ErrOutcomeUnknown) {
+			t.Fatalf("without a response: got %v, want %v", err, client.ErrOutcomeUnknown)
+		}
+		transport.lose.Store(1)
+		if r, err := txn.Do(t.Context()); err != nil || r.Results[0].Sum != 1 || r.Info.Attempts != 2 {
+			t.Errorf("repeated: got %+v, %v, want the first sum at the second attempt", r, err)
+		}
+		if r, err := txn.Do(t.Context()); !errors.Is(err, client.ErrNotApplied) {
+			t.Errorf("after its success: got %+v, %v, want %v", r, err, client.ErrNotApplied)
+		}
+		if r, err := c.Txn().Then(client.IncrementOp(key, 1)).Do(t.Context()); err != nil || r.Results[0].Sum != 2 {
+			t.Errorf("another transaction: got %+v, %v, want sum 2", r, err)
+		}
+		response, err := c.TxnJSON(t.Context(), []byte(`{"then":[{"op":"increment","key":"{once}","delta":40}]}`), client.IdempotencyKey("add 40"))
+		if err != nil || !contains(response, `"value":"42"`) {
+			t.Errorf("in JSON: got %s, %v, want 42", response, err)
+		}
+	})
 }
 
 // After a call with an unknown outcome, only the remembered result of a write tells the outcome.
 func TestOutcomeOfTxnStaysUnknown(t *testing.T) {
 	t.Parallel()
-	for name, then := range map[string]http.HandlerFunc{
-		"no primary":      problem(503, "unavailable"),
-		"a check fails":   func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, `{"succeeded":false,"results":[]}`) },
-		"no connection":   nil,
-		"another request": problem(422, "idempotency-key-reused"),
-	} {
-		var isSecond atomic.Bool
-		url, _ := serve(t, func(w http.ResponseWriter, r *http.Request) {
-			if !isSecond.Load() || then == nil {
-				panic(http.ErrAbortHandler) // the node may have applied the transaction
+	synctest.Test(t, func(t *testing.T) {
+		for name, then := range map[string]http.HandlerFunc{
+			"no primary":      problem(503, "unavailable"),
+			"a check fails":   func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, `{"succeeded":false,"results":[]}`) },
+			"no connection":   nil,
+			"another request": problem(422, "idempotency-key-reused"),
+		} {
+			var isSecond atomic.Bool
+			url, _ := serve(t, func(w http.ResponseWriter, r *http.Request) {
+				if !isSecond.Load() || then == nil {
+					panic(http.ErrAbortHandler) // the node may have applied the transaction
+				}
+				then(w, r)
+			})
+			txn := newClient(t, url).Txn().If(client.Absent("k")).Then(client.PutOp("k", nil))
+			for call := range 3 {
+				ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
+				r, err := txn.Do(ctx)
+				cancel()
+				if !errors.Is(err, client.ErrOutcomeUnknown) || errors.Is(err, client.ErrNotApplied) {
+					t.Errorf("%s, call %d: got %+v, %v, want %v", name, call+1, r, err, client.ErrOutcomeUnknown)
+				}
+				isSecond.Store(true)
 			}
-			then(w, r)
-		})
-		txn := newClient(t, url).Txn().If(client.Absent("k")).Then(client.PutOp("k", nil))
-		for call := range 3 {
-			ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
-			r, err := txn.Do(ctx)
-			cancel()
-			if !errors.Is(err, client.ErrOutcomeUnknown) || errors.Is(err, client.ErrNotApplied) {
-				t.Errorf("%s, call %d: got %+v, %v, want %v", name, call+1, r, err, client.ErrOutcomeUnknown)
-			}
-			isSecond.Store(true)
 		}
-	}
+	})
 }

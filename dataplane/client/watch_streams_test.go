@@ -10,6 +10,7 @@ import (
 	"reflect"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
@@ -314,21 +315,23 @@ func TestWatchIsRefusedLater(t *testing.T) {
 
 func TestWatchLimit(t *testing.T) {
 	t.Parallel()
-	url, _ := serve(t, continued.ServeHTTP)
-	c, err := client.New(client.Config{Servers: []string{url}, MaxWatches: 1})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
-	for range 2 { // the second time, the first watch has ended
-		for _, err := range c.Watch(t.Context(), "") {
-			if err != nil {
-				t.Fatal(err)
-			}
-			if _, err := c.Wait(t.Context(), "k", ""); !errors.Is(err, client.ErrUnavailable) || !strings.Contains(err.Error(), "MaxWatches") {
-				t.Errorf("a second watch: got %v, want an error that names MaxWatches", err)
-			}
-			break
+	synctest.Test(t, func(t *testing.T) {
+		url, _ := serve(t, continued.ServeHTTP)
+		c, err := client.New(client.Config{Servers: []string{url}, MaxWatches: 1})
+		if err != nil {
+			t.Fatal(err)
 		}
-	}
+		defer c.Close()
+		for range 2 { // the second time, the first watch has ended
+			for _, err := range c.Watch(t.Context(), "") {
+				if err != nil {
+					t.Fatal(err)
+				}
+				if _, err := c.Wait(t.Context(), "k", ""); !errors.Is(err, client.ErrUnavailable) || !strings.Contains(err.Error(), "MaxWatches") {
+					t.Errorf("a second watch: got %v, want an error that names MaxWatches", err)
+				}
+				break
+			}
+		}
+	})
 }

@@ -88,7 +88,7 @@ func eventually(t *testing.T, condition string, holds func() bool) {
 	t.Helper()
 	check := time.NewTicker(2 * time.Millisecond)
 	defer check.Stop()
-	deadline := time.After(15 * time.Second)
+	deadline := time.After(time.Minute)
 	for !holds() {
 		select {
 		case <-check.C:

@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"testing"
+	"testing/synctest"
 
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/dataplane/routing"
@@ -12,34 +13,36 @@ import (
 // attempt may be in a log, the outcome is unknown.
 func TestPrimaryBackpressure(t *testing.T) {
 	t.Parallel()
-	for _, c := range []struct {
-		outcome replica.Outcome
-		status  int
-		code    string
-	}{{replica.Overloaded, 429, "overloaded"}, {replica.DiskFull, 507, "disk-full"}} {
-		f := newFakeBackend("n4")
-		f.setMap(newFakeMap(2, 2, "n2"))
-		attempts := 0
-		f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
-			attempts++
-			done(replica.Answer{Outcome: c.outcome, Partition: op.Partition, Epoch: op.Epoch}, routing.Replied)
-		}
-		n := serve(t, f, Limits{})
-		r := n.do("PUT", "/v1/kv/a", "v").want(t, c.status, c.code)
-		if r.Header.Get("Retry-After") == "" || attempts != 1 {
-			t.Errorf("%d: Retry-After %q after %d attempts, want a Retry-After after 1", c.status, r.Header.Get("Retry-After"), attempts)
-		}
-		first := true
-		f.mu.Lock()
-		f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
-			if first {
-				first = false
-				done(replica.Answer{}, routing.MaybeSent)
-				return
+	synctest.Test(t, func(t *testing.T) {
+		for _, c := range []struct {
+			outcome replica.Outcome
+			status  int
+			code    string
+		}{{replica.Overloaded, 429, "overloaded"}, {replica.DiskFull, 507, "disk-full"}} {
+			f := newFakeBackend("n4")
+			f.setMap(newFakeMap(2, 2, "n2"))
+			attempts := 0
+			f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
+				attempts++
+				done(replica.Answer{Outcome: c.outcome, Partition: op.Partition, Epoch: op.Epoch}, routing.Replied)
 			}
-			done(replica.Answer{Outcome: c.outcome, Partition: op.Partition, Epoch: op.Epoch}, routing.Replied)
+			n := serve(t, f, Limits{})
+			r := n.do("PUT", "/v1/kv/a", "v").want(t, c.status, c.code)
+			if r.Header.Get("Retry-After") == "" || attempts != 1 {
+				t.Errorf("%d: Retry-After %q after %d attempts, want a Retry-After after 1", c.status, r.Header.Get("Retry-After"), attempts)
+			}
+			first := true
+			f.mu.Lock()
+			f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
+				if first {
+					first = false
+					done(replica.Answer{}, routing.MaybeSent)
+					return
+				}
+				done(replica.Answer{Outcome: c.outcome, Partition: op.Partition, Epoch: op.Epoch}, routing.Replied)
+			}
+			f.mu.Unlock()
+			n.do("PUT", "/v1/kv/a?timeout=50ms", "v").want(t, 504, "outcome-unknown")
 		}
-		f.mu.Unlock()
-		n.do("PUT", "/v1/kv/a?timeout=50ms", "v").want(t, 504, "outcome-unknown")
-	}
+	})
 }

@@ -15,6 +15,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/holdfast-io/holdfast/transport"
+	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/goleak"
 
@@ -39,6 +42,9 @@ const lineage = 0x0badcafe
 // fakeBackend is a node of a cluster in which n2 is the primary of all partitions. It has the
 // data of the whole cluster.
 type fakeBackend struct {
+	overTCP bool // its gateway listens on a socket, so the test runs in real time
+	started time.Time
+
 	self         partition.NodeID
 	partitionMap atomic.Pointer[partition.Map]
 	mapChanged   chan struct{} // closed when the map changes
@@ -68,7 +74,7 @@ type fakeValue struct {
 }
 
 func newFakeBackend(self partition.NodeID) *fakeBackend {
-	f := &fakeBackend{self: self, mapChanged: make(chan struct{}), values: map[string]fakeValue{}, openRequests: map[uint64]bool{}, watches: newFakeWatches()}
+	f := &fakeBackend{started: time.Now(), self: self, mapChanged: make(chan struct{}), values: map[string]fakeValue{}, openRequests: map[uint64]bool{}, watches: newFakeWatches()}
 	f.partitionMap.Store(newFakeMap(1, 1, "n2"))
 	return f
 }
@@ -97,7 +103,7 @@ func (f *fakeBackend) setMap(m *partition.Map) {
 
 func (f *fakeBackend) Self() partition.NodeID { return f.self }
 func (f *fakeBackend) Map() *partition.Map    { return f.partitionMap.Load() }
-func (f *fakeBackend) Now() replica.Time      { return replica.Time(time.Since(started)) }
+func (f *fakeBackend) Now() replica.Time      { return replica.Time(time.Hour + time.Since(f.started)) }
 func (f *fakeBackend) Ready() error           { return f.readyError }
 func (f *fakeBackend) InSync() error          { return f.syncError }
 func (f *fakeBackend) Fenced() error {
@@ -106,8 +112,6 @@ func (f *fakeBackend) Fenced() error {
 	}
 	return nil
 }
-
-var started = time.Now()
 
 func (f *fakeBackend) Coordinators() (string, []mapjson.Coordinator) {
 	return "c1", []mapjson.Coordinator{{ID: "c1", PeerAddr: "p:c1", State: "leader"}}
@@ -302,23 +306,28 @@ func serve(t testing.TB, f *fakeBackend, limits Limits, configure ...func(*Optio
 	if err != nil {
 		t.Fatal(err)
 	}
-	l, err := net.Listen("tcp", "127.0.0.1:0")
+	listen, dial := memhttp.Listen, memhttp.Dial
+	if f.overTCP {
+		listen, dial = transport.ListenTCP, new(net.Dialer).DialContext
+	}
+	l, err := listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	served := make(chan error, 1)
 	go func() { served <- g.Serve(l) }()
-	transport := &http.Transport{MaxIdleConnsPerHost: 256}
+	connections := &http.Transport{DialContext: dial, MaxIdleConnsPerHost: 256}
 	t.Cleanup(func() {
-		transport.CloseIdleConnections()
+		connections.CloseIdleConnections()
 		if err := g.Close(); err != nil {
 			t.Error(err)
 		}
 		if err := <-served; err != nil {
 			t.Error(err)
 		}
+		<-time.After(backgroundReadDelay) // a delayed read outlasts its connection, and a bubble does not wait for it
 	})
-	return &testNode{fakeBackend: f, gateway: g, metrics: registry, url: "http://" + l.Addr().String(), client: &http.Client{Transport: transport}, t: t}
+	return &testNode{fakeBackend: f, gateway: g, metrics: registry, url: "http://" + l.Addr().String(), client: &http.Client{Transport: connections}, t: t}
 }
 
 // response is a response with its complete body.

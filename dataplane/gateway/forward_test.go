@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/replica"
@@ -57,106 +58,119 @@ func TestForwardingOutcomes(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
-			f := newFakeBackend("n4")
-			f.send = scriptedSends(test.results...)
-			timeout := "100ms"
-			if test.status < 300 {
-				timeout = "30s"
-			}
-			r := serve(t, f, Limits{}).do(test.method, "/v1/kv/a?timeout="+timeout, "").want(t, test.status, test.code)
-			if (r.Header.Get("Retry-After") != "") != (test.status == 503) {
-				t.Errorf("got Retry-After %q with status %d, want it with 503 only", r.Header.Get("Retry-After"), test.status)
-			}
+			synctest.Test(t, func(t *testing.T) {
+				f := newFakeBackend("n4")
+				f.send = scriptedSends(test.results...)
+				timeout := "100ms"
+				if test.status < 300 {
+					timeout = "30s"
+				}
+				r := serve(t, f, Limits{}).do(test.method, "/v1/kv/a?timeout="+timeout, "").want(t, test.status, test.code)
+				if (r.Header.Get("Retry-After") != "") != (test.status == 503) {
+					t.Errorf("got Retry-After %q with status %d, want it with 503 only", r.Header.Get("Retry-After"), test.status)
+				}
+			})
 		})
 	}
 }
 
 func TestRequestWaitsForPrimary(t *testing.T) {
 	t.Parallel()
-	f := newFakeBackend("n4")
-	f.setMap(newFakeMap(2, 2, ""))
-	n := serve(t, f, Limits{})
-	r := n.do("PUT", "/v1/kv/a?timeout=30ms", "v").want(t, 503, "unavailable")
-	if !strings.Contains(string(r.body), "had no primary within 30ms") {
-		t.Errorf("got %s, want the reason", r.body)
-	}
-	status := make(chan int, 1)
-	go func() { status <- n.do("PUT", "/v1/kv/a", "v").StatusCode }()
-	f.setMap(newFakeMap(3, 2, ""))
-	f.setMap(newFakeMap(4, 3, "n3"))
-	if got := <-status; got != 201 {
-		t.Fatalf("after there was a primary: got status %d, want 201", got)
-	}
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	if op := f.sent[0]; op.Epoch != 3 || op.Request.Counter == 0 || op.Deadline == 0 {
-		t.Fatalf("sent %+v, want epoch 3, a request ID and a deadline", op)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeBackend("n4")
+		f.setMap(newFakeMap(2, 2, ""))
+		n := serve(t, f, Limits{})
+		r := n.do("PUT", "/v1/kv/a?timeout=30ms", "v").want(t, 503, "unavailable")
+		if !strings.Contains(string(r.body), "had no primary within 30ms") {
+			t.Errorf("got %s, want the reason", r.body)
+		}
+		status := make(chan int, 1)
+		go func() { status <- n.do("PUT", "/v1/kv/a", "v").StatusCode }()
+		synctest.Wait()
+		f.setMap(newFakeMap(3, 2, ""))
+		synctest.Wait()
+		f.setMap(newFakeMap(4, 3, "n3"))
+		if got := <-status; got != 201 {
+			t.Fatalf("after there was a primary: got status %d, want 201", got)
+		}
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		if op := f.sent[0]; op.Epoch != 3 || op.Request.Counter == 0 || op.Deadline == 0 {
+			t.Fatalf("sent %+v, want epoch 3, a request ID and a deadline", op)
+		}
+	})
 }
 
 func TestUnavailableWriteNamesMissingReplicas(t *testing.T) {
 	t.Parallel()
-	f := newFakeBackend("n4")
-	m := newFakeMap(2, 2, "n2")
-	m.Settings.MinInSync = len(m.Partitions[1].Replicas) + 1
-	f.setMap(m)
-	f.send = scriptedSends(answeredWith(replica.TimedOut))
-	n := serve(t, f, Limits{})
-	for method, want := range map[string]bool{"PUT": true, "DELETE": true, "GET": false} {
-		r := n.do(method, "/v1/kv/a?timeout=50ms", "").want(t, 503, "unavailable")
-		if strings.Contains(string(r.body), "3 in-sync replicas and needs 4") != want {
-			t.Errorf("%s: got %s, want the number of replicas: %v", method, r.body, want)
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeBackend("n4")
+		m := newFakeMap(2, 2, "n2")
+		m.Settings.MinInSync = len(m.Partitions[1].Replicas) + 1
+		f.setMap(m)
+		f.send = scriptedSends(answeredWith(replica.TimedOut))
+		n := serve(t, f, Limits{})
+		for method, want := range map[string]bool{"PUT": true, "DELETE": true, "GET": false} {
+			r := n.do(method, "/v1/kv/a?timeout=50ms", "").want(t, 503, "unavailable")
+			if strings.Contains(string(r.body), "3 in-sync replicas and needs 4") != want {
+				t.Errorf("%s: got %s, want the number of replicas: %v", method, r.body, want)
+			}
 		}
-	}
+	})
 }
 
 func TestRequestsBeforePlacement(t *testing.T) {
 	t.Parallel()
-	f := newFakeBackend("n4")
-	n := serve(t, f, Limits{})
-	m := newFakeMap(2, 1, "")
-	m.Partitions, m.Nodes = nil, m.Nodes[:2]
-	f.setMap(m)
-	for _, path := range []string{"/v1/kv/a", "/v1/partitions/1", "/v1/locate/a"} {
-		if r := n.do("GET", path, "").want(t, 503, "unavailable"); !strings.Contains(string(r.body), "waits for 3 nodes, has 2") {
-			t.Errorf("%s: got %s, want the number of missing nodes", path, r.body)
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeBackend("n4")
+		n := serve(t, f, Limits{})
+		m := newFakeMap(2, 1, "")
+		m.Partitions, m.Nodes = nil, m.Nodes[:2]
+		f.setMap(m)
+		for _, path := range []string{"/v1/kv/a", "/v1/partitions/1", "/v1/locate/a"} {
+			if r := n.do("GET", path, "").want(t, 503, "unavailable"); !strings.Contains(string(r.body), "waits for 3 nodes, has 2") {
+				t.Errorf("%s: got %s, want the number of missing nodes", path, r.body)
+			}
 		}
-	}
-	n.do("PUT", "/v1/kv/a", "v").want(t, 503, "unavailable")
-	n.do("GET", "/v1/partitions", "").want(t, 200, "")
-	f.partitionMap.Store(nil)
-	for _, path := range []string{"/v1/kv/a?timeout=30ms", "/v1/partitions", "/v1/nodes", "/v1/cluster", "/v1/locate/a"} {
-		n.do("GET", path, "").want(t, 503, "unavailable")
-	}
+		n.do("PUT", "/v1/kv/a", "v").want(t, 503, "unavailable")
+		n.do("GET", "/v1/partitions", "").want(t, 200, "")
+		f.partitionMap.Store(nil)
+		for _, path := range []string{"/v1/kv/a?timeout=30ms", "/v1/partitions", "/v1/nodes", "/v1/cluster", "/v1/locate/a"} {
+			n.do("GET", path, "").want(t, 503, "unavailable")
+		}
+	})
 }
 
 // If another node becomes primary, the attempt at the old one is given up. It may still complete
 // later, so it keeps the memory of the body.
 func TestSilentPrimaryIsReplaced(t *testing.T) {
 	t.Parallel()
-	f := newFakeBackend("n4")
-	late := make(chan func(), 1)
-	f.send = func(to partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
-		if to == "n2" {
-			f.setMap(newFakeMap(2, 2, "n3"))
-			late <- func() { done(replica.Answer{Outcome: replica.Unknown}, routing.Replied) }
-			return
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeBackend("n4")
+		late := make(chan func(), 1)
+		f.send = func(to partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
+			if to == "n2" {
+				f.setMap(newFakeMap(2, 2, "n3"))
+				late <- func() { done(replica.Answer{Outcome: replica.Unknown}, routing.Replied) }
+				return
+			}
+			done(f.apply(&op), routing.Replied)
 		}
-		done(f.apply(&op), routing.Replied)
-	}
-	n := serve(t, f, Limits{})
-	n.do("PUT", "/v1/kv/a", "value").want(t, 201, "")
-	if n.isMemoryFree() {
-		t.Fatal("the body's memory is released while the attempt at n2 uses it")
-	}
-	(<-late)()
-	eventually(t, "the body's memory is released", n.isMemoryFree)
+		n := serve(t, f, Limits{})
+		n.do("PUT", "/v1/kv/a", "value").want(t, 201, "")
+		if n.isMemoryFree() {
+			t.Fatal("the body's memory is released while the attempt at n2 uses it")
+		}
+		(<-late)()
+		eventually(t, "the body's memory is released", n.isMemoryFree)
+	})
 }
 
 // When the client disconnects, the gateway stops waiting, but the attempt goes on.
 func TestClientDisconnect(t *testing.T) {
 	t.Parallel()
 	f := newFakeBackend("n4")
+	f.overTCP = true
 	sent, answer := make(chan struct{}), make(chan struct{})
 	f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
 		go func() {
@@ -194,18 +208,20 @@ func TestClientDisconnect(t *testing.T) {
 
 func TestCloseAnswersWaitingRequests(t *testing.T) {
 	t.Parallel()
-	f := newFakeBackend("n4")
-	f.setMap(newFakeMap(2, 2, ""))
-	n := serve(t, f, Limits{})
-	answered := make(chan response, 1)
-	go func() { answered <- n.do("PUT", "/v1/kv/a", "v") }()
-	eventually(t, "the write waits", func() bool { f.mu.Lock(); defer f.mu.Unlock(); return len(f.openRequests) == 1 })
-	if err := n.gateway.Close(); err != nil {
-		t.Fatal(err)
-	}
-	if r := (<-answered).want(t, 503, "unavailable"); !strings.Contains(string(r.body), "shutting down") {
-		t.Fatalf("got %s, want the reason", r.body)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeBackend("n4")
+		f.setMap(newFakeMap(2, 2, ""))
+		n := serve(t, f, Limits{})
+		answered := make(chan response, 1)
+		go func() { answered <- n.do("PUT", "/v1/kv/a", "v") }()
+		eventually(t, "the write waits", func() bool { f.mu.Lock(); defer f.mu.Unlock(); return len(f.openRequests) == 1 })
+		if err := n.gateway.Close(); err != nil {
+			t.Fatal(err)
+		}
+		if r := (<-answered).want(t, 503, "unavailable"); !strings.Contains(string(r.body), "shutting down") {
+			t.Fatalf("got %s, want the reason", r.body)
+		}
+	})
 }
 
 // eventually waits up to 10 s for a condition.
@@ -222,18 +238,20 @@ func eventually(t *testing.T, condition string, holds func() bool) {
 
 func TestRequestWaitsForFirstMap(t *testing.T) {
 	t.Parallel()
-	f := newFakeBackend("n4")
-	f.partitionMap.Store(nil)
-	n := serve(t, f, Limits{})
-	statuses := make(chan int, 2)
-	for _, method := range []string{"PUT", "GET"} {
-		go func() { statuses <- n.do(method, "/v1/kv/"+method+"?timeout=30s", "").StatusCode }()
-	}
-	n.do("PUT", "/v1/kv/a?timeout=30ms", "v").want(t, 503, "unavailable")
-	f.setMap(newFakeMap(1, 1, "n3"))
-	if a, b := <-statuses, <-statuses; a+b != 201+404 {
-		t.Errorf("got statuses %d and %d, want 201 and 404", a, b)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeBackend("n4")
+		f.partitionMap.Store(nil)
+		n := serve(t, f, Limits{})
+		statuses := make(chan int, 2)
+		for _, method := range []string{"PUT", "GET"} {
+			go func() { statuses <- n.do(method, "/v1/kv/"+method+"?timeout=30s", "").StatusCode }()
+		}
+		n.do("PUT", "/v1/kv/a?timeout=30ms", "v").want(t, 503, "unavailable")
+		f.setMap(newFakeMap(1, 1, "n3"))
+		if a, b := <-statuses, <-statuses; a+b != 201+404 {
+			t.Errorf("got statuses %d and %d, want 201 and 404", a, b)
+		}
+	})
 }
 
 // lateMapBackend gets its first map while a request begins. Its WaitMap always fails.
@@ -270,25 +288,27 @@ func TestFirstMapArrivesDuringRequest(t *testing.T) {
 
 func TestShutdownWaitsForRequests(t *testing.T) {
 	t.Parallel()
-	f := newFakeBackend("n4")
-	sent := make(chan func(replica.Answer, routing.Delivery), 1)
-	f.send = func(_ partition.NodeID, _ replica.Operation, done func(replica.Answer, routing.Delivery)) {
-		sent <- done
-	}
-	n := serve(t, f, Limits{})
-	status := make(chan int, 1)
-	go func() { status <- n.do("PUT", "/v1/kv/a", "v").StatusCode }()
-	done := <-sent
-	short, cancel := context.WithTimeout(t.Context(), 30*time.Millisecond)
-	defer cancel()
-	if err := n.gateway.Shutdown(short); !errors.Is(err, context.DeadlineExceeded) {
-		t.Errorf("Shutdown with a request in progress: got %v, want %v", err, context.DeadlineExceeded)
-	}
-	done(replica.Answer{Outcome: replica.Done}, routing.Replied)
-	if err := n.gateway.Shutdown(t.Context()); err != nil {
-		t.Error(err)
-	}
-	if got := <-status; got != 201 {
-		t.Errorf("got status %d, want 201", got)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeBackend("n4")
+		sent := make(chan func(replica.Answer, routing.Delivery), 1)
+		f.send = func(_ partition.NodeID, _ replica.Operation, done func(replica.Answer, routing.Delivery)) {
+			sent <- done
+		}
+		n := serve(t, f, Limits{})
+		status := make(chan int, 1)
+		go func() { status <- n.do("PUT", "/v1/kv/a", "v").StatusCode }()
+		done := <-sent
+		short, cancel := context.WithTimeout(t.Context(), 30*time.Millisecond)
+		defer cancel()
+		if err := n.gateway.Shutdown(short); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("Shutdown with a request in progress: got %v, want %v", err, context.DeadlineExceeded)
+		}
+		done(replica.Answer{Outcome: replica.Done}, routing.Replied)
+		if err := n.gateway.Shutdown(t.Context()); err != nil {
+			t.Error(err)
+		}
+		if got := <-status; got != 201 {
+			t.Errorf("got status %d, want 201", got)
+		}
+	})
 }

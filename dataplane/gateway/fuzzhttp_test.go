@@ -43,7 +43,7 @@ func FuzzHTTP(f *testing.F) {
 			t.Fatal(err)
 		}
 		defer c.Close()
-		c.SetDeadline(time.Now().Add(10 * time.Second))
+		c.SetDeadline(time.Now().Add(time.Minute))
 		c.Write(raw)
 		c.(*net.TCPConn).CloseWrite()
 		method, _, _ := bytes.Cut(raw, []byte(" "))

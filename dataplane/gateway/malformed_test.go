@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -24,7 +25,8 @@ func (n *testNode) sendRaw(t *testing.T, bytes string) (*http.Response, string) 
 
 func (n *testNode) dial(t *testing.T) net.Conn {
 	t.Helper()
-	c, err := net.Dial("tcp", strings.TrimPrefix(n.url, "http://"))
+	_, addr, _ := strings.Cut(n.url, "://")
+	c, err := n.client.Transport.(*http.Transport).DialContext(t.Context(), "tcp", addr)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -49,119 +51,132 @@ func readResponse(t *testing.T, c net.Conn) (*http.Response, string) {
 
 func TestMalformedHTTP(t *testing.T) {
 	t.Parallel()
-	n := serve(t, newFakeBackend("n4"), Limits{MaxHeaderBytes: 4 << 10})
-	for _, test := range []struct {
-		bytes  string
-		status int
-		code   string
-	}{
-		{"GET /v1/kv/%zz HTTP/1.1\r\nHost: a\r\n\r\n", 400, "bad-request"},
-		{"GET /v1/kv/a HTTP/1.1\r\n\r\n", 400, "bad-request"},
-		{"\x00\x01\x02\xff\r\n\r\n", 400, "bad-request"},
-		{"GET /v1/kv/a HTTP/1.1\r\nHost: a\r\nX: " + strings.Repeat("x", 16<<10) + "\r\n\r\n", 431, "header-too-large"},
-		{"PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: gzip\r\n\r\n", 501, "transfer-encoding"},
-		{"PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nContent-Length: -1\r\n\r\n", 400, "bad-request"},
-		{"PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n", 400, "bad-body"},
-	} {
-		r, body := n.sendRaw(t, test.bytes)
-		if r.StatusCode != test.status || !strings.Contains(body, `"code":"`+test.code+`"`) || r.Header.Get("Content-Type") != "application/problem+json" {
-			t.Errorf("%.40q: got %d %s, want %d %s", test.bytes, r.StatusCode, body, test.status, test.code)
+	synctest.Test(t, func(t *testing.T) {
+		n := serve(t, newFakeBackend("n4"), Limits{MaxHeaderBytes: 4 << 10})
+		for _, test := range []struct {
+			bytes  string
+			status int
+			code   string
+		}{
+			{"GET /v1/kv/%zz HTTP/1.1\r\nHost: a\r\n\r\n", 400, "bad-request"},
+			{"GET /v1/kv/a HTTP/1.1\r\n\r\n", 400, "bad-request"},
+			{"\x00\x01\x02\xff\r\n\r\n", 400, "bad-request"},
+			{"GET /v1/kv/a HTTP/1.1\r\nHost: a\r\nX: " + strings.Repeat("x", 16<<10) + "\r\n\r\n", 431, "header-too-large"},
+			{"PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: gzip\r\n\r\n", 501, "transfer-encoding"},
+			{"PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nContent-Length: -1\r\n\r\n", 400, "bad-request"},
+			{"PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n", 400, "bad-body"},
+		} {
+			r, body := n.sendRaw(t, test.bytes)
+			if r.StatusCode != test.status || !strings.Contains(body, `"code":"`+test.code+`"`) || r.Header.Get("Content-Type") != "application/problem+json" {
+				t.Errorf("%.40q: got %d %s, want %d %s", test.bytes, r.StatusCode, body, test.status, test.code)
+			}
 		}
-	}
-	n.do("GET", "/livez", "").want(t, 200, "")
+		n.do("GET", "/livez", "").want(t, 200, "")
+	})
 }
 
 // conn replaces errors that net/http itself sends. It must not replace a value that looks like one.
 func TestValueThatLooksLikeErrorResponse(t *testing.T) {
 	t.Parallel()
-	n := serve(t, newFakeBackend("n4"), Limits{})
-	evil := "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\r\n400 Bad Request"
-	value := strings.Repeat("x", 4096-len(evil)) // so that one of net/http's writes begins with evil
-	for range 4 {
-		value += evil
-		n.do("PUT", "/v1/kv/a", value).want(t, 0+map[bool]int{true: 201, false: 200}[len(value) <= 4096], "")
-		if got := n.do("GET", "/v1/kv/a", "").want(t, 200, ""); string(got.body) != value {
-			t.Fatalf("GET: got another value of %d bytes, want the stored one of %d bytes", len(got.body), len(value))
+	synctest.Test(t, func(t *testing.T) {
+		n := serve(t, newFakeBackend("n4"), Limits{})
+		evil := "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\r\n400 Bad Request"
+		value := strings.Repeat("x", 4096-len(evil)) // so that one of net/http's writes begins with evil
+		for range 4 {
+			value += evil
+			n.do("PUT", "/v1/kv/a", value).want(t, 0+map[bool]int{true: 201, false: 200}[len(value) <= 4096], "")
+			if got := n.do("GET", "/v1/kv/a", "").want(t, 200, ""); string(got.body) != value {
+				t.Fatalf("GET: got another value of %d bytes, want the stored one of %d bytes", len(got.body), len(value))
+			}
 		}
-	}
+	})
 }
 
 // 500 clients declare the largest value, send a part of it, and stop. Other clients can still send
 // small and large values.
 func TestStalledUploads(t *testing.T) {
 	t.Parallel()
-	const clients, value = 500, 1 << 20
-	n := serve(t, newFakeBackend("n4"), Limits{MaxValueBytes: value, RequestMemory: 8 * value, BodyStallTimeout: 30 * time.Second})
-	part := strings.Repeat("x", 60<<10)
-	var stalled sync.WaitGroup
-	for i := range clients {
-		c := n.dial(t)
-		stalled.Go(func() {
-			fmt.Fprintf(c, "PUT /v1/kv/%d HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n%s", i, value, part)
-		})
-	}
-	stalled.Wait()
-	eventually(t, "the uploads have used up the memory", n.gateway.requestMemory.hasWaiting)
-	eventually(t, "a small value is accepted", func() bool { return n.do("PUT", "/v1/kv/small", "v").StatusCode < 300 })
-	large := strings.Repeat("y", value)
-	eventually(t, "a large value is accepted", func() bool { return n.do("PUT", "/v1/kv/large", large).StatusCode < 300 })
-	n.do("GET", "/v1/kv/large", "").want(t, 200, "")
+	synctest.Test(t, func(t *testing.T) {
+		const clients, value = 500, 1 << 20
+		n := serve(t, newFakeBackend("n4"), Limits{MaxValueBytes: value, RequestMemory: 8 * value, BodyStallTimeout: 30 * time.Second})
+		part := strings.Repeat("x", 60<<10)
+		var stalled sync.WaitGroup
+		for i := range clients {
+			c := n.dial(t)
+			stalled.Go(func() {
+				fmt.Fprintf(c, "PUT /v1/kv/%d HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n%s", i, value, part)
+			})
+		}
+		stalled.Wait()
+		eventually(t, "the uploads have used up the memory", n.gateway.requestMemory.hasWaiting)
+		eventually(t, "a small value is accepted", func() bool { return n.do("PUT", "/v1/kv/small", "v").StatusCode < 300 })
+		large := strings.Repeat("y", value)
+		eventually(t, "a large value is accepted", func() bool { return n.do("PUT", "/v1/kv/large", large).StatusCode < 300 })
+		n.do("GET", "/v1/kv/large", "").want(t, 200, "")
+	})
 }
 
 func TestStalledBodyTimesOut(t *testing.T) {
 	t.Parallel()
-	n := serve(t, newFakeBackend("n4"), Limits{BodyStallTimeout: 50 * time.Millisecond})
-	for name, size := range map[string]int{"small": 100, "large": 1 << 20} {
-		r, body := n.sendRaw(t, fmt.Sprintf("PUT /v1/kv/%s HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\nstart", name, size))
-		if r.StatusCode != 408 || !strings.Contains(body, "request-timeout") {
-			t.Errorf("%s: got %d %s, want 408", name, r.StatusCode, body)
+	synctest.Test(t, func(t *testing.T) {
+		n := serve(t, newFakeBackend("n4"), Limits{BodyStallTimeout: 50 * time.Millisecond})
+		for name, size := range map[string]int{"small": 100, "large": 1 << 20} {
+			began := time.Now()
+			r, body := n.sendRaw(t, fmt.Sprintf("PUT /v1/kv/%s HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\nstart", name, size))
+			if took := time.Since(began); r.StatusCode != 408 || !strings.Contains(body, "request-timeout") || took > 100*time.Millisecond {
+				t.Errorf("%s: got %d %s after %v, want 408 after 50ms", name, r.StatusCode, body, took)
+			}
 		}
-	}
-	// One byte is left in net/http's buffer: that read must not count as the background read.
-	r, body := n.sendRaw(t, "PUT /v1/kv/chunked HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n5;"+strings.Repeat("x", 4093))
-	if r.StatusCode != 408 {
-		t.Errorf("chunked: got %d %s, want 408", r.StatusCode, body)
-	}
-	eventually(t, "the memory is released", n.isMemoryFree)
+		// One byte is left in net/http's buffer: that read must not count as the background read.
+		r, body := n.sendRaw(t, "PUT /v1/kv/chunked HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n5;"+strings.Repeat("x", 4093))
+		if r.StatusCode != 408 {
+			t.Errorf("chunked: got %d %s, want 408", r.StatusCode, body)
+		}
+		eventually(t, "the memory is released", n.isMemoryFree)
+	})
 }
 
 // A body that keeps arriving may take longer than BodyStallTimeout.
 func TestSlowUploadSucceeds(t *testing.T) {
 	t.Parallel()
-	n := serve(t, newFakeBackend("n4"), Limits{BodyStallTimeout: time.Second, MinBodyRate: 1})
-	c := n.dial(t)
-	const parts, size = 11, 20 << 10
-	fmt.Fprintf(c, "PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n", parts*size)
-	ticker := time.NewTicker(100 * time.Millisecond)
-	defer ticker.Stop()
-	for range parts {
-		<-ticker.C
-		io.WriteString(c, strings.Repeat("x", size))
-	}
-	if r, body := readResponse(t, c); r.StatusCode != 201 {
-		t.Fatalf("PUT: got %d %s, want 201", r.StatusCode, body)
-	}
-	io.WriteString(c, "GET /v1/kv/a HTTP/1.1\r\nHost: a\r\n\r\n")
-	if r, body := readResponse(t, c); r.StatusCode != 200 || len(body) != parts*size {
-		t.Fatalf("GET on the same connection: got %d with %d bytes, want 200 with %d", r.StatusCode, len(body), parts*size)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		n := serve(t, newFakeBackend("n4"), Limits{BodyStallTimeout: time.Second, MinBodyRate: 1})
+		c := n.dial(t)
+		const parts, size = 11, 20 << 10
+		fmt.Fprintf(c, "PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nContent-Length: %d\r\n\r\n", parts*size)
+		ticker := time.NewTicker(100 * time.Millisecond)
+		defer ticker.Stop()
+		for range parts {
+			<-ticker.C
+			io.WriteString(c, strings.Repeat("x", size))
+		}
+		if r, body := readResponse(t, c); r.StatusCode != 201 {
+			t.Fatalf("PUT: got %d %s, want 201", r.StatusCode, body)
+		}
+		io.WriteString(c, "GET /v1/kv/a HTTP/1.1\r\nHost: a\r\n\r\n")
+		if r, body := readResponse(t, c); r.StatusCode != 200 || len(body) != parts*size {
+			t.Fatalf("GET on the same connection: got %d with %d bytes, want 200 with %d", r.StatusCode, len(body), parts*size)
+		}
+	})
 }
 
 func TestStalledHeaderTimesOut(t *testing.T) {
 	t.Parallel()
-	const buffer, header = 4 << 10, 4 << 10 // net/http accepts the size of its buffer in addition to MaxHeaderBytes
-	n := serve(t, newFakeBackend("n4"), Limits{ReadHeaderTimeout: 50 * time.Millisecond, IdleTimeout: 50 * time.Millisecond, MaxHeaderBytes: header})
-	long := "GET /v1/kv/a HTTP/1.1\r\nHost: a\r\nX: " + strings.Repeat("x", buffer+header)
-	for _, start := range []string{
-		"", "GET /v1/kv/a HT", "GET /v1/kv/a HTTP/1.1\r\nHost: a\r\n",
-		"GET /v1/kv/" + strings.Repeat("x", buffer-len("GET /v1/kv/")-1), // one byte is left in the buffer
-		long[:buffer+header-1], // one byte is left of the limit
-	} {
-		c := n.dial(t)
-		io.WriteString(c, start)
-		c.SetReadDeadline(time.Now().Add(10 * time.Second))
-		if _, err := io.Copy(io.Discard, c); err != nil {
-			t.Errorf("%d bytes, %.40q: got %v, want the server to close the connection", len(start), start, err)
+	synctest.Test(t, func(t *testing.T) {
+		const buffer, header = 4 << 10, 4 << 10 // net/http accepts the size of its buffer in addition to MaxHeaderBytes
+		n := serve(t, newFakeBackend("n4"), Limits{ReadHeaderTimeout: 50 * time.Millisecond, IdleTimeout: 50 * time.Millisecond, MaxHeaderBytes: header})
+		long := "GET /v1/kv/a HTTP/1.1\r\nHost: a\r\nX: " + strings.Repeat("x", buffer+header)
+		for _, start := range []string{
+			"", "GET /v1/kv/a HT", "GET /v1/kv/a HTTP/1.1\r\nHost: a\r\n",
+			"GET /v1/kv/" + strings.Repeat("x", buffer-len("GET /v1/kv/")-1), // one byte is left in the buffer
+			long[:buffer+header-1], // one byte is left of the limit
+		} {
+			c := n.dial(t)
+			io.WriteString(c, start)
+			c.SetReadDeadline(time.Now().Add(10 * time.Second))
+			if _, err := io.Copy(io.Discard, c); err != nil {
+				t.Errorf("%d bytes, %.40q: got %v, want the server to close the connection", len(start), start, err)
+			}
 		}
-	}
+	})
 }

@@ -2,41 +2,44 @@ package gateway
 
 import (
 	"testing"
+	"testing/synctest"
 
 	"github.com/holdfast-io/holdfast/docs/openapitest"
 )
 
 func TestOpenAPIDocumentMatchesRoutesAndTypes(t *testing.T) {
 	t.Parallel()
-	openapitest.CheckRoutes(t, "nodes", serve(t, newFakeBackend("n4"), Limits{}).gateway.router)
-	for name, value := range map[string]any{
-		"Problem":         problemDetails{},
-		"Item":            listItem{},
-		"ListPage":        listPage{},
-		"CommonPrefix":    prefixLine{},
-		"ListEnd":         endLine{},
-		"DeletedKeys":     deletedKeys{},
-		"Compaction":      CompactionStatus{},
-		"Quarantine":      quarantineResponse{},
-		"QuarantinedFile": QuarantinedFile{},
-		"BatchRequest":    batchRequest{},
-		"BatchResponse":   batchResponse{},
-		"BatchResult":     batchResult{},
-		"Operation":       jsonOperation{},
-		"OperationResult": operationResult{},
-		"Check":           jsonCheck{},
-		"TxnRequest":      transactionRequest{},
-		"TxnResponse":     transactionResponse{},
-		"WatchRequest":    watchRequest{},
-		"WatchMessage":    watchMessage{},
-		"ResyncEvent":     markEvent{},
-		"SyncedEvent":     markEvent{},
-		"ItemEvent":       itemEvent{},
-		"PutEvent":        putEvent{},
-		"DeleteEvent":     deleteEvent{},
-		"BookmarkEvent":   bookmarkEvent{},
-		"EndEvent":        endEvent{},
-	} {
-		openapitest.CheckSchema(t, name, value)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		openapitest.CheckRoutes(t, "nodes", serve(t, newFakeBackend("n4"), Limits{}).gateway.router)
+		for name, value := range map[string]any{
+			"Problem":         problemDetails{},
+			"Item":            listItem{},
+			"ListPage":        listPage{},
+			"CommonPrefix":    prefixLine{},
+			"ListEnd":         endLine{},
+			"DeletedKeys":     deletedKeys{},
+			"Compaction":      CompactionStatus{},
+			"Quarantine":      quarantineResponse{},
+			"QuarantinedFile": QuarantinedFile{},
+			"BatchRequest":    batchRequest{},
+			"BatchResponse":   batchResponse{},
+			"BatchResult":     batchResult{},
+			"Operation":       jsonOperation{},
+			"OperationResult": operationResult{},
+			"Check":           jsonCheck{},
+			"TxnRequest":      transactionRequest{},
+			"TxnResponse":     transactionResponse{},
+			"WatchRequest":    watchRequest{},
+			"WatchMessage":    watchMessage{},
+			"ResyncEvent":     markEvent{},
+			"SyncedEvent":     markEvent{},
+			"ItemEvent":       itemEvent{},
+			"PutEvent":        putEvent{},
+			"DeleteEvent":     deleteEvent{},
+			"BookmarkEvent":   bookmarkEvent{},
+			"EndEvent":        endEvent{},
+		} {
+			openapitest.CheckSchema(t, name, value)
+		}
+	})
 }

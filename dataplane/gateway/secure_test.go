@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"bufio"
+	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/replica"
@@ -20,6 +22,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/access"
 	"github.com/holdfast-io/holdfast/transport/certs"
 	"github.com/holdfast-io/holdfast/transport/certs/authority"
+	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
 
 // secureNode is a testNode with certificates.
@@ -54,14 +57,21 @@ func serveSecure(t *testing.T, f *fakeBackend, limits Limits, configure ...func(
 	n := &secureNode{testNode: serve(t, f, limits, configure...), client: client}
 	n.addr = strings.TrimPrefix(n.url, "http://")
 	n.url = "https://" + n.addr
-	n.testNode.client.Transport.(*http.Transport).DialTLSContext = client.DialHTTP // HTTP/1.1
+	connections := n.testNode.client.Transport.(*http.Transport)
+	connections.DialTLSContext = func(ctx context.Context, network, addr string) (net.Conn, error) {
+		raw, err := connections.DialContext(ctx, network, addr)
+		if err != nil {
+			return nil, err
+		}
+		return client.ClientHTTP(ctx, raw, addr) // HTTP/1.1
+	}
 	return n
 }
 
 // dialTLS opens a connection for raw HTTP/1.1.
 func (n *secureNode) dialTLS(t *testing.T) *tls.Conn {
 	t.Helper()
-	c, err := n.client.DialHTTP(t.Context(), "tcp", n.addr)
+	c, err := n.client.ClientHTTP(t.Context(), n.dial(t), n.addr)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -72,7 +82,7 @@ func (n *secureNode) dialTLS(t *testing.T) *tls.Conn {
 // http2Client returns a client with one connection for HTTP/2.
 func (n *secureNode) http2Client(t *testing.T) *http.Client {
 	t.Helper()
-	transport := &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, ForceAttemptHTTP2: true}
+	transport := &http.Transport{DialContext: memhttp.Dial, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, ForceAttemptHTTP2: true}
 	t.Cleanup(transport.CloseIdleConnections)
 	return &http.Client{Transport: transport}
 }
@@ -117,72 +127,79 @@ func TestConcurrentStreams(t *testing.T) {
 // response.
 func TestStalledStreamIsReset(t *testing.T) {
 	t.Parallel()
-	f := newFakeBackend("n2")
-	const value = 64 << 20 // more than the client's window
-	f.values["a"], f.values["b"] = fakeValue{value: make([]byte, value), sequence: 1}, fakeValue{value: []byte("b"), sequence: 2}
-	n := serveSecure(t, f, Limits{MaxValueBytes: value, RequestMemory: value, ResponseMemory: value, WriteStallTimeout: time.Second})
-	client := n.http2Client(t)
-	stalled, err := client.Get(n.url + "/v1/kv/a")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer stalled.Body.Close()
-	if n.isMemoryFree() {
-		t.Error("no memory is reserved for the value")
-	}
-	other, err := client.Get(n.url + "/v1/kv/b")
-	if err != nil || other.StatusCode != http.StatusOK {
-		t.Errorf("other request: got %v, %v", other, err)
-	}
-	other.Body.Close()
-	eventually(t, "the memory is released", n.isMemoryFree)
-	if _, err := io.Copy(io.Discard, stalled.Body); err == nil {
-		t.Error("the client got a truncated value without an error")
-	}
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeBackend("n2")
+		const value = 64 << 20 // more than the client's window
+		f.values["a"], f.values["b"] = fakeValue{value: make([]byte, value), sequence: 1}, fakeValue{value: []byte("b"), sequence: 2}
+		n := serveSecure(t, f, Limits{MaxValueBytes: value, RequestMemory: value, ResponseMemory: value, WriteStallTimeout: time.Second})
+		client := n.http2Client(t)
+		stalled, err := client.Get(n.url + "/v1/kv/a")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer stalled.Body.Close()
+		if n.isMemoryFree() {
+			t.Error("no memory is reserved for the value")
+		}
+		other, err := client.Get(n.url + "/v1/kv/b")
+		if err != nil || other.StatusCode != http.StatusOK {
+			t.Errorf("other request: got %v, %v", other, err)
+		}
+		other.Body.Close()
+		eventually(t, "the memory is released", n.isMemoryFree)
+		if _, err := io.Copy(io.Discard, stalled.Body); err == nil {
+			t.Error("the client got a truncated value without an error")
+		}
+	})
 }
 
 // A body that stops arriving ends its request with 408, over both versions.
 func TestStalledBodyOverTLS(t *testing.T) {
 	t.Parallel()
-	n := serveSecure(t, newFakeBackend("n4"), Limits{BodyStallTimeout: 100 * time.Millisecond})
-	for name, client := range map[string]*http.Client{"HTTP/1.1": n.testNode.client, "HTTP/2": n.http2Client(t)} {
-		reader, writer := io.Pipe()
-		r, err := http.NewRequestWithContext(t.Context(), http.MethodPut, n.url+"/v1/kv/a", reader)
-		if err != nil {
-			t.Fatal(err)
+	synctest.Test(t, func(t *testing.T) {
+		n := serveSecure(t, newFakeBackend("n4"), Limits{BodyStallTimeout: 100 * time.Millisecond})
+		for name, client := range map[string]*http.Client{"HTTP/1.1": n.testNode.client, "HTTP/2": n.http2Client(t)} {
+			reader, writer := io.Pipe()
+			r, err := http.NewRequestWithContext(t.Context(), http.MethodPut, n.url+"/v1/kv/a", reader)
+			if err != nil {
+				t.Fatal(err)
+			}
+			r.ContentLength = 1 << 20
+			go writer.Write(make([]byte, 1000))
+			resp, err := client.Do(r)
+			if err != nil {
+				t.Fatalf("%s: %v", name, err)
+			}
+			body, _ := io.ReadAll(resp.Body)
+			resp.Body.Close()
+			writer.Close()
+			if resp.StatusCode != http.StatusRequestTimeout || !strings.Contains(string(body), "request-timeout") {
+				t.Errorf("%s: got %s %s, want 408", name, resp.Status, body)
+			}
 		}
-		r.ContentLength = 1 << 20
-		go writer.Write(make([]byte, 1000))
-		resp, err := client.Do(r)
-		if err != nil {
-			t.Fatalf("%s: %v", name, err)
-		}
-		body, _ := io.ReadAll(resp.Body)
-		resp.Body.Close()
-		writer.Close()
-		if resp.StatusCode != http.StatusRequestTimeout || !strings.Contains(string(body), "request-timeout") {
-			t.Errorf("%s: got %s %s, want 408", name, resp.Status, body)
-		}
-	}
+	})
 }
 
 // A request with an unknown expectation is refused, over both versions.
 func TestUnknownExpectation(t *testing.T) {
 	t.Parallel()
-	n := serveSecure(t, newFakeBackend("n4"), Limits{})
-	for name, client := range map[string]*http.Client{"HTTP/1.1": n.testNode.client, "HTTP/2": n.http2Client(t)} {
-		n.testNode.client = client
-		path := "/v1/kv/" + url.PathEscape(name)
-		n.do("PUT", path, "v", "Expect", "miracles").want(t, 417, "expectation-failed")
-		n.do("GET", path, "").want(t, 404, "key-not-found")
-		n.do("PUT", path, "v", "Expect", "100-continue").want(t, 201, "")
-	}
+	synctest.Test(t, func(t *testing.T) {
+		n := serveSecure(t, newFakeBackend("n4"), Limits{})
+		for name, client := range map[string]*http.Client{"HTTP/1.1": n.testNode.client, "HTTP/2": n.http2Client(t)} {
+			n.testNode.client = client
+			path := "/v1/kv/" + url.PathEscape(name)
+			n.do("PUT", path, "v", "Expect", "miracles").want(t, 417, "expectation-failed")
+			n.do("GET", path, "").want(t, 404, "key-not-found")
+			n.do("PUT", path, "v", "Expect", "100-continue").want(t, 201, "")
+		}
+	})
 }
 
 // What conn does for plain connections, it does for TLS too.
 func TestHTTP1OverTLS(t *testing.T) {
 	t.Parallel()
 	f := newFakeBackend("n4")
+	f.overTCP = true
 	sent := make(chan func(), 1)
 	f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
 		sent <- func() { done(f.apply(&op), routing.Replied) }
@@ -226,21 +243,23 @@ func (n *secureNode) metricsText(t *testing.T) []byte {
 
 func TestPlainRequestToSecureNode(t *testing.T) {
 	t.Parallel()
-	n := serveSecure(t, newFakeBackend("n4"), Limits{})
-	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
-	resp, err := client.Get("http://" + n.addr + "/v1/kv/a")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	body, _ := io.ReadAll(resp.Body)
-	if resp.StatusCode != 400 || !strings.Contains(string(body), "--certs-dir") || resp.Header.Get("Holdfast-Node") != "n4" {
-		t.Errorf("got %s %s, want 400 with --certs-dir", resp.Status, body)
-	}
-	plain := serve(t, newFakeBackend("n4"), Limits{})
-	if _, err := tls.Dial("tcp", strings.TrimPrefix(plain.url, "http://"), &tls.Config{InsecureSkipVerify: true}); err == nil {
-		t.Error("a node without certificates accepts TLS")
-	}
+	synctest.Test(t, func(t *testing.T) {
+		n := serveSecure(t, newFakeBackend("n4"), Limits{})
+		client := memhttp.NewClient()
+		resp, err := client.Get("http://" + n.addr + "/v1/kv/a")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer resp.Body.Close()
+		body, _ := io.ReadAll(resp.Body)
+		if resp.StatusCode != 400 || !strings.Contains(string(body), "--certs-dir") || resp.Header.Get("Holdfast-Node") != "n4" {
+			t.Errorf("got %s %s, want 400 with --certs-dir", resp.Status, body)
+		}
+		plain := serve(t, newFakeBackend("n4"), Limits{})
+		if err := tls.Client(plain.dial(t), &tls.Config{InsecureSkipVerify: true}).HandshakeContext(t.Context()); err == nil {
+			t.Error("a node without certificates accepts TLS")
+		}
+	})
 }
 
 type revokedAdmin struct{}
@@ -250,20 +269,22 @@ func (revokedAdmin) Revoked(p *certs.Peer) bool { return p.Subject == "client/ad
 // Every request judges the client's certificate again. Soon the connection ends too.
 func TestRevokedClient(t *testing.T) {
 	t.Parallel()
-	n := serveSecure(t, newFakeBackend("n4"), Limits{})
-	idle := n.dialTLS(t)
-	n.do("PUT", "/v1/kv/a", "v").want(t, 201, "")
-	n.gateway.certificates.SetRevocations(revokedAdmin{})
-	if r := n.do("GET", "/v1/kv/a", ""); r.StatusCode != 0 { // 0: the connection has just ended
-		r.want(t, 401, "certificate-refused")
-	}
-	began := time.Now()
-	idle.SetReadDeadline(began.Add(10 * time.Second))
-	if _, err := idle.Read(make([]byte, 1)); err == nil || errors.Is(err, net.ErrClosed) || time.Since(began) > 2*time.Second {
-		t.Errorf("idle connection: got %v after %v, want its end within 2s", err, time.Since(began))
-	}
-	if resp, err := n.testNode.client.Get(n.url + "/v1/kv/a"); err == nil {
-		resp.Body.Close()
-		t.Errorf("new connection: got %s, want that the handshake fails", resp.Status)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		n := serveSecure(t, newFakeBackend("n4"), Limits{})
+		idle := n.dialTLS(t)
+		n.do("PUT", "/v1/kv/a", "v").want(t, 201, "")
+		n.gateway.certificates.SetRevocations(revokedAdmin{})
+		if r := n.do("GET", "/v1/kv/a", ""); r.StatusCode != 0 { // 0: the connection has just ended
+			r.want(t, 401, "certificate-refused")
+		}
+		began := time.Now()
+		idle.SetReadDeadline(began.Add(10 * time.Second))
+		if _, err := idle.Read(make([]byte, 1)); err == nil || errors.Is(err, net.ErrClosed) || time.Since(began) > 2*time.Second {
+			t.Errorf("idle connection: got %v after %v, want its end within 2s", err, time.Since(began))
+		}
+		if resp, err := n.testNode.client.Get(n.url + "/v1/kv/a"); err == nil {
+			resp.Body.Close()
+			t.Errorf("new connection: got %s, want that the handshake fails", resp.Status)
+		}
+	})
 }

@@ -9,6 +9,7 @@ import (
 	"net/http/httptest"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 )
 
 // fakeStorage counts commands.
@@ -36,28 +37,30 @@ func (d *fakeStorage) EmptyQuarantine() ([]QuarantinedFile, error) {
 
 func TestStorageAdminRoutes(t *testing.T) {
 	t.Parallel()
-	n := serve(t, newFakeBackend("n2"), Limits{})
-	var c CompactionStatus
-	for _, want := range []struct {
-		method  string
-		number  uint64
-		running bool
-	}{{"GET", 0, false}, {"POST", 1, true}, {"GET", 1, false}} {
-		r := n.do(want.method, "/v1/compact", "").want(t, 200, "")
-		if err := json.Unmarshal(r.body, &c); err != nil || c.Number != want.number || c.Running != want.running {
-			t.Errorf("%s /v1/compact: got %s, %v, want number %d and running %v", want.method, r.body, err, want.number, want.running)
+	synctest.Test(t, func(t *testing.T) {
+		n := serve(t, newFakeBackend("n2"), Limits{})
+		var c CompactionStatus
+		for _, want := range []struct {
+			method  string
+			number  uint64
+			running bool
+		}{{"GET", 0, false}, {"POST", 1, true}, {"GET", 1, false}} {
+			r := n.do(want.method, "/v1/compact", "").want(t, 200, "")
+			if err := json.Unmarshal(r.body, &c); err != nil || c.Number != want.number || c.Running != want.running {
+				t.Errorf("%s /v1/compact: got %s, %v, want number %d and running %v", want.method, r.body, err, want.number, want.running)
+			}
 		}
-	}
-	var q quarantineResponse
-	r := n.do("GET", "/v1/quarantine", "").want(t, 200, "")
-	if err := json.Unmarshal(r.body, &q); err != nil || len(q.Files) != 2 || q.Bytes != 11 {
-		t.Errorf("GET /v1/quarantine: got %s, %v, want 2 files with 11 bytes", r.body, err)
-	}
-	r = n.do("POST", "/v1/quarantine/empty", "").want(t, 200, "")
-	if want := "{\"files\":[],\"bytes\":0}\n"; string(r.body) != want {
-		t.Errorf("POST /v1/quarantine/empty: got %s, want %s", r.body, want)
-	}
-	n.do("POST", "/v1/quarantine/empty", "", "Origin", "http://evil.example").want(t, 403, "cross-origin")
+		var q quarantineResponse
+		r := n.do("GET", "/v1/quarantine", "").want(t, 200, "")
+		if err := json.Unmarshal(r.body, &q); err != nil || len(q.Files) != 2 || q.Bytes != 11 {
+			t.Errorf("GET /v1/quarantine: got %s, %v, want 2 files with 11 bytes", r.body, err)
+		}
+		r = n.do("POST", "/v1/quarantine/empty", "").want(t, 200, "")
+		if want := "{\"files\":[],\"bytes\":0}\n"; string(r.body) != want {
+			t.Errorf("POST /v1/quarantine/empty: got %s, want %s", r.body, want)
+		}
+		n.do("POST", "/v1/quarantine/empty", "", "Origin", "http://evil.example").want(t, 403, "cross-origin")
+	})
 }
 
 func TestStorageAdminRequiresLocalCaller(t *testing.T) {

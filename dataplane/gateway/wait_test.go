@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-io/holdfast/partition"
@@ -28,29 +29,31 @@ func TestWaitForChange(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			for _, self := range []partition.NodeID{"n2", "n4"} { // the primary, and a node without a replica
-				for _, method := range []string{"GET", "HEAD"} {
-					n := serve(t, newFakeBackend(self), Limits{})
-					var headers []string
-					if test.before != "" {
-						tag := n.do("PUT", "/v1/kv/a", test.before).want(t, 201, "").Header.Get("ETag")
-						if headers = []string{"If-None-Match", test.match}; test.match == "tag" {
-							headers[1] = tag
+			synctest.Test(t, func(t *testing.T) {
+				for _, self := range []partition.NodeID{"n2", "n4"} { // the primary, and a node without a replica
+					for _, method := range []string{"GET", "HEAD"} {
+						n := serve(t, newFakeBackend(self), Limits{})
+						var headers []string
+						if test.before != "" {
+							tag := n.do("PUT", "/v1/kv/a", test.before).want(t, 201, "").Header.Get("ETag")
+							if headers = []string{"If-None-Match", test.match}; test.match == "tag" {
+								headers[1] = tag
+							}
+						}
+						got := make(chan response, 1)
+						go func() { got <- n.do(method, "/v1/kv/a"+test.path, "", headers...) }()
+						eventually(t, "the request waits", func() bool { return n.gateway.openWatches() == 1 || len(got) == 1 })
+						test.change(n)
+						r := <-got
+						if r.StatusCode != test.status || method == "GET" && test.body != "" && string(r.body) != test.body {
+							t.Errorf("%s at %s: got %d %s, want %d %s", method, self, r.StatusCode, r.body, test.status, test.body)
+						}
+						if r.Header.Get("Holdfast-Partition") == "" || r.StatusCode < 400 && r.Header.Get("ETag") == "" {
+							t.Errorf("%s at %s: got header %v, want that of an ordinary response", method, self, r.Header)
 						}
 					}
-					got := make(chan response, 1)
-					go func() { got <- n.do(method, "/v1/kv/a"+test.path, "", headers...) }()
-					eventually(t, "the request waits", func() bool { return n.gateway.openWatches() == 1 || len(got) == 1 })
-					test.change(n)
-					r := <-got
-					if r.StatusCode != test.status || method == "GET" && test.body != "" && string(r.body) != test.body {
-						t.Errorf("%s at %s: got %d %s, want %d %s", method, self, r.StatusCode, r.body, test.status, test.body)
-					}
-					if r.Header.Get("Holdfast-Partition") == "" || r.StatusCode < 400 && r.Header.Get("ETag") == "" {
-						t.Errorf("%s at %s: got header %v, want that of an ordinary response", method, self, r.Header)
-					}
 				}
-			}
+			})
 		})
 	}
 }
@@ -58,27 +61,31 @@ func TestWaitForChange(t *testing.T) {
 // A GET that has nothing to wait for gets its response at once.
 func TestWaitIsNotNeeded(t *testing.T) {
 	t.Parallel()
-	n := serve(t, newFakeBackend("n2"), Limits{MaxWatches: 1})
-	n.watch(t, "GET", "/v1/watch?prefix=", "").want("synced") // so that there can be no other watch
-	n.do("PUT", "/v1/kv/a", "v").want(t, 201, "")
-	n.do("GET", "/v1/kv/a?wait=50s", "").want(t, 200, "")
-	n.do("GET", "/v1/kv/a?wait=50s", "", "If-None-Match", `"0badcafe-99"`).want(t, 200, "")
-	n.do("GET", "/v1/kv/a?wait=50s", "", "If-Match", `"0badcafe-99"`).want(t, 412, "")
-	n.do("GET", "/v1/kv/none?wait=50s", "", "If-None-Match", "*").want(t, 404, "")
-	for _, query := range []string{"wait=", "wait=0s", "wait=51s", "wait=1us", "wait=soon"} {
-		n.do("GET", "/v1/kv/a?"+query, "").want(t, 400, "bad-timeout")
-	}
-	for _, query := range []string{"wait=1s&timeout=1s", "wait=1s&consistency=stale", "ignore=ttl", "wait=1s&ignore=all", "wait=1s&wait=2s"} {
-		n.do("GET", "/v1/kv/a?"+query, "").want(t, 400, "bad-parameter")
-	}
-	n.do("GET", "/v1/kv/a?wait=1s", "", "If-None-Match", "x").want(t, 400, "bad-etag")
-	n.do("PUT", "/v1/kv/a?wait=1s", "v").want(t, 400, "bad-parameter")
+	synctest.Test(t, func(t *testing.T) {
+		n := serve(t, newFakeBackend("n2"), Limits{MaxWatches: 1})
+		n.watch(t, "GET", "/v1/watch?prefix=", "").want("synced") // so that there can be no other watch
+		n.do("PUT", "/v1/kv/a", "v").want(t, 201, "")
+		n.do("GET", "/v1/kv/a?wait=50s", "").want(t, 200, "")
+		n.do("GET", "/v1/kv/a?wait=50s", "", "If-None-Match", `"0badcafe-99"`).want(t, 200, "")
+		n.do("GET", "/v1/kv/a?wait=50s", "", "If-Match", `"0badcafe-99"`).want(t, 412, "")
+		n.do("GET", "/v1/kv/none?wait=50s", "", "If-None-Match", "*").want(t, 404, "")
+		for _, query := range []string{"wait=", "wait=0s", "wait=51s", "wait=1us", "wait=soon"} {
+			n.do("GET", "/v1/kv/a?"+query, "").want(t, 400, "bad-timeout")
+		}
+		for _, query := range []string{"wait=1s&timeout=1s", "wait=1s&consistency=stale", "ignore=ttl", "wait=1s&ignore=all", "wait=1s&wait=2s"} {
+			n.do("GET", "/v1/kv/a?"+query, "").want(t, 400, "bad-parameter")
+		}
+		n.do("GET", "/v1/kv/a?wait=1s", "", "If-None-Match", "x").want(t, 400, "bad-etag")
+		n.do("PUT", "/v1/kv/a?wait=1s", "v").want(t, 400, "bad-parameter")
+	})
 }
 
 // A client that has gone does not keep its watch until the end of the time.
 func TestDisconnectEndsWait(t *testing.T) {
 	t.Parallel()
-	n := serve(t, newFakeBackend("n2"), Limits{})
+	f := newFakeBackend("n2")
+	f.overTCP = true
+	n := serve(t, f, Limits{})
 	c := n.dial(t)
 	if _, err := c.Write([]byte("GET /v1/kv/a?wait=50s HTTP/1.1\r\nHost: a\r\n\r\n")); err != nil {
 		t.Fatal(err)
@@ -91,12 +98,14 @@ func TestDisconnectEndsWait(t *testing.T) {
 // The deadline of the last read is behind the end of the time.
 func TestWaitAnswersAtItsEnd(t *testing.T) {
 	t.Parallel()
-	n := serve(t, newFakeBackend("n4"), Limits{})
-	for _, wait := range []time.Duration{time.Millisecond, 100 * time.Millisecond} {
-		started := time.Now()
-		n.do("GET", "/v1/kv/a?wait="+wait.String(), "").want(t, 404, "key-not-found")
-		if took := time.Since(started); took < wait {
-			t.Errorf("got a response after %v, want one after %v", took, wait)
+	synctest.Test(t, func(t *testing.T) {
+		n := serve(t, newFakeBackend("n4"), Limits{})
+		for _, wait := range []time.Duration{time.Millisecond, 100 * time.Millisecond} {
+			started := time.Now()
+			n.do("GET", "/v1/kv/a?wait="+wait.String(), "").want(t, 404, "key-not-found")
+			if took := time.Since(started); took < wait {
+				t.Errorf("got a response after %v, want one after %v", took, wait)
+			}
 		}
-	}
+	})
 }

@@ -37,42 +37,48 @@ func (g *Gateway) openWatches() int {
 
 func TestShutdownEndsWatches(t *testing.T) {
 	t.Parallel()
-	n := serve(t, newFakeBackend("n2"), Limits{})
-	n.do("PUT", "/v1/kv/a", "v").want(t, 201, "")
-	s := n.watch(t, "GET", "/v1/watch?key=a", "")
-	cursor := s.want("synced").Cursor
-	waiting := make(chan response)
-	go func() { waiting <- n.do("GET", "/v1/kv/a?wait=50s", "", "If-None-Match", "*") }()
-	eventually(t, "both wait", func() bool { return n.gateway.openWatches() == 2 })
-	shutDown := make(chan error)
-	go func() { shutDown <- n.gateway.Shutdown(t.Context()) }()
-	s.wantEnd("leaving", 0.5, 5, cursor)
-	(<-waiting).want(t, 304, "")
-	if err := <-shutDown; err != nil {
-		t.Error(err)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		n := serve(t, newFakeBackend("n2"), Limits{})
+		n.do("PUT", "/v1/kv/a", "v").want(t, 201, "")
+		s := n.watch(t, "GET", "/v1/watch?key=a", "")
+		cursor := s.want("synced").Cursor
+		waiting := make(chan response)
+		go func() { waiting <- n.do("GET", "/v1/kv/a?wait=50s", "", "If-None-Match", "*") }()
+		eventually(t, "both wait", func() bool { return n.gateway.openWatches() == 2 })
+		shutDown := make(chan error)
+		go func() { shutDown <- n.gateway.Shutdown(t.Context()) }()
+		s.wantEnd("leaving", 0.5, 5, cursor)
+		(<-waiting).want(t, 304, "")
+		if err := <-shutDown; err != nil {
+			t.Error(err)
+		}
+	})
 }
 
 // A browser gives up after any other status than 200. So it gets a stream that ends at once, and with it
 // the ID that it needs for the next attempt.
 func TestRefusedWatchKeepsID(t *testing.T) {
 	t.Parallel()
-	f := newFakeBackend("n2")
-	n := serve(t, f, Limits{MaxWatches: 1, DefaultTimeout: 50 * time.Millisecond})
-	first := n.watch(t, "GET", "/v1/watch?key=a", "")
-	cursor := first.want("synced").Cursor
-	n.watch(t, "GET", "/v1/watch?key=a", "", "Last-Event-ID", cursor).wantEnd("too-many-watchers", 2, 10, cursor)
-	n.watch(t, "GET", "/v1/watch?key=a", "").wantEnd("too-many-watchers", 2, 10, "")
-	n.do("GET", "/v1/kv/a?wait=1s", "").want(t, 429, "too-many-watchers")
-	f.setMap(nil)
-	n.watch(t, "GET", "/v1/watch?key=a", "", "Last-Event-ID", cursor).wantEnd("unavailable", 2, 10, cursor)
-	n.watch(t, "GET", "/v1/watch?key=a", "", "Last-Event-ID", noCursor).wantEnd("unavailable", 2, 10, noCursor)
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeBackend("n2")
+		n := serve(t, f, Limits{MaxWatches: 1, DefaultTimeout: 50 * time.Millisecond})
+		first := n.watch(t, "GET", "/v1/watch?key=a", "")
+		cursor := first.want("synced").Cursor
+		n.watch(t, "GET", "/v1/watch?key=a", "", "Last-Event-ID", cursor).wantEnd("too-many-watchers", 2, 10, cursor)
+		n.watch(t, "GET", "/v1/watch?key=a", "").wantEnd("too-many-watchers", 2, 10, "")
+		n.do("GET", "/v1/kv/a?wait=1s", "").want(t, 429, "too-many-watchers")
+		f.setMap(nil)
+		n.watch(t, "GET", "/v1/watch?key=a", "", "Last-Event-ID", cursor).wantEnd("unavailable", 2, 10, cursor)
+		n.watch(t, "GET", "/v1/watch?key=a", "", "Last-Event-ID", noCursor).wantEnd("unavailable", 2, 10, noCursor)
+	})
 }
 
 // A client that has gone does not keep its watch until the next message.
 func TestDisconnectEndsWatch(t *testing.T) {
 	t.Parallel()
-	n := serve(t, newFakeBackend("n2"), Limits{})
+	f := newFakeBackend("n2")
+	f.overTCP = true
+	n := serve(t, f, Limits{})
 	for range 3 {
 		s := n.watch(t, "GET", "/v1/watch?prefix=", "")
 		s.want("synced")

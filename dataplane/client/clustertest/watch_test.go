@@ -111,7 +111,7 @@ func TestWait(t *testing.T) {
 	defer cancel()
 	key := rand.Text() + "\xff"
 	go func() {
-		if _, err := c.Put(ctx, key, []byte("1"), client.TTL(300*time.Millisecond)); err != nil {
+		if _, err := c.Put(ctx, key, []byte("1")); err != nil {
 			t.Error(err)
 		}
 	}()
@@ -119,7 +119,11 @@ func TestWait(t *testing.T) {
 	if err != nil || string(created.Data) != "1" {
 		t.Fatalf("got %+v, %v, want the new value", created, err)
 	}
-	if v, err := c.Wait(ctx, key, created.ETag); !errors.Is(err, client.ErrNotFound) {
+	touched, err := c.Touch(ctx, key, 300*time.Millisecond)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if v, err := c.Wait(ctx, key, touched.ETag); !errors.Is(err, client.ErrNotFound) {
 		t.Errorf("got %+v, %v, want that the value has expired", v, err)
 	}
 	short, cancel := context.WithTimeout(ctx, 400*time.Millisecond)
