@@ -34,7 +34,9 @@ func (f serverFlags) client(ctx context.Context) (*client.Client, context.Contex
 // newClient returns a client for some servers, with the credentials of the command.
 func (f serverFlags) newClient(ctx context.Context, servers []string) (*client.Client, error) {
 	own := credentialsOf(ctx)
-	c, err := client.New(client.Config{Servers: servers, Certificates: own.certificates, Token: own.token, Timeout: f.Timeout, FailFast: true})
+	c, err := client.New(client.Config{
+		Servers: servers, Certificates: own.certificates, Token: own.token, Transport: own.transport, Timeout: f.Timeout, FailFast: true,
+	})
 	return c, usageError(err)
 }
 

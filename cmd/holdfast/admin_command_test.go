@@ -9,9 +9,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator"
+	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
 
 // fakeCoordinator is the only coordinator of a cluster. It answers each admin command with the next of
@@ -39,7 +41,7 @@ type response struct {
 func newFakeCoordinator(t *testing.T, nodes string, responses ...response) *fakeCoordinator {
 	t.Helper()
 	s := &fakeCoordinator{}
-	s.Server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	s.Server = memhttp.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Holdfast-Coordinator", "c1")
 		switch r.URL.Path {
 		case "/v1/cluster":
@@ -93,10 +95,12 @@ var (
 // A coordinator refuses timeouts above its maximum, so the command sends at most that.
 func TestAdminCommandAcceptsLongTimeout(t *testing.T) {
 	t.Parallel()
-	s := newFakeCoordinator(t, "", applied)
-	if code, _, errOut := execute(t, "", "drain", "n4", "--detach", "--server", s.URL, "--timeout", "5m"); code != exitOK {
-		t.Errorf("got exit code %d, want 0: %s", code, errOut)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		s := newFakeCoordinator(t, "", applied)
+		if code, _, errOut := execute(t, "", "drain", "n4", "--detach", "--server", s.URL, "--timeout", "5m"); code != exitOK {
+			t.Errorf("got exit code %d, want 0: %s", code, errOut)
+		}
+	})
 }
 
 // The outcome of an admin command follows from the outcomes of all its attempts.
@@ -125,56 +129,62 @@ func TestAnAdminCommandReportsItsOutcome(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := newFakeCoordinator(t, "", c.responses...)
-			timeout := "1s"
-			if c.attempts > 0 { // it ends by itself
-				timeout = "30s"
-			}
-			code, out, errOut := execute(t, "", "drain", "n4", "--detach", "--server", s.URL, "--timeout", timeout)
-			if code != c.code || (out != "") != (code == exitOK) {
-				t.Errorf("got exit code %d, want %d: %q %q", code, c.code, out, errOut)
-			}
-			sent := s.operationIDs()
-			if c.attempts > 0 && len(sent) != c.attempts {
-				t.Errorf("got %d attempts, want %d", len(sent), c.attempts)
-			}
-			for _, operation := range sent {
-				if operation == "" || operation != sent[0] {
-					t.Errorf("got operation IDs %q, want the same for each attempt", sent)
+			synctest.Test(t, func(t *testing.T) {
+				s := newFakeCoordinator(t, "", c.responses...)
+				timeout := "1100ms" // it ends between two attempts, so the last one has its answer
+				if c.attempts > 0 { // it ends by itself
+					timeout = "30s"
 				}
-			}
-			if code == exitOutcomeUnknown && !strings.Contains(errOut, "--operation-id "+sent[0]) {
-				t.Errorf("got %q, want the flag that returns the result", errOut)
-			}
+				code, out, errOut := execute(t, "", "drain", "n4", "--detach", "--server", s.URL, "--timeout", timeout)
+				if code != c.code || (out != "") != (code == exitOK) {
+					t.Errorf("got exit code %d, want %d: %q %q", code, c.code, out, errOut)
+				}
+				sent := s.operationIDs()
+				if c.attempts > 0 && len(sent) != c.attempts {
+					t.Errorf("got %d attempts, want %d", len(sent), c.attempts)
+				}
+				for _, operation := range sent {
+					if operation == "" || operation != sent[0] {
+						t.Errorf("got operation IDs %q, want the same for each attempt", sent)
+					}
+				}
+				if code == exitOutcomeUnknown && !strings.Contains(errOut, "--operation-id "+sent[0]) {
+					t.Errorf("got %q, want the flag that returns the result", errOut)
+				}
+			})
 		})
 	}
 }
 
 func TestAdminCommandWithoutCoordinatorsIsNotApplied(t *testing.T) {
 	t.Parallel()
-	gone := unusedAddress(t)
-	server := newFakeNode(t, map[string]string{"GET /v1/cluster": fmt.Sprintf(clusterJSON, "c1", gone, "follower")}, 200)
-	if code, _, errOut := execute(t, "", "pause", "--server", server, "--timeout", "1s"); code != exitNotApplied || !strings.Contains(errOut, "nothing was changed") {
-		t.Errorf("got exit code %d, want %d: %s", code, exitNotApplied, errOut)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		gone := memhttp.FreeAddr()
+		server := newFakeNode(t, map[string]string{"GET /v1/cluster": fmt.Sprintf(clusterJSON, "c1", gone, "follower")}, 200)
+		if code, _, errOut := execute(t, "", "pause", "--server", server, "--timeout", "1s"); code != exitNotApplied || !strings.Contains(errOut, "nothing was changed") {
+			t.Errorf("got exit code %d, want %d: %s", code, exitNotApplied, errOut)
+		}
+	})
 }
 
 func TestOperationIDIsSent(t *testing.T) {
 	t.Parallel()
-	done := response{status: 200, body: `{"partition":5,"node":"n2","done":true,"epoch":8,"may_lose":"nothing"}`}
-	s := newFakeCoordinator(t, "", done)
-	// The preview returns the earlier result, so no second request follows.
-	code, out, errOut := execute(t, "", "unsafe-recover", "--partition", "5", "--operation-id", "op-1", "--server", s.URL)
-	if code != exitOK || !strings.Contains(out, "n2 is the primary, in epoch 8") {
-		t.Errorf("got exit code %d: %s%s", code, out, errOut)
-	}
-	if sent := s.operationIDs(); len(sent) != 1 || sent[0] != "op-1" {
-		t.Errorf("got operation IDs %q, want op-1 once", sent)
-	}
-	s = newFakeCoordinator(t, "", outcomeUnknown)
-	if code, _, _ = execute(t, "", "unsafe-recover", "--partition", "5", "--yes", "--server", s.URL, "--timeout", "500ms"); code != exitNotApplied {
-		t.Errorf("preview without an answer: got exit code %d, want %d", code, exitNotApplied)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		done := response{status: 200, body: `{"partition":5,"node":"n2","done":true,"epoch":8,"may_lose":"nothing"}`}
+		s := newFakeCoordinator(t, "", done)
+		// The preview returns the earlier result, so no second request follows.
+		code, out, errOut := execute(t, "", "unsafe-recover", "--partition", "5", "--operation-id", "op-1", "--server", s.URL)
+		if code != exitOK || !strings.Contains(out, "n2 is the primary, in epoch 8") {
+			t.Errorf("got exit code %d: %s%s", code, out, errOut)
+		}
+		if sent := s.operationIDs(); len(sent) != 1 || sent[0] != "op-1" {
+			t.Errorf("got operation IDs %q, want op-1 once", sent)
+		}
+		s = newFakeCoordinator(t, "", outcomeUnknown)
+		if code, _, _ = execute(t, "", "unsafe-recover", "--partition", "5", "--yes", "--server", s.URL, "--timeout", "500ms"); code != exitNotApplied {
+			t.Errorf("preview without an answer: got exit code %d, want %d", code, exitNotApplied)
+		}
+	})
 }
 
 // A server with an older map does not end the wait. Another command for the node does.
@@ -197,15 +207,17 @@ func TestDrainWaitsUntilNodeIsEmpty(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := newFakeCoordinator(t, c.nodes, applied)
-			begin, timeout := time.Now(), "1s"
-			if c.code != exitOutcomeUnknown { // it ends by itself
-				timeout = "30s"
-			}
-			code, out, errOut := execute(t, "", "drain", "n4", "--server", s.URL, "--timeout", timeout)
-			if code != c.code || !strings.Contains(out+errOut, c.want) {
-				t.Errorf("got exit code %d after %v, want %d and %q: %q %q", code, time.Since(begin), c.code, c.want, out, errOut)
-			}
+			synctest.Test(t, func(t *testing.T) {
+				s := newFakeCoordinator(t, c.nodes, applied)
+				begin, timeout := time.Now(), "1s"
+				if c.code != exitOutcomeUnknown { // it ends by itself
+					timeout = "30s"
+				}
+				code, out, errOut := execute(t, "", "drain", "n4", "--server", s.URL, "--timeout", timeout)
+				if code != c.code || !strings.Contains(out+errOut, c.want) {
+					t.Errorf("got exit code %d after %v, want %d and %q: %q %q", code, time.Since(begin), c.code, c.want, out, errOut)
+				}
+			})
 		})
 	}
 }

@@ -32,8 +32,8 @@ type completeCommand struct {
 }
 
 // Run prints one completion on each line.
-func (c *completeCommand) Run(app *kong.Kong, t *terminal) error {
-	for _, word := range completions(app.Model.Node, os.Getenv("COMP_LINE")) {
+func (c *completeCommand) Run(t *terminal) error {
+	for _, word := range completions(allCommands(), os.Getenv("COMP_LINE")) {
 		fmt.Fprintln(t.out, word)
 	}
 	return nil

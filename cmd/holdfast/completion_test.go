@@ -1,14 +1,13 @@
 package main
 
 import (
-	"bytes"
 	"slices"
 	"testing"
 )
 
 func TestCompletionOfCommandsAndFlags(t *testing.T) {
 	t.Parallel()
-	app := newParser(&commandLine{}, &bytes.Buffer{}, &bytes.Buffer{}).Model.Node
+	app := allCommands()
 	for line, want := range map[string][]string{
 		"holdfast sta":              {"status"},
 		"holdfast --config x un":    {"undrain", "unsafe-recover"},

@@ -36,7 +36,7 @@ func (f configFlag) BeforeResolve(ctx *kong.Context, trace *kong.Path) error {
 	if err != nil {
 		return fmt.Errorf("config: %w", err)
 	}
-	settings, err := parseConfig(text, ctx.Model.Node, ctx.Selected())
+	settings, err := parseConfig(text, allCommands(), ctx.Selected())
 	if err != nil {
 		return fmt.Errorf("config %s: %w", path, err)
 	}
@@ -93,7 +93,7 @@ func parseConfig(text []byte, app, selected *kong.Node) (configValues, error) {
 			errs = append(errs, fmt.Errorf("%s: want a mapping with flags of holdfast %s", name, name))
 		}
 		target := ignored
-		if commands[name] == selected {
+		if selected != nil && selected.Parent.Parent == nil && name == selected.Name {
 			target = out
 		}
 		errs = append(errs, target.add(name+".", values, commands[name])...)

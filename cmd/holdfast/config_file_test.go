@@ -16,7 +16,7 @@ import (
 func parseArgs(t testing.TB, args ...string) (*commandLine, error) {
 	t.Helper()
 	line := &commandLine{}
-	_, err := newParser(line, &bytes.Buffer{}, &bytes.Buffer{}).Parse(args)
+	_, err := newParser(line, &bytes.Buffer{}, &bytes.Buffer{}, onlyCommand(args)).Parse(args)
 	return line, err
 }
 
@@ -82,7 +82,7 @@ func TestClientCommandsIgnoreServerVariables(t *testing.T) {
 			visit(child)
 		}
 	}
-	visit(newParser(&commandLine{}, &bytes.Buffer{}, &bytes.Buffer{}).Model.Node)
+	visit(allCommands())
 }
 
 func TestListsMayHaveSpacesAndPathsATilde(t *testing.T) {

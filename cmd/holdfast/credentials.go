@@ -30,17 +30,21 @@ type credentials struct {
 	token        *client.Token // nil: the user has none
 	// http has no timeout of its own: every request has a context with one.
 	http *http.Client
+	// transport replaces the connections of clients; nil: each has its own.
+	transport http.RoundTripper
 }
 
 type credentialsKey struct{}
 
-// credentialsWith returns credentials. Both parts may be nil.
-func credentialsWith(certificates *certs.Store, token *client.Token) *credentials {
-	connections := &http.Transport{DisableKeepAlives: true}
+// credentialsWith returns credentials. All parts may be nil. With certificates, transport must be nil.
+func credentialsWith(certificates *certs.Store, token *client.Token, transport http.RoundTripper) *credentials {
+	connections := transport
 	if certificates != nil {
-		connections.DialTLSContext = certificates.DialHTTP
+		connections = &http.Transport{DisableKeepAlives: true, DialTLSContext: certificates.DialHTTP}
+	} else if transport == nil {
+		connections = &http.Transport{DisableKeepAlives: true}
 	}
-	c := &credentials{certificates: certificates, token: token, http: &http.Client{
+	c := &credentials{certificates: certificates, token: token, transport: transport, http: &http.Client{
 		Transport:     connections,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }, // another server would get the token
 	}}
@@ -52,7 +56,7 @@ func credentialsWith(certificates *certs.Store, token *client.Token) *credential
 
 // newCredentials returns the credentials of the selected command. Commands that are no clients have none.
 // closeAll releases them.
-func newCredentials(command *kong.Context) (c *credentials, closeAll func(), err error) {
+func newCredentials(command *kong.Context, transport http.RoundTripper) (c *credentials, closeAll func(), err error) {
 	paths := map[string]string{}
 	for _, flag := range command.Flags() {
 		if path, ok := command.FlagValue(flag).(directory); ok && flag.Tag.Has("credentials") {
@@ -61,7 +65,7 @@ func newCredentials(command *kong.Context) (c *credentials, closeAll func(), err
 	}
 	file, isClient := paths["token"]
 	if !isClient {
-		return credentialsWith(nil, nil), func() {}, nil
+		return credentialsWith(nil, nil, nil), func() {}, nil
 	}
 	token, err := newToken(file)
 	if err != nil {
@@ -69,13 +73,13 @@ func newCredentials(command *kong.Context) (c *credentials, closeAll func(), err
 	}
 	dir := paths["certificates"]
 	if dir == "" {
-		return credentialsWith(nil, token), func() {}, nil
+		return credentialsWith(nil, token, transport), func() {}, nil
 	}
 	certificates, err := certs.Open(certs.Config{Dir: dir, Role: certs.Client})
 	if err != nil {
 		return nil, nil, fmt.Errorf("--certs-dir: %w", err)
 	}
-	return credentialsWith(certificates, token), certificates.Close, nil
+	return credentialsWith(certificates, token, nil), certificates.Close, nil
 }
 
 // newToken returns the token in a file, or that of the environment, or nil.
@@ -99,7 +103,7 @@ func credentialsOf(ctx context.Context) *credentials {
 	if c, ok := ctx.Value(credentialsKey{}).(*credentials); ok {
 		return c
 	}
-	return credentialsWith(nil, nil)
+	return credentialsWith(nil, nil, nil)
 }
 
 // scheme returns how servers are called whose address has no scheme.

@@ -71,7 +71,7 @@ func (c *devCommand) Run(ctx context.Context, t *terminal) (err error) {
 			return err
 		}
 		defer certificates.Close()
-		ctx = context.WithValue(ctx, credentialsKey{}, credentialsWith(certificates, nil))
+		ctx = context.WithValue(ctx, credentialsKey{}, credentialsWith(certificates, nil, nil))
 	}
 	return runDevCluster(ctx, t.out, config, guide)
 }

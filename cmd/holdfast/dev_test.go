@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"math/rand/v2"
 	"net"
+	"net/http"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -79,17 +80,21 @@ func TestDevClusterKeepsDataInItsDirectory(t *testing.T) {
 			}
 		}
 	}
+	overTCP := func(args ...string) (code int, out, errOut string) {
+		var o, e bytes.Buffer
+		return run(append(args, "--timeout", "1m"), http.NoBody, &o, &e), o.String(), e.String()
+	}
 	server, stop := start()
-	if code, _, errOut := execute(t, "", "put", "k", "kept", "--server", server); code != 0 {
+	if code, _, errOut := overTCP("put", "k", "kept", "--server", server); code != 0 {
 		t.Errorf("put: got exit code %d, want 0: %s", code, errOut)
 	}
-	if code, out, _ := execute(t, "", "status", "--server", server); code != 0 {
+	if code, out, _ := overTCP("status", "--server", server); code != 0 {
 		t.Errorf("status: got exit code %d, want 0: %s", code, out)
 	}
 	stop()
 	c.Secure = true
 	server, stop = start()
-	if code, out, errOut := execute(t, "", "get", "k", "--server", server, "--certs-dir", filepath.Join(dir, "certs", "client")); code != 0 || out != "kept" {
+	if code, out, errOut := overTCP("get", "k", "--server", server, "--certs-dir", filepath.Join(dir, "certs", "client")); code != 0 || out != "kept" {
 		t.Errorf("get: got exit code %d and %q, want 0 and %q: %s", code, out, "kept", errOut)
 	}
 	stop()

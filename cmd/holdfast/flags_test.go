@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"log/slog"
 	"reflect"
 	"testing"
@@ -25,7 +24,7 @@ func TestFlagsReachServerConfiguration(t *testing.T) {
 		checkEachFlag(t, "node", []string{"--id", "n1", "--data-dir", "/d", "--coordinators", "a:1"}, func(line *commandLine) any {
 			c := line.Node.config(slog.New(slog.DiscardHandler), nil)
 			c.Registerer, c.Gatherer, c.Logger = nil, nil, nil
-			c.Failed, c.Clock = nil, nil
+			c.Failed, c.Clock, c.ListenHTTP = nil, nil, nil
 			return c
 		})
 	})
@@ -70,7 +69,7 @@ func checkEachFlag(t *testing.T, command string, required []string, config func(
 
 func flagsOf(t *testing.T, command string) []*kong.Flag {
 	t.Helper()
-	for _, c := range newParser(&commandLine{}, &bytes.Buffer{}, &bytes.Buffer{}).Model.Children {
+	for _, c := range allCommands().Children {
 		if c.Name == command {
 			return c.Flags
 		}

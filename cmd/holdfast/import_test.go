@@ -6,24 +6,28 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/http/httptest"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
+
+	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
 
 // The lines that failed are an export again.
 func TestImportPrintsFailedLines(t *testing.T) {
 	t.Parallel()
-	const bad = `{"key":"without a value"}` + "\n"
-	for in, want := range map[string]string{bad + exportEnd + "\n": bad + exportEnd + "\n", bad: bad} {
-		var out bytes.Buffer
-		code := runCommand(t.Context(), []string{"import", "--server", "http://127.0.0.1:1"}, strings.NewReader(in), &out, io.Discard)
-		if code != exitNotApplied || out.String() != want {
-			t.Errorf("import %q: got exit code %d and %q, want %d and %q", in, code, out.String(), exitNotApplied, want)
+	synctest.Test(t, func(t *testing.T) {
+		const bad = `{"key":"without a value"}` + "\n"
+		for in, want := range map[string]string{bad + exportEnd + "\n": bad + exportEnd + "\n", bad: bad} {
+			var out bytes.Buffer
+			code := runInMemory(t.Context(), []string{"import", "--server", "http://127.0.0.1:1"}, strings.NewReader(in), &out, io.Discard)
+			if code != exitNotApplied || out.String() != want {
+				t.Errorf("import %q: got exit code %d and %q, want %d and %q", in, code, out.String(), exitNotApplied, want)
+			}
 		}
-	}
+	})
 }
 
 // batchNode is a node that answers batches. Some keys have a fault.
@@ -70,57 +74,61 @@ func (n *batchNode) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // An import never says that all went well when a key has failed. It repeats only what has failed.
 func TestImportRepeatsOnlyFailedKeys(t *testing.T) {
 	t.Parallel()
-	node := &batchNode{written: map[string]int{}}
-	server := httptest.NewServer(node)
-	t.Cleanup(server.Close)
-	line := func(key string) string { return fmt.Sprintf(`{"key":%q,"value":"v"}`, key) }
-	const keys = 1000
-	var lines []string
-	for i := range keys {
-		lines = append(lines, line(fmt.Sprint(i)))
-	}
-	for at, key := range map[int]string{3: "invalid", 300: "too large", 600: "lost once", 900: "always lost"} {
-		lines = slices.Insert(lines, at, line(key))
-	}
-	lines = append(lines, `{"key":"a\ud800","value":"not Unicode"}`, `{"key":"a","KEY":"b","value":""}`, `{"key":"a","value":"","expires_in":-1}`, exportEnd)
-	code, out, errOut := execute(t, strings.Join(lines, "\n"), "import", "--server", server.URL)
-	want := append([]string{line("invalid"), line("too large"), line("always lost")}, lines[len(lines)-4:]...)
-	printed := strings.Split(strings.TrimSpace(out), "\n")
-	if printed[len(printed)-1] != exportEnd {
-		t.Errorf("the last line is %s, want %s", printed[len(printed)-1], exportEnd)
-	}
-	slices.Sort(want)
-	slices.Sort(printed)
-	if code != exitNotApplied || !slices.Equal(printed, want) || !strings.Contains(errOut, "1001 keys imported") || !strings.Contains(errOut, "6 lines failed") {
-		t.Errorf("got exit code %d, the lines %q and %s; want code %d and the lines %q", code, printed, errOut, exitNotApplied, want)
-	}
-	for key, times := range node.written {
-		if want := map[string]int{"lost once": 2, "always lost": importAttempts}[key]; times != max(want, 1) {
-			t.Errorf("%s was written %d times, want %d", key, times, max(want, 1))
+	synctest.Test(t, func(t *testing.T) {
+		node := &batchNode{written: map[string]int{}}
+		server := memhttp.NewServer(node)
+		t.Cleanup(server.Close)
+		line := func(key string) string { return fmt.Sprintf(`{"key":%q,"value":"v"}`, key) }
+		const keys = 1000
+		var lines []string
+		for i := range keys {
+			lines = append(lines, line(fmt.Sprint(i)))
 		}
-	}
-	if len(node.written) != keys+3 {
-		t.Errorf("%d keys were written, want %d", len(node.written), keys+3)
-	}
+		for at, key := range map[int]string{3: "invalid", 300: "too large", 600: "lost once", 900: "always lost"} {
+			lines = slices.Insert(lines, at, line(key))
+		}
+		lines = append(lines, `{"key":"a\ud800","value":"not Unicode"}`, `{"key":"a","KEY":"b","value":""}`, `{"key":"a","value":"","expires_in":-1}`, exportEnd)
+		code, out, errOut := execute(t, strings.Join(lines, "\n"), "import", "--server", server.URL)
+		want := append([]string{line("invalid"), line("too large"), line("always lost")}, lines[len(lines)-4:]...)
+		printed := strings.Split(strings.TrimSpace(out), "\n")
+		if printed[len(printed)-1] != exportEnd {
+			t.Errorf("the last line is %s, want %s", printed[len(printed)-1], exportEnd)
+		}
+		slices.Sort(want)
+		slices.Sort(printed)
+		if code != exitNotApplied || !slices.Equal(printed, want) || !strings.Contains(errOut, "1001 keys imported") || !strings.Contains(errOut, "6 lines failed") {
+			t.Errorf("got exit code %d, the lines %q and %s; want code %d and the lines %q", code, printed, errOut, exitNotApplied, want)
+		}
+		for key, times := range node.written {
+			if want := map[string]int{"lost once": 2, "always lost": importAttempts}[key]; times != max(want, 1) {
+				t.Errorf("%s was written %d times, want %d", key, times, max(want, 1))
+			}
+		}
+		if len(node.written) != keys+3 {
+			t.Errorf("%d keys were written, want %d", len(node.written), keys+3)
+		}
+	})
 }
 
 func TestTxnCommand(t *testing.T) {
 	t.Parallel()
-	for _, test := range []struct {
-		status int
-		body   string
-		code   int
-	}{
-		{200, `{"succeeded":true,"results":[]}`, exitOK}, {200, `{"succeeded":false,"failed_check":0,"results":[]}`, exitPrecondition},
-		{422, `{"code":"not-an-integer"}`, exitUsage}, {400, `{"code":"bad-body"}`, exitUsage},
-	} {
-		url := newFakeNode(t, map[string]string{"POST /v1/txn": test.body}, test.status)
-		code, out, errOut := execute(t, `{"then":[]}`, "txn", "-", "--server", url)
-		if code != test.code || (test.status == 200) != (out == test.body) {
-			t.Errorf("%s: got exit code %d, output %q and %q, want code %d", test.body, code, out, errOut, test.code)
+	synctest.Test(t, func(t *testing.T) {
+		for _, test := range []struct {
+			status int
+			body   string
+			code   int
+		}{
+			{200, `{"succeeded":true,"results":[]}`, exitOK}, {200, `{"succeeded":false,"failed_check":0,"results":[]}`, exitPrecondition},
+			{422, `{"code":"not-an-integer"}`, exitUsage}, {400, `{"code":"bad-body"}`, exitUsage},
+		} {
+			url := newFakeNode(t, map[string]string{"POST /v1/txn": test.body}, test.status)
+			code, out, errOut := execute(t, `{"then":[]}`, "txn", "-", "--server", url)
+			if code != test.code || (test.status == 200) != (out == test.body) {
+				t.Errorf("%s: got exit code %d, output %q and %q, want code %d", test.body, code, out, errOut, test.code)
+			}
 		}
-	}
-	if code, _, errOut := execute(t, "", "txn", "/no/such/file"); code != exitUsage {
-		t.Errorf("missing file: got exit code %d and %s, want %d", code, errOut, exitUsage)
-	}
+		if code, _, errOut := execute(t, "", "txn", "/no/such/file"); code != exitUsage {
+			t.Errorf("missing file: got exit code %d and %s, want %d", code, errOut, exitUsage)
+		}
+	})
 }

@@ -11,6 +11,9 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"testing/synctest"
+
+	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
 
 // fakeKVNode is a node that stores values by the bytes of the request path.
@@ -23,7 +26,7 @@ type fakeKVNode struct {
 func newFakeKVNode(t *testing.T) *fakeKVNode {
 	t.Helper()
 	s := &fakeKVNode{values: map[string]string{}}
-	s.Server = httptest.NewServer(http.HandlerFunc(s.handle))
+	s.Server = memhttp.NewServer(http.HandlerFunc(s.handle))
 	t.Cleanup(s.Close)
 	return s
 }
@@ -75,40 +78,42 @@ func unusualStrings() []string {
 // Keys and values from the command line and from standard input are stored and printed unchanged.
 func TestKeysAndValuesGoByteForByte(t *testing.T) {
 	t.Parallel()
-	s := newFakeKVNode(t)
-	command := func(input string, args ...string) string {
-		t.Helper()
-		code, out, errOut := execute(t, input, append(args, "--server", s.URL)...)
-		if code != exitOK {
-			t.Fatalf("%q: got exit code %d, want 0: %s", args, code, errOut)
+	synctest.Test(t, func(t *testing.T) {
+		s := newFakeKVNode(t)
+		command := func(input string, args ...string) string {
+			t.Helper()
+			code, out, errOut := execute(t, input, append(args, "--server", s.URL)...)
+			if code != exitOK {
+				t.Fatalf("%q: got exit code %d, want 0: %s", args, code, errOut)
+			}
+			return out
 		}
-		return out
-	}
-	for _, key := range unusualStrings() {
-		checkKeyInJSON(t, key, command("", "put", key, "of "+key, "--json"))
-	}
-	if len(s.values) != len(unusualStrings()) {
-		t.Errorf("got %d keys, want %d", len(s.values), len(unusualStrings()))
-	}
-	for _, text := range unusualStrings() {
-		if got := command("", "get", text); got != "of "+text {
-			t.Errorf("get %q: got %q, want %q", text, got, "of "+text)
+		for _, key := range unusualStrings() {
+			checkKeyInJSON(t, key, command("", "put", key, "of "+key, "--json"))
 		}
-		command("", "put", "value", text)
-		if got := s.values["value"]; got != text {
-			t.Errorf("value from the command line: got %q, want %q", got, text)
+		if len(s.values) != len(unusualStrings()) {
+			t.Errorf("got %d keys, want %d", len(s.values), len(unusualStrings()))
 		}
-		command(text, "put", "value", "-")
-		if got := s.values["value"]; got != text {
-			t.Errorf("value from standard input: got %q, want %q", got, text)
+		for _, text := range unusualStrings() {
+			if got := command("", "get", text); got != "of "+text {
+				t.Errorf("get %q: got %q, want %q", text, got, "of "+text)
+			}
+			command("", "put", "value", text)
+			if got := s.values["value"]; got != text {
+				t.Errorf("value from the command line: got %q, want %q", got, text)
+			}
+			command(text, "put", "value", "-")
+			if got := s.values["value"]; got != text {
+				t.Errorf("value from standard input: got %q, want %q", got, text)
+			}
+			for _, args := range [][]string{{"get", text}, {"locate", text}, {"delete", text}} {
+				checkKeyInJSON(t, text, command("", append(args, "--json")...))
+			}
 		}
-		for _, args := range [][]string{{"get", text}, {"locate", text}, {"delete", text}} {
-			checkKeyInJSON(t, text, command("", append(args, "--json")...))
+		if len(s.values) != 1 {
+			t.Errorf("got %d keys left, want 1: %q", len(s.values), s.values)
 		}
-	}
-	if len(s.values) != 1 {
-		t.Errorf("got %d keys left, want 1: %q", len(s.values), s.values)
-	}
+	})
 }
 
 // checkKeyInJSON checks the key, and the value if there is one, in the JSON output of a command.
@@ -139,59 +144,63 @@ func checkKeyInJSON(t *testing.T, key, text string) {
 // replace it by a random one.
 func TestEmptyIdempotencyKeyIsRefused(t *testing.T) {
 	t.Parallel()
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Set("Holdfast-Node", "n1")
-		if key, named := r.Header["Idempotency-Key"]; !named || key[0] != "" {
-			w.Header().Set("ETag", `"0000002a-7"`)
-			return
+	synctest.Test(t, func(t *testing.T) {
+		server := memhttp.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("Holdfast-Node", "n1")
+			if key, named := r.Header["Idempotency-Key"]; !named || key[0] != "" {
+				w.Header().Set("ETag", `"0000002a-7"`)
+				return
+			}
+			w.WriteHeader(http.StatusBadRequest)
+			io.WriteString(w, `{"code":"bad-idempotency-key","detail":"in words"}`)
+		}))
+		t.Cleanup(server.Close)
+		for args, want := range map[string]int{"": exitOK, "--idempotency-key=": exitUsage, "--idempotency-key=n": exitOK} {
+			line := []string{"put", "k", "v", "--server", server.URL}
+			if args != "" {
+				line = append(line, args)
+			}
+			if code, _, errOut := execute(t, "", line...); code != want {
+				t.Errorf("%q: got exit code %d, want %d: %s", args, code, want, errOut)
+			}
 		}
-		w.WriteHeader(http.StatusBadRequest)
-		io.WriteString(w, `{"code":"bad-idempotency-key","detail":"in words"}`)
-	}))
-	t.Cleanup(server.Close)
-	for args, want := range map[string]int{"": exitOK, "--idempotency-key=": exitUsage, "--idempotency-key=n": exitOK} {
-		line := []string{"put", "k", "v", "--server", server.URL}
-		if args != "" {
-			line = append(line, args)
-		}
-		if code, _, errOut := execute(t, "", line...); code != want {
-			t.Errorf("%q: got exit code %d, want %d: %s", args, code, want, errOut)
-		}
-	}
+	})
 }
 
 // The response of a proxy says nothing about a write, and is never taken for a value.
 func TestExitCodesForProxyResponses(t *testing.T) {
 	t.Parallel()
 	for _, status := range []int{200, 201, 204, 302, 400, 404, 409, 412, 502, 503, 504} {
-		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-			w.Header().Set("ETag", `"0000002a-7"`)
-			w.Header().Set("Server", "nginx")
-			w.WriteHeader(status)
-			if status != http.StatusNoContent {
-				io.WriteString(w, `{"code":"key-not-found"}`)
-			}
-		}))
-		t.Cleanup(server.Close)
 		t.Run(fmt.Sprint(status), func(t *testing.T) {
 			t.Parallel()
-			var commands sync.WaitGroup
-			for _, c := range []struct {
-				args []string
-				want int
-			}{
-				{[]string{"get", "k"}, exitNotApplied}, {[]string{"get", "k", "--json"}, exitNotApplied}, {[]string{"locate", "k"}, exitNotApplied},
-				{[]string{"status"}, exitNotApplied}, {[]string{"moves"}, exitNotApplied},
-				{[]string{"put", "k", "v"}, exitOutcomeUnknown}, {[]string{"put", "k", "v", "--if-absent", "--json"}, exitOutcomeUnknown}, {[]string{"delete", "k"}, exitOutcomeUnknown},
-			} {
-				commands.Go(func() { // each repeats its request until the timeout
-					code, out, errOut := execute(t, "", append(c.args, "--server", server.URL, "--timeout", "1s")...)
-					if code != c.want || out != "" || !strings.Contains(errOut, "nginx") {
-						t.Errorf("%q: got exit code %d, want %d and the name of the proxy: %q %q", c.args, code, c.want, out, errOut)
+			synctest.Test(t, func(t *testing.T) {
+				server := memhttp.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+					w.Header().Set("ETag", `"0000002a-7"`)
+					w.Header().Set("Server", "nginx")
+					w.WriteHeader(status)
+					if status != http.StatusNoContent {
+						io.WriteString(w, `{"code":"key-not-found"}`)
 					}
-				})
-			}
-			commands.Wait()
+				}))
+				t.Cleanup(server.Close)
+				var commands sync.WaitGroup
+				for _, c := range []struct {
+					args []string
+					want int
+				}{
+					{[]string{"get", "k"}, exitNotApplied}, {[]string{"get", "k", "--json"}, exitNotApplied}, {[]string{"locate", "k"}, exitNotApplied},
+					{[]string{"status"}, exitNotApplied}, {[]string{"moves"}, exitNotApplied},
+					{[]string{"put", "k", "v"}, exitOutcomeUnknown}, {[]string{"put", "k", "v", "--if-absent", "--json"}, exitOutcomeUnknown}, {[]string{"delete", "k"}, exitOutcomeUnknown},
+				} {
+					commands.Go(func() { // each repeats its request until the timeout
+						code, out, errOut := execute(t, "", append(c.args, "--server", server.URL, "--timeout", "1s")...)
+						if code != c.want || out != "" || !strings.Contains(errOut, "nginx") {
+							t.Errorf("%q: got exit code %d, want %d and the name of the proxy: %q %q", c.args, code, c.want, out, errOut)
+						}
+					})
+				}
+				commands.Wait()
+			})
 		})
 	}
 }
@@ -204,11 +213,13 @@ func (fullDisk) Write([]byte) (int, error) { return 0, syscall.ENOSPC }
 // A script takes exit code 1 of get for a key that does not exist.
 func TestGetToFullDisk(t *testing.T) {
 	t.Parallel()
-	s := newFakeKVNode(t)
-	s.values["key"] = "value"
-	for _, args := range [][]string{{"get", "key"}, {"get", "key", "--json"}} {
-		if code := runCommand(t.Context(), append(args, "--server", s.URL), strings.NewReader(""), fullDisk{}, io.Discard); code != exitNotApplied {
-			t.Errorf("%v: got exit code %d, want %d", args, code, exitNotApplied)
+	synctest.Test(t, func(t *testing.T) {
+		s := newFakeKVNode(t)
+		s.values["key"] = "value"
+		for _, args := range [][]string{{"get", "key"}, {"get", "key", "--json"}} {
+			if code := runInMemory(t.Context(), append(args, "--server", s.URL), strings.NewReader(""), fullDisk{}, io.Discard); code != exitNotApplied {
+				t.Errorf("%v: got exit code %d, want %d", args, code, exitNotApplied)
+			}
 		}
-	}
+	})
 }

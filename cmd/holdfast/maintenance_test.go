@@ -8,6 +8,9 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
+
+	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
 
 // newCompactingNode starts a node whose compaction is done at the third request for its progress.
@@ -16,7 +19,7 @@ func newCompactingNode(t *testing.T, name string, commands *atomic.Int64, others
 	t.Helper()
 	var asked atomic.Int64
 	var server *httptest.Server
-	server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	server = memhttp.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Holdfast-Node", name)
 		switch r.Method + " " + r.URL.Path {
 		case "GET /v1/nodes":
@@ -42,42 +45,46 @@ func newCompactingNode(t *testing.T, name string, commands *atomic.Int64, others
 
 func TestCompactWaitsForNodes(t *testing.T) {
 	t.Parallel()
-	var commands atomic.Int64
-	elsewhere := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Holdfast-Node", "n9")
-		w.WriteHeader(http.StatusForbidden)
-		io.WriteString(w, `{"code":"local-only","detail":"run it there"}`)
-	}))
-	defer elsewhere.Close()
-	n1, n2 := newCompactingNode(t, "n1", &commands, elsewhere.URL), newCompactingNode(t, "n2", &commands)
-	code, out, errOut := execute(t, "", "compact", "--server", n1, "--server", n2)
-	for _, name := range []string{"n1", "n2"} {
-		if want := name + ": freed 2 MiB: compacted 2 files from 3 MiB to 1 MiB; skipped 1 file"; !strings.Contains(out, want) {
-			t.Errorf("got %q, want %q in it", out, want)
+	synctest.Test(t, func(t *testing.T) {
+		var commands atomic.Int64
+		elsewhere := memhttp.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Holdfast-Node", "n9")
+			w.WriteHeader(http.StatusForbidden)
+			io.WriteString(w, `{"code":"local-only","detail":"run it there"}`)
+		}))
+		defer elsewhere.Close()
+		n1, n2 := newCompactingNode(t, "n1", &commands, elsewhere.URL), newCompactingNode(t, "n2", &commands)
+		code, out, errOut := execute(t, "", "compact", "--server", n1, "--server", n2)
+		for _, name := range []string{"n1", "n2"} {
+			if want := name + ": freed 2 MiB: compacted 2 files from 3 MiB to 1 MiB; skipped 1 file"; !strings.Contains(out, want) {
+				t.Errorf("got %q, want %q in it", out, want)
+			}
 		}
-	}
-	if code != exitOK || commands.Load() != 2 {
-		t.Errorf("got exit code %d and %d requests, want 0 and 2: %s", code, commands.Load(), errOut)
-	}
-	code, out, errOut = execute(t, "", "compact", "--all", "--server", n1)
-	if code != exitNotApplied || !strings.Contains(out, "n1: freed 2 MiB") || !strings.Contains(errOut, elsewhere.URL) || !strings.Contains(errOut, "run it there") {
-		t.Errorf("--all: got exit code %d, want %d: %s%s", code, exitNotApplied, out, errOut)
-	}
-	if code, out, errOut = execute(t, "", "compact", "--json", "--server", n2); code != exitOK || !strings.Contains(out, `"bytes_after": 1048576`) {
-		t.Errorf("--json: got exit code %d, want 0: %s%s", code, out, errOut)
-	}
-	if code, _, errOut = execute(t, "", "compact", "--server", unusedAddress(t)); code != exitNotApplied {
-		t.Errorf("no node: got exit code %d, want %d: %s", code, exitNotApplied, errOut)
-	}
+		if code != exitOK || commands.Load() != 2 {
+			t.Errorf("got exit code %d and %d requests, want 0 and 2: %s", code, commands.Load(), errOut)
+		}
+		code, out, errOut = execute(t, "", "compact", "--all", "--server", n1)
+		if code != exitNotApplied || !strings.Contains(out, "n1: freed 2 MiB") || !strings.Contains(errOut, elsewhere.URL) || !strings.Contains(errOut, "run it there") {
+			t.Errorf("--all: got exit code %d, want %d: %s%s", code, exitNotApplied, out, errOut)
+		}
+		if code, out, errOut = execute(t, "", "compact", "--json", "--server", n2); code != exitOK || !strings.Contains(out, `"bytes_after": 1048576`) {
+			t.Errorf("--json: got exit code %d, want 0: %s%s", code, out, errOut)
+		}
+		if code, _, errOut = execute(t, "", "compact", "--server", memhttp.FreeAddr()); code != exitNotApplied {
+			t.Errorf("no node: got exit code %d, want %d: %s", code, exitNotApplied, errOut)
+		}
+	})
 }
 
 func TestQuarantineListsAndDeletesFiles(t *testing.T) {
 	t.Parallel()
-	server := newCompactingNode(t, "n1", new(atomic.Int64))
-	if code, out, errOut := execute(t, "", "quarantine", "--server", server); code != exitOK || !strings.Contains(out, "n1    partition-7  2 KiB  2026-01-02 03:04:05  quarantine/00007.db") {
-		t.Errorf("got exit code %d: %s%s", code, out, errOut)
-	}
-	if code, out, errOut := execute(t, "", "quarantine", "empty", "--server", server); code != exitOK || out != "n1: deleted 1 file, 2 KiB\n" {
-		t.Errorf("got exit code %d: %s%s", code, out, errOut)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		server := newCompactingNode(t, "n1", new(atomic.Int64))
+		if code, out, errOut := execute(t, "", "quarantine", "--server", server); code != exitOK || !strings.Contains(out, "n1    partition-7  2 KiB  2026-01-02 03:04:05  quarantine/00007.db") {
+			t.Errorf("got exit code %d: %s%s", code, out, errOut)
+		}
+		if code, out, errOut := execute(t, "", "quarantine", "empty", "--server", server); code != exitOK || out != "n1: deleted 1 file, 2 KiB\n" {
+			t.Errorf("got exit code %d: %s%s", code, out, errOut)
+		}
+	})
 }

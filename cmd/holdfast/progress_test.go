@@ -8,9 +8,11 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
 
 // throttledLeader is a leading coordinator whose throttle delays moves. Most responses have no move in
@@ -30,7 +32,7 @@ func newThrottledLeader(t *testing.T, moves int64) *throttledLeader {
 			t.Error(err)
 		}
 	}
-	w.Server = httptest.NewServer(http.HandlerFunc(func(to http.ResponseWriter, r *http.Request) {
+	w.Server = memhttp.NewServer(http.HandlerFunc(func(to http.ResponseWriter, r *http.Request) {
 		move := partition.Move{Partition: 3, To: "n4", StartVersion: uint64(w.left.Load()), Reason: "n4 holds too little"}
 		to.Header().Set("Holdfast-Coordinator", "c1")
 		switch r.URL.Path {
@@ -59,53 +61,59 @@ func newThrottledLeader(t *testing.T, moves int64) *throttledLeader {
 
 func TestWatchWaitsForThrottledMoves(t *testing.T) {
 	t.Parallel()
-	w := newThrottledLeader(t, 2)
-	code, out, errOut := execute(t, "", "moves", "--watch", "--server", w.URL)
-	if code != 0 || w.left.Load() > 0 || strings.Count(out, "started") != 2 || !strings.HasSuffix(out, "No moves left.\n") {
-		t.Errorf("got exit code %d and %d moves left, want 0 and 0: %q %q", code, w.left.Load(), out, errOut)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		w := newThrottledLeader(t, 2)
+		code, out, errOut := execute(t, "", "moves", "--watch", "--server", w.URL)
+		if code != 0 || w.left.Load() > 0 || strings.Count(out, "started") != 2 || !strings.HasSuffix(out, "No moves left.\n") {
+			t.Errorf("got exit code %d and %d moves left, want 0 and 0: %q %q", code, w.left.Load(), out, errOut)
+		}
+	})
 }
 
 // Only the leading coordinator knows the members of the group, whichever server the command asks.
 func TestCoordinatorStatesComeFromLeader(t *testing.T) {
 	t.Parallel()
-	leader := httptest.NewServer(nil)
-	defer leader.Close()
-	cluster := func(state string) string {
-		return fmt.Sprintf(`{"leader":"c1","coordinators":[{"id":"c1","http_addr":%q,"state":"leader"},{"id":"c3","state":%q}],"settings":{}}`,
-			strings.TrimPrefix(leader.URL, "http://"), state)
-	}
-	leader.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-		w.Header().Set("Holdfast-Coordinator", "c1")
-		fmt.Fprint(w, cluster("vacant"))
+	synctest.Test(t, func(t *testing.T) {
+		leader := memhttp.NewServer(nil)
+		defer leader.Close()
+		cluster := func(state string) string {
+			return fmt.Sprintf(`{"leader":"c1","coordinators":[{"id":"c1","http_addr":%q,"state":"leader"},{"id":"c3","state":%q}],"settings":{}}`,
+				strings.TrimPrefix(leader.URL, "http://"), state)
+		}
+		leader.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			w.Header().Set("Holdfast-Coordinator", "c1")
+			fmt.Fprint(w, cluster("vacant"))
+		})
+		node := newFakeNode(t, map[string]string{
+			"GET /v1/cluster": cluster("follower"), "GET /v1/nodes": `{"nodes":[]}`, "GET /v1/partitions": `{"partitions":[]}`,
+		}, http.StatusOK)
+		if code, out, _ := execute(t, "", "coordinators", "list", "--server", node); code != 0 || !strings.Contains(out, "vacant") {
+			t.Errorf("got exit code %d: %s", code, out)
+		}
+		if code, out, _ := execute(t, "", "status", "--server", node); code != exitDegraded || !strings.Contains(out, "holdfast coordinators add c3") {
+			t.Errorf("got exit code %d: %s", code, out)
+		}
 	})
-	node := newFakeNode(t, map[string]string{
-		"GET /v1/cluster": cluster("follower"), "GET /v1/nodes": `{"nodes":[]}`, "GET /v1/partitions": `{"partitions":[]}`,
-	}, http.StatusOK)
-	if code, out, _ := execute(t, "", "coordinators", "list", "--server", node); code != 0 || !strings.Contains(out, "vacant") {
-		t.Errorf("got exit code %d: %s", code, out)
-	}
-	if code, out, _ := execute(t, "", "status", "--server", node); code != exitDegraded || !strings.Contains(out, "holdfast coordinators add c3") {
-		t.Errorf("got exit code %d: %s", code, out)
-	}
 }
 
 func TestStatusWorksWhileLeaderHangs(t *testing.T) {
 	t.Parallel()
-	release := make(chan struct{})
-	leader := httptest.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-		select {
-		case <-release:
-		case <-r.Context().Done():
+	synctest.Test(t, func(t *testing.T) {
+		release := make(chan struct{})
+		leader := memhttp.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+			select {
+			case <-release:
+			case <-r.Context().Done():
+			}
+		}))
+		defer leader.Close()
+		defer close(release)
+		cluster := fmt.Sprintf(`{"leader":"c1","coordinators":[{"id":"c1","http_addr":%q,"state":"leader"}],"settings":{}}`, strings.TrimPrefix(leader.URL, "http://"))
+		node := newFakeNode(t, map[string]string{
+			"GET /v1/cluster": cluster, "GET /v1/nodes": `{"nodes":[]}`, "GET /v1/partitions": `{"partitions":[]}`,
+		}, http.StatusOK)
+		if code, out, errOut := execute(t, "", "status", "--server", node, "--timeout", "2s"); code != exitDegraded || out == "" {
+			t.Errorf("got exit code %d, want %d and a status: %q %q", code, exitDegraded, out, errOut)
 		}
-	}))
-	defer leader.Close()
-	defer close(release)
-	cluster := fmt.Sprintf(`{"leader":"c1","coordinators":[{"id":"c1","http_addr":%q,"state":"leader"}],"settings":{}}`, strings.TrimPrefix(leader.URL, "http://"))
-	node := newFakeNode(t, map[string]string{
-		"GET /v1/cluster": cluster, "GET /v1/nodes": `{"nodes":[]}`, "GET /v1/partitions": `{"partitions":[]}`,
-	}, http.StatusOK)
-	if code, out, errOut := execute(t, "", "status", "--server", node, "--timeout", "2s"); code != exitDegraded || out == "" {
-		t.Errorf("got exit code %d, want %d and a status: %q %q", code, exitDegraded, out, errOut)
-	}
+	})
 }

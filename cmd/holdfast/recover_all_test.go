@@ -5,13 +5,14 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/http/httptest"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
 
 // clusterWithLostPartitions is a coordinator of a cluster where partitions 1 to 3 have no primary. It
@@ -51,24 +52,26 @@ func (l *clusterWithLostPartitions) ServeHTTP(w http.ResponseWriter, r *http.Req
 // One confirmation is enough for all partitions.
 func TestUnsafeRecoverOfAllLostPartitions(t *testing.T) {
 	t.Parallel()
-	l := &clusterWithLostPartitions{}
-	server := httptest.NewServer(l)
-	defer server.Close()
-	l.url = server.URL
-	command := []string{"unsafe-recover", "--all-lost", "--operation-id", "op", "--server", l.url}
-	code, _, errOut := execute(t, "no\n", command...)
-	if code != exitNotApplied || len(l.done) > 0 || !strings.Contains(errOut, "partition-1, partition-2: the replica on n2 would become the primary. Possible data loss: the last writes") {
-		t.Errorf("not confirmed: got exit code %d, recovered %v: %s", code, l.done, errOut)
-	}
-	code, out, errOut := execute(t, "yes\n", command...)
-	want := []string{partition.ID(1).String() + " op-1", partition.ID(2).String() + " op-2"}
-	if code != exitPrecondition || !slices.Equal(l.done, want) || !strings.Contains(out, "Recovered 2 partitions.") ||
-		!strings.Contains(errOut, "partition-3: refused: [n3] must report first") {
-		t.Errorf("got exit code %d, recovered %v, want %d, %v: %s%s", code, l.done, exitPrecondition, want, out, errOut)
-	}
-	for name, args := range map[string][]string{"both": {"--all-lost", "--partition", "5"}, "neither": nil} {
-		if code, _, errOut := execute(t, "", append([]string{"unsafe-recover", "--server", l.url}, args...)...); code != exitUsage {
-			t.Errorf("%s: got exit code %d, want %d: %s", name, code, exitUsage, errOut)
+	synctest.Test(t, func(t *testing.T) {
+		l := &clusterWithLostPartitions{}
+		server := memhttp.NewServer(l)
+		defer server.Close()
+		l.url = server.URL
+		command := []string{"unsafe-recover", "--all-lost", "--operation-id", "op", "--server", l.url}
+		code, _, errOut := execute(t, "no\n", command...)
+		if code != exitNotApplied || len(l.done) > 0 || !strings.Contains(errOut, "partition-1, partition-2: the replica on n2 would become the primary. Possible data loss: the last writes") {
+			t.Errorf("not confirmed: got exit code %d, recovered %v: %s", code, l.done, errOut)
 		}
-	}
+		code, out, errOut := execute(t, "yes\n", command...)
+		want := []string{partition.ID(1).String() + " op-1", partition.ID(2).String() + " op-2"}
+		if code != exitPrecondition || !slices.Equal(l.done, want) || !strings.Contains(out, "Recovered 2 partitions.") ||
+			!strings.Contains(errOut, "partition-3: refused: [n3] must report first") {
+			t.Errorf("got exit code %d, recovered %v, want %d, %v: %s%s", code, l.done, exitPrecondition, want, out, errOut)
+		}
+		for name, args := range map[string][]string{"both": {"--all-lost", "--partition", "5"}, "neither": nil} {
+			if code, _, errOut := execute(t, "", append([]string{"unsafe-recover", "--server", l.url}, args...)...); code != exitUsage {
+				t.Errorf("%s: got exit code %d, want %d: %s", name, code, exitUsage, errOut)
+			}
+		}
+	})
 }

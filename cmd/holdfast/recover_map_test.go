@@ -4,9 +4,11 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
+
+	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
 
 const restoredMapJSON = `{"behind":true,"reports_revision":77,"version":50,"reported":["n1","n2"],"missing":[%s],"waiting":["n2"],"lost":[],"frozen":[3],
@@ -17,7 +19,7 @@ const restoredMapJSON = `{"behind":true,"reports_revision":77,"version":50,"repo
 func newRestoredCoordinator(t *testing.T, missing, mayLose string) (url string, requests func() string) {
 	t.Helper()
 	var got []string
-	server := httptest.NewServer(nil)
+	server := memhttp.NewServer(nil)
 	t.Cleanup(server.Close)
 	server.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Holdfast-Coordinator", "c1")
@@ -42,74 +44,82 @@ func newRestoredCoordinator(t *testing.T, missing, mayLose string) (url string, 
 
 func TestStatusReportsOldMap(t *testing.T) {
 	t.Parallel()
-	url, _ := newRestoredCoordinator(t, `"n3"`, "")
-	code, out, errOut := execute(t, "", "status", "--server", url)
-	if code != exitDegraded || strings.Contains(out, "Healthy") {
-		t.Errorf("got exit code %d, want %d: %s%s", code, exitDegraded, out, errOut)
-	}
-	for _, want := range []string{"holdfast recover-map", "partition is frozen", "partition-3", "1 node serves no requests", "n2", "has not reported", "n3"} {
-		if !strings.Contains(out, want) {
-			t.Errorf("got status\n%s\nwant %q in it", out, want)
+	synctest.Test(t, func(t *testing.T) {
+		url, _ := newRestoredCoordinator(t, `"n3"`, "")
+		code, out, errOut := execute(t, "", "status", "--server", url)
+		if code != exitDegraded || strings.Contains(out, "Healthy") {
+			t.Errorf("got exit code %d, want %d: %s%s", code, exitDegraded, out, errOut)
 		}
-	}
+		for _, want := range []string{"holdfast recover-map", "partition is frozen", "partition-3", "1 node serves no requests", "n2", "has not reported", "n3"} {
+			if !strings.Contains(out, want) {
+				t.Errorf("got status\n%s\nwant %q in it", out, want)
+			}
+		}
+	})
 }
 
 // status lists a start that waits for the operator, unless another incarnation of the node is live.
 func TestStatusReportsStartThatNeedsApproval(t *testing.T) {
 	t.Parallel()
-	for state, want := range map[string]bool{"suspected": true, "live": false} {
-		server := httptest.NewServer(nil)
-		t.Cleanup(server.Close)
-		server.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			w.Header().Set("Holdfast-Coordinator", "c1")
-			switch r.URL.Path {
-			case "/v1/cluster":
-				fmt.Fprintf(w, clusterJSON, "c1", strings.TrimPrefix(server.URL, "http://"), "leader")
-			case "/v1/recover-map":
-				io.WriteString(w, `{"behind":false}`)
-			case "/v1/overrides":
-				io.WriteString(w, `{"overrides":[],"unsettled_incarnations":[{"node":"n2","store_id":"00000000000000aa","peer_addr":"h:9","address_changed":true},
+	synctest.Test(t, func(t *testing.T) {
+		for state, want := range map[string]bool{"suspected": true, "live": false} {
+			server := memhttp.NewServer(nil)
+			t.Cleanup(server.Close)
+			server.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				w.Header().Set("Holdfast-Coordinator", "c1")
+				switch r.URL.Path {
+				case "/v1/cluster":
+					fmt.Fprintf(w, clusterJSON, "c1", strings.TrimPrefix(server.URL, "http://"), "leader")
+				case "/v1/recover-map":
+					io.WriteString(w, `{"behind":false}`)
+				case "/v1/overrides":
+					io.WriteString(w, `{"overrides":[],"unsettled_incarnations":[{"node":"n2","store_id":"00000000000000aa","peer_addr":"h:9","address_changed":true},
 					{"node":"n3","store_id":"00000000000000bb","address_changed":true,"approved":true}]}`)
-			case "/v1/nodes":
-				fmt.Fprintf(w, `{"version":50,"nodes":[{"id":"n1","state":"live"},{"id":"n2","state":"%s"},{"id":"n3","state":"suspected"}]}`, state)
-			case "/v1/partitions":
-				io.WriteString(w, `{"version":50,"partitions":[{"id":3,"epoch":5,"primary":"n1","replicas":["n1","n2"]}]}`)
+				case "/v1/nodes":
+					fmt.Fprintf(w, `{"version":50,"nodes":[{"id":"n1","state":"live"},{"id":"n2","state":"%s"},{"id":"n3","state":"suspected"}]}`, state)
+				case "/v1/partitions":
+					io.WriteString(w, `{"version":50,"partitions":[{"id":3,"epoch":5,"primary":"n1","replicas":["n1","n2"]}]}`)
+				}
+			})
+			_, out, errOut := execute(t, "", "status", "--server", server.URL)
+			if got := strings.Contains(out, "holdfast accept-start n2 --store 00000000000000aa"); got != want || strings.Contains(out, "accept-start n3") {
+				t.Errorf("n2 is %s: got accept-start in the status=%v, want %v:\n%s%s", state, got, want, out, errOut)
 			}
-		})
-		_, out, errOut := execute(t, "", "status", "--server", server.URL)
-		if got := strings.Contains(out, "holdfast accept-start n2 --store 00000000000000aa"); got != want || strings.Contains(out, "accept-start n3") {
-			t.Errorf("n2 is %s: got accept-start in the status=%v, want %v:\n%s%s", state, got, want, out, errOut)
 		}
-	}
+	})
 }
 
 func TestRecoverMapAsksForConfirmation(t *testing.T) {
 	t.Parallel()
-	url, requests := newRestoredCoordinator(t, "", "the last writes")
-	if code, out, _ := execute(t, "", "recover-map", "--dry-run", "--server", url); code != 0 ||
-		!strings.Contains(out, "epoch 5 in the map, 9 on the nodes; new primary n2, in sync n1, n2") || !strings.Contains(out, "possible data loss: the last writes") {
-		t.Errorf("--dry-run: got exit code %d: %s", code, out)
-	}
-	if code, _, errOut := execute(t, "no\n", "recover-map", "--server", url); code != exitNotApplied || !strings.Contains(errOut, "possible data loss: the last writes") {
-		t.Errorf("got exit code %d: %s", code, errOut)
-	}
-	if code, out, errOut := execute(t, "yes\n", "recover-map", "--lost", "n7", "--lost", "n8", "--server", url); code != 0 || !strings.Contains(out, "recovered") {
-		t.Errorf("got exit code %d: %s%s", code, out, errOut)
-	}
-	want := strings.Join([]string{`{}`, `{}`, `{"lost":["n7","n8"]}`, `{"reports_revision":77,"lost":["n7","n8"],"confirm":true}`}, "\n")
-	if got := requests(); got != want {
-		t.Errorf("got requests\n%s\nwant\n%s", got, want)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		url, requests := newRestoredCoordinator(t, "", "the last writes")
+		if code, out, _ := execute(t, "", "recover-map", "--dry-run", "--server", url); code != 0 ||
+			!strings.Contains(out, "epoch 5 in the map, 9 on the nodes; new primary n2, in sync n1, n2") || !strings.Contains(out, "possible data loss: the last writes") {
+			t.Errorf("--dry-run: got exit code %d: %s", code, out)
+		}
+		if code, _, errOut := execute(t, "no\n", "recover-map", "--server", url); code != exitNotApplied || !strings.Contains(errOut, "possible data loss: the last writes") {
+			t.Errorf("got exit code %d: %s", code, errOut)
+		}
+		if code, out, errOut := execute(t, "yes\n", "recover-map", "--lost", "n7", "--lost", "n8", "--server", url); code != 0 || !strings.Contains(out, "recovered") {
+			t.Errorf("got exit code %d: %s%s", code, out, errOut)
+		}
+		want := strings.Join([]string{`{}`, `{}`, `{"lost":["n7","n8"]}`, `{"reports_revision":77,"lost":["n7","n8"],"confirm":true}`}, "\n")
+		if got := requests(); got != want {
+			t.Errorf("got requests\n%s\nwant\n%s", got, want)
+		}
+	})
 }
 
 func TestRecoverMapNeedsAllReports(t *testing.T) {
 	t.Parallel()
-	url, requests := newRestoredCoordinator(t, `"n3"`, "")
-	code, _, errOut := execute(t, "yes\n", "recover-map", "--server", url)
-	if code != exitPrecondition || !strings.Contains(errOut, "n3") || !strings.Contains(errOut, "--lost") {
-		t.Errorf("got exit code %d: %s", code, errOut)
-	}
-	if strings.Contains(requests(), "confirm") {
-		t.Errorf("got a confirmed request, want none: %s", requests())
-	}
+	synctest.Test(t, func(t *testing.T) {
+		url, requests := newRestoredCoordinator(t, `"n3"`, "")
+		code, _, errOut := execute(t, "yes\n", "recover-map", "--server", url)
+		if code != exitPrecondition || !strings.Contains(errOut, "n3") || !strings.Contains(errOut, "--lost") {
+			t.Errorf("got exit code %d: %s", code, errOut)
+		}
+		if strings.Contains(requests(), "confirm") {
+			t.Errorf("got a confirmed request, want none: %s", requests())
+		}
+	})
 }

@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"os"
 	"os/signal"
 	"reflect"
+	"regexp"
 	"strings"
 	"syscall"
 	"time"
@@ -33,11 +35,12 @@ func run(args []string, in io.Reader, out, errOut io.Writer) (code int) {
 		<-ctx.Done()
 		stop()
 	}()
-	return runCommand(ctx, args, in, out, errOut)
+	return runCommand(ctx, &terminal{in: in, out: out, err: errOut, args: args}, nil)
 }
 
-// runCommand runs a command until it is done or ctx ends, and returns the exit code.
-func runCommand(ctx context.Context, args []string, in io.Reader, out, errOut io.Writer) (code int) {
+// runCommand runs a command until it is done or ctx ends, and returns the exit code. transport replaces the
+// connections to servers without certificates; only tests set it.
+func runCommand(ctx context.Context, t *terminal, transport http.RoundTripper) (code int) {
 	defer func() {
 		// kong continues after its Exit function returns, so that function panics.
 		if r := recover(); r != nil {
@@ -49,31 +52,30 @@ func runCommand(ctx context.Context, args []string, in io.Reader, out, errOut io
 		}
 	}()
 	var line commandLine
-	parser := newParser(&line, out, errOut)
-	parsed, err := parser.Parse(args)
+	parsed, err := newParser(&line, t.out, t.err, onlyCommand(t.args)).Parse(t.args)
 	if err != nil {
-		fmt.Fprintf(errOut, "holdfast: %v%s\n", err, usageHint(err))
+		fmt.Fprintf(t.err, "holdfast: %v%s\n", err, usageHint(err))
 		return exitUsage
 	}
-	credentials, closeCredentials, err := newCredentials(parsed)
+	credentials, closeCredentials, err := newCredentials(parsed, transport)
 	if err != nil {
-		fmt.Fprintf(errOut, "holdfast: %v\n", err)
+		fmt.Fprintf(t.err, "holdfast: %v\n", err)
 		return exitUsage
 	}
 	defer closeCredentials()
 	parsed.BindTo(context.WithValue(ctx, credentialsKey{}, credentials), (*context.Context)(nil))
-	parsed.Bind(&terminal{in: in, out: out, err: errOut, args: args})
+	parsed.Bind(t)
 	err = parsed.Run()
 	if text := errorMessage(err); text != "" {
-		stderr := logging.NewWriter(errOut) // a blocked reader must not keep a server from ending
+		stderr := logging.NewWriter(t.err) // a blocked reader must not keep a server from ending
 		fmt.Fprintf(stderr, "holdfast: %s\n", text)
 		stderr.Flush(time.Second)
 	}
 	return exitCodeOf(err)
 }
 
-func newParser(line *commandLine, out, errOut io.Writer) *kong.Kong {
-	return kong.Must(line,
+func newParser(line *commandLine, out, errOut io.Writer, options ...kong.Option) *kong.Kong {
+	return kong.Must(line, append(options,
 		kong.Name("holdfast"),
 		kong.Description("A distributed key-value store. Every node serves every request."),
 		kong.Writers(out, errOut),
@@ -85,8 +87,35 @@ func newParser(line *commandLine, out, errOut io.Writer) *kong.Kong {
 		kong.DefaultEnvars("HOLDFAST"),
 		kong.Vars{"version": versionText()},
 		kong.KindMapper(reflect.String, kong.MapperFunc(decodeRawString)),
-	)
+	)...)
 }
+
+// onlyCommand leaves all other commands out of a parser if the arguments begin with a command. kong needs
+// 25 ms to build all of them, and 2 ms for one.
+func onlyCommand(args []string) kong.Option {
+	var others []string
+	isNamed := false
+	for field := range reflect.TypeFor[commandLine]().Fields() {
+		if _, isCommand := field.Tag.Lookup("cmd"); !isCommand {
+			continue
+		}
+		if len(args) > 0 && args[0] == strings.ToLower(wordBoundary.ReplaceAllString(field.Name, "$1-$2")) {
+			isNamed = true
+		} else {
+			others = append(others, field.Name)
+		}
+	}
+	if !isNamed {
+		return kong.IgnoreFields()
+	}
+	return kong.IgnoreFields(`^commandLine\.(` + strings.Join(others, "|") + `)$`)
+}
+
+// wordBoundary finds the dashes of a command's name in the name of its field.
+var wordBoundary = regexp.MustCompile(`([a-z])([A-Z])`)
+
+// allCommands returns the model of the whole command line. The running parser may lack commands: see onlyCommand.
+func allCommands() *kong.Node { return newParser(&commandLine{}, io.Discard, io.Discard).Model.Node }
 
 // usageHint explains how to write a duration, or to pass a key or a value that begins with a dash.
 func usageHint(err error) string {

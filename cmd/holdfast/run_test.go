@@ -6,16 +6,17 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
-	"net/http/httptest"
 	"os"
 	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"go.uber.org/goleak"
+
+	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
 
 func TestMain(m *testing.M) {
@@ -25,18 +26,25 @@ func TestMain(m *testing.M) {
 	goleak.VerifyTestMain(m)
 }
 
-// execute runs the program with standard input and arguments.
+// runInMemory runs a command that reaches the servers of package memhttp.
+func runInMemory(ctx context.Context, args []string, in io.Reader, out, errOut io.Writer) (code int) {
+	transport := memhttp.NewTransport()
+	defer transport.CloseIdleConnections()
+	return runCommand(ctx, &terminal{in: in, out: out, err: errOut, args: args}, transport)
+}
+
+// execute is runInMemory with a text as standard input. It returns what the command has printed.
 func execute(t *testing.T, input string, args ...string) (code int, out, errOut string) {
 	t.Helper()
 	var o, e bytes.Buffer
-	code = run(args, strings.NewReader(input), &o, &e)
+	code = runInMemory(t.Context(), args, strings.NewReader(input), &o, &e)
 	return code, o.String(), e.String()
 }
 
 // newFakeNode starts an HTTP server that answers requests, such as "GET /v1/nodes", with these bodies.
 func newFakeNode(t *testing.T, answers map[string]string, status int) string {
 	t.Helper()
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+	server := memhttp.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h := w.Header()
 		h.Set("Holdfast-Node", "n4")
 		body, ok := answers[r.Method+" "+r.URL.Path]
@@ -54,16 +62,6 @@ func newFakeNode(t *testing.T, answers map[string]string, status int) string {
 	}))
 	t.Cleanup(server.Close)
 	return server.URL
-}
-
-func unusedAddress(t *testing.T) string {
-	t.Helper()
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer l.Close()
-	return l.Addr().String()
 }
 
 func TestExitCodesOfDataCommands(t *testing.T) {
@@ -88,73 +86,79 @@ func TestExitCodesOfDataCommands(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
-			server := newFakeNode(t, problem(c.code), c.status)
-			timeout := "30s"
-			if c.get == exitNotApplied { // it repeats the request until then
-				timeout = "1s"
-			}
-			var commands sync.WaitGroup
-			for command, want := range map[string]int{"get": c.get, "put": c.put, "delete": c.delete} {
-				args := []string{command, "k", "--server", server, "--timeout", timeout}
-				if command == "put" {
-					args = append(args, "v")
+			synctest.Test(t, func(t *testing.T) {
+				server := newFakeNode(t, problem(c.code), c.status)
+				timeout := "30s"
+				if c.get == exitNotApplied { // it repeats the request until then
+					timeout = "1s"
 				}
-				commands.Go(func() {
-					code, out, errOut := execute(t, "", args...)
-					// The last attempt may run into the deadline.
-					hasReason := strings.Contains(errOut, "the reason") || strings.Contains(errOut, context.DeadlineExceeded.Error())
-					if code != want || out != "" || !hasReason {
-						t.Errorf("%s: got exit code %d, want %d: %q %q", command, code, want, out, errOut)
+				var commands sync.WaitGroup
+				for command, want := range map[string]int{"get": c.get, "put": c.put, "delete": c.delete} {
+					args := []string{command, "k", "--server", server, "--timeout", timeout}
+					if command == "put" {
+						args = append(args, "v")
 					}
-				})
-			}
-			commands.Wait()
+					commands.Go(func() {
+						code, out, errOut := execute(t, "", args...)
+						// The last attempt may run into the deadline.
+						hasReason := strings.Contains(errOut, "the reason") || strings.Contains(errOut, context.DeadlineExceeded.Error())
+						if code != want || out != "" || !hasReason {
+							t.Errorf("%s: got exit code %d, want %d: %q %q", command, code, want, out, errOut)
+						}
+					})
+				}
+				commands.Wait()
+			})
 		})
 	}
-	if code, _, _ := execute(t, "", "put", "k", "v", "--server", unusedAddress(t), "--timeout", "100ms"); code != exitNotApplied {
+	if code, _, _ := execute(t, "", "put", "k", "v", "--server", memhttp.FreeAddr(), "--timeout", "100ms"); code != exitNotApplied {
 		t.Errorf("no server: got exit code %d, want %d", code, exitNotApplied)
 	}
 }
 
 func TestGetPrintsRawValue(t *testing.T) {
 	t.Parallel()
-	server := newFakeNode(t, map[string]string{"GET /v1/kv/k": "a\x00b\n"}, 200)
-	code, out, errOut := execute(t, "", "get", "k", "-v", "--server", unusedAddress(t), "--server", server)
-	if code != 0 || out != "a\x00b\n" || !strings.HasPrefix(errOut, "received by n4, which has no replica of partition-12; forwarded to n2, the primary; read on n2; 2 attempts; ") {
-		t.Errorf("got exit code %d: %q %q", code, out, errOut)
-	}
-	code, out, _ = execute(t, "", "get", "k", "--json", "--server", server)
-	var result map[string]any
-	if err := json.Unmarshal([]byte(out), &result); err != nil || code != 0 || result["value"] != "a\x00b\n" || result["partition"] != "partition-12" {
-		t.Errorf("got exit code %d: %s, %v", code, out, err)
-	}
-	binary := newFakeNode(t, map[string]string{"GET /v1/kv/k": "\xff"}, 200)
-	if _, out, _ = execute(t, "", "get", "k", "--json", "--server", binary); !strings.Contains(out, `"value_base64": "/w=="`) {
-		t.Errorf("got %s, want the value in base64", out)
-	}
-	if code, out, _ = execute(t, "", "get", "absent", "--json", "--server", server); code != exitUsage {
-		t.Errorf("got exit code %d, want %d: %s", code, exitUsage, out)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		server := newFakeNode(t, map[string]string{"GET /v1/kv/k": "a\x00b\n"}, 200)
+		code, out, errOut := execute(t, "", "get", "k", "-v", "--server", memhttp.FreeAddr(), "--server", server)
+		if code != 0 || out != "a\x00b\n" || !strings.HasPrefix(errOut, "received by n4, which has no replica of partition-12; forwarded to n2, the primary; read on n2; 2 attempts; ") {
+			t.Errorf("got exit code %d: %q %q", code, out, errOut)
+		}
+		code, out, _ = execute(t, "", "get", "k", "--json", "--server", server)
+		var result map[string]any
+		if err := json.Unmarshal([]byte(out), &result); err != nil || code != 0 || result["value"] != "a\x00b\n" || result["partition"] != "partition-12" {
+			t.Errorf("got exit code %d: %s, %v", code, out, err)
+		}
+		binary := newFakeNode(t, map[string]string{"GET /v1/kv/k": "\xff"}, 200)
+		if _, out, _ = execute(t, "", "get", "k", "--json", "--server", binary); !strings.Contains(out, `"value_base64": "/w=="`) {
+			t.Errorf("got %s, want the value in base64", out)
+		}
+		if code, out, _ = execute(t, "", "get", "absent", "--json", "--server", server); code != exitUsage {
+			t.Errorf("got exit code %d, want %d: %s", code, exitUsage, out)
+		}
+	})
 }
 
 func TestPutReadsStandardInput(t *testing.T) {
 	t.Parallel()
-	var got []string
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		b, _ := io.ReadAll(r.Body)
-		got = append(got, string(b))
-		w.Header().Set("Holdfast-Node", "n4")
-		w.Header().Set("ETag", `"0000002a-7"`)
-	}))
-	defer server.Close()
-	for _, args := range [][]string{{"put", "k"}, {"put", "k", "-"}, {"put", "k", "given"}, {"put", "k", ""}, {"put", "--", "k", "-5"}} {
-		if code, _, errOut := execute(t, "input\n", append([]string{"put", "--server", server.URL}, args[1:]...)...); code != 0 {
-			t.Errorf("%v: got exit code %d, want 0: %s", args, code, errOut)
+	synctest.Test(t, func(t *testing.T) {
+		var got []string
+		server := memhttp.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			b, _ := io.ReadAll(r.Body)
+			got = append(got, string(b))
+			w.Header().Set("Holdfast-Node", "n4")
+			w.Header().Set("ETag", `"0000002a-7"`)
+		}))
+		defer server.Close()
+		for _, args := range [][]string{{"put", "k"}, {"put", "k", "-"}, {"put", "k", "given"}, {"put", "k", ""}, {"put", "--", "k", "-5"}} {
+			if code, _, errOut := execute(t, "input\n", append([]string{"put", "--server", server.URL}, args[1:]...)...); code != 0 {
+				t.Errorf("%v: got exit code %d, want 0: %s", args, code, errOut)
+			}
 		}
-	}
-	if want := "[input\n input\n given  -5]"; fmt.Sprint(got) != want {
-		t.Errorf("got values %q, want %q", got, want)
-	}
+		if want := "[input\n input\n given  -5]"; fmt.Sprint(got) != want {
+			t.Errorf("got values %q, want %q", got, want)
+		}
+	})
 }
 
 func TestUsageErrors(t *testing.T) {

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 )
 
 // A node knows only which nodes it reaches itself. status gets the rest from the coordinators.
@@ -30,21 +31,23 @@ func TestStatusReportsPartialFailures(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			answers := map[string]string{
-				"GET /v1/nodes": `{"nodes":[` + c.nodes + `}]}`, "GET /v1/moves": `{` + c.moves + `}`,
-				"GET /v1/recover-map": `{"behind":false}`, "GET /v1/overrides": `{}`,
-			}
-			leader := newFakeNode(t, answers, http.StatusOK)
-			cluster := fmt.Sprintf(clusterJSON, "c1", strings.TrimPrefix(leader, "http://"), c.second)
-			answers["GET /v1/cluster"] = cluster
-			node := newFakeNode(t, map[string]string{
-				"GET /v1/cluster": cluster, "GET /v1/partitions": fmt.Sprintf(partitionsJSON, "n2", `"n1","n2","n3"`),
-				"GET /v1/nodes": `{"nodes":[{"id":"n1","state":"live"},{"id":"n2","state":"live"},{"id":"n3","peer_addr":"n3:7071","state":"live"}]}`,
-			}, http.StatusOK)
-			code, out, errOut := execute(t, "", "status", "--server", node)
-			if code != c.code || !strings.Contains(out, c.want) {
-				t.Errorf("got exit code %d, want %d and %q:\n%s%s", code, c.code, c.want, out, errOut)
-			}
+			synctest.Test(t, func(t *testing.T) {
+				answers := map[string]string{
+					"GET /v1/nodes": `{"nodes":[` + c.nodes + `}]}`, "GET /v1/moves": `{` + c.moves + `}`,
+					"GET /v1/recover-map": `{"behind":false}`, "GET /v1/overrides": `{}`,
+				}
+				leader := newFakeNode(t, answers, http.StatusOK)
+				cluster := fmt.Sprintf(clusterJSON, "c1", strings.TrimPrefix(leader, "http://"), c.second)
+				answers["GET /v1/cluster"] = cluster
+				node := newFakeNode(t, map[string]string{
+					"GET /v1/cluster": cluster, "GET /v1/partitions": fmt.Sprintf(partitionsJSON, "n2", `"n1","n2","n3"`),
+					"GET /v1/nodes": `{"nodes":[{"id":"n1","state":"live"},{"id":"n2","state":"live"},{"id":"n3","peer_addr":"n3:7071","state":"live"}]}`,
+				}, http.StatusOK)
+				code, out, errOut := execute(t, "", "status", "--server", node)
+				if code != c.code || !strings.Contains(out, c.want) {
+					t.Errorf("got exit code %d, want %d and %q:\n%s%s", code, c.code, c.want, out, errOut)
+				}
+			})
 		})
 	}
 }

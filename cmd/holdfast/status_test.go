@@ -5,6 +5,9 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
+
+	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
 
 const (
@@ -42,7 +45,7 @@ func TestStatus(t *testing.T) {
 		"coordinators": {status("", "unreachable", "live", "n2", `"n1","n2","n3"`), exitDegraded,
 			[]string{"no coordinator leads", "coordinator c2 is unreachable"}},
 		"no coordinator answers": {map[string]string{
-			"GET /v1/cluster": fmt.Sprintf(clusterJSON, "c1", strings.TrimPrefix(unusedAddress(t), "http://"), "follower"),
+			"GET /v1/cluster": fmt.Sprintf(clusterJSON, "c1", strings.TrimPrefix(memhttp.FreeAddr(), "http://"), "follower"),
 			"GET /v1/nodes":   fmt.Sprintf(nodesJSON, "live"), "GET /v1/partitions": fmt.Sprintf(partitionsJSON, "n2", `"n1","n2","n3"`)},
 			exitDegraded, []string{"not known whether the partition map is frozen"}},
 		"corrupt replica": {status("c1", "follower", `live","corrupt_replicas":[1],"zone":"`, "n2", `"n1","n2","n3"`), exitDegraded,
@@ -62,19 +65,21 @@ func TestStatus(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			server := newFakeNode(t, c.answers, 200)
-			code, out, errOut := execute(t, "", "status", "--server", server)
-			if code != c.code || errOut != "" {
-				t.Errorf("got exit code %d, want %d: %s", code, c.code, errOut)
-			}
-			for _, want := range c.want {
-				if !strings.Contains(out, want) {
-					t.Errorf("got status\n%s\nwant %q in it", out, want)
+			synctest.Test(t, func(t *testing.T) {
+				server := newFakeNode(t, c.answers, 200)
+				code, out, errOut := execute(t, "", "status", "--server", server)
+				if code != c.code || errOut != "" {
+					t.Errorf("got exit code %d, want %d: %s", code, c.code, errOut)
 				}
-			}
-			if code, out, _ = execute(t, "", "status", "--json", "--server", server); code != c.code || !json.Valid([]byte(out)) {
-				t.Errorf("--json: got exit code %d, want %d: %s", code, c.code, out)
-			}
+				for _, want := range c.want {
+					if !strings.Contains(out, want) {
+						t.Errorf("got status\n%s\nwant %q in it", out, want)
+					}
+				}
+				if code, out, _ = execute(t, "", "status", "--json", "--server", server); code != c.code || !json.Valid([]byte(out)) {
+					t.Errorf("--json: got exit code %d, want %d: %s", code, c.code, out)
+				}
+			})
 		})
 	}
 	started := newFakeNode(t, map[string]string{ // by a coordinator that has found no other one yet
@@ -84,7 +89,7 @@ func TestStatus(t *testing.T) {
 	if _, out, _ := execute(t, "", "status", "--server", started); !strings.Contains(out, "does not know the cluster's state") || strings.Contains(out, "artitions ") {
 		t.Errorf("a coordinator without a leader: got status\n%s\nwant nothing about partitions", out)
 	}
-	if code, _, errOut := execute(t, "", "status", "--server", unusedAddress(t)); code != exitNotApplied || !strings.Contains(errOut, "connection refused") {
+	if code, _, errOut := execute(t, "", "status", "--server", memhttp.FreeAddr()); code != exitNotApplied || !strings.Contains(errOut, "connection refused") {
 		t.Errorf("no server: got exit code %d, want %d: %s", code, exitNotApplied, errOut)
 	}
 }

@@ -3,37 +3,41 @@ package main
 import (
 	"io"
 	"net/http"
-	"net/http/httptest"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
+
+	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
 
 func TestWaitReadyWaitsForState(t *testing.T) {
 	t.Parallel()
-	var asked atomic.Int64
-	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		w.Header().Set("Holdfast-Node", "n1")
-		if r.URL.Path != "/syncz" || asked.Add(1) < 3 {
-			w.WriteHeader(http.StatusServiceUnavailable)
-			io.WriteString(w, `{"code":"not-in-sync","detail":"2 partitions of this node are not in sync"}`)
+	synctest.Test(t, func(t *testing.T) {
+		var asked atomic.Int64
+		server := memhttp.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("Holdfast-Node", "n1")
+			if r.URL.Path != "/syncz" || asked.Add(1) < 3 {
+				w.WriteHeader(http.StatusServiceUnavailable)
+				io.WriteString(w, `{"code":"not-in-sync","detail":"2 partitions of this node are not in sync"}`)
+			}
+		}))
+		defer server.Close()
+		if code, out, errOut := execute(t, "", "wait-ready", "--server", server.URL); code != exitOK || asked.Load() != 3 || !strings.Contains(out, "the next node may be stopped") {
+			t.Errorf("got exit code %d after %d requests, want 0 after 3: %s%s", code, asked.Load(), out, errOut)
 		}
-	}))
-	defer server.Close()
-	if code, out, errOut := execute(t, "", "wait-ready", "--server", server.URL); code != exitOK || asked.Load() != 3 || !strings.Contains(out, "the next node may be stopped") {
-		t.Errorf("got exit code %d after %d requests, want 0 after 3: %s%s", code, asked.Load(), out, errOut)
-	}
-	asked.Store(-1000)
-	if code, _, errOut := execute(t, "", "wait-ready", "--timeout", "300ms", "--server", server.URL); code != exitNotApplied || !strings.Contains(errOut, "not in sync") {
-		t.Errorf("timeout: got exit code %d, want %d: %s", code, exitNotApplied, errOut)
-	}
-	if code, _, errOut := execute(t, "", "wait-ready", "--server", newFakeNode(t, nil, http.StatusOK)); code != exitUsage || !strings.Contains(errOut, "--for ready") {
-		t.Errorf("coordinator: got exit code %d, want %d: %s", code, exitUsage, errOut)
-	}
-	for state, path := range map[string]string{"startup": "/startupz", "ready": "/readyz"} {
-		server := newFakeNode(t, map[string]string{"GET " + path: "ok"}, http.StatusOK)
-		if code, _, errOut := execute(t, "", "wait-ready", "--for", state, "--server", server); code != exitOK {
-			t.Errorf("--for %s: got exit code %d, want 0: %s", state, code, errOut)
+		asked.Store(-1000)
+		if code, _, errOut := execute(t, "", "wait-ready", "--timeout", "300ms", "--server", server.URL); code != exitNotApplied || !strings.Contains(errOut, "not in sync") {
+			t.Errorf("timeout: got exit code %d, want %d: %s", code, exitNotApplied, errOut)
 		}
-	}
+		if code, _, errOut := execute(t, "", "wait-ready", "--server", newFakeNode(t, nil, http.StatusOK)); code != exitUsage || !strings.Contains(errOut, "--for ready") {
+			t.Errorf("coordinator: got exit code %d, want %d: %s", code, exitUsage, errOut)
+		}
+		for state, path := range map[string]string{"startup": "/startupz", "ready": "/readyz"} {
+			server := newFakeNode(t, map[string]string{"GET " + path: "ok"}, http.StatusOK)
+			if code, _, errOut := execute(t, "", "wait-ready", "--for", state, "--server", server); code != exitOK {
+				t.Errorf("--for %s: got exit code %d, want 0: %s", state, code, errOut)
+			}
+		}
+	})
 }

@@ -11,7 +11,10 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
 
 // watchedNode is a fake node. Each watch gets the next of its streams.
@@ -26,7 +29,7 @@ type watchedNode struct {
 func newWatchedNode(t *testing.T, streams ...string) *watchedNode {
 	t.Helper()
 	n := &watchedNode{streams: streams}
-	n.Server = httptest.NewServer(http.HandlerFunc(n.serve))
+	n.Server = memhttp.NewServer(http.HandlerFunc(n.serve))
 	t.Cleanup(n.Close)
 	return n
 }
@@ -82,7 +85,7 @@ func watch(t *testing.T, until string, args ...string) (out, errOut string) {
 	ctx, cancel := context.WithTimeout(t.Context(), 30*time.Second)
 	defer cancel()
 	printed, notes := &stopWriter{text: until, stop: cancel}, &bytes.Buffer{}
-	if code := runCommand(ctx, append([]string{"watch"}, args...), strings.NewReader(""), printed, notes); code != exitOK || !strings.Contains(printed.String(), until) {
+	if code := runInMemory(ctx, append([]string{"watch"}, args...), strings.NewReader(""), printed, notes); code != exitOK || !strings.Contains(printed.String(), until) {
 		t.Fatalf("%q: got exit code %d and %q, want 0 and %q in it: %s", args, code, printed, until, notes)
 	}
 	return printed.String(), notes.String()
@@ -102,26 +105,29 @@ const (
 // The command continues at a node that the user has not named, where it was.
 func TestWatchContinuesAtAnotherNode(t *testing.T) {
 	t.Parallel()
-	second := newWatchedNode(t, laterEvents, "")
-	first := newWatchedNode(t, firstEvents)
-	first.others = []string{first.address(), second.address()}
-	out, notes := watch(t, "delete  \xff\n", "a/", "--initial", "--values", "--server", first.URL)
-	if want := "item    a\t1\nitem    b\t2\nput     a\t3\ntouch   a\nexpire  a\ndelete  \xff\n"; out != want {
-		t.Errorf("got %q, want %q", out, want)
-	}
-	if !strings.Contains(notes, "Watching") || strings.Contains(notes, "missing") {
-		t.Errorf("got notes %q, want that the command is watching", notes)
-	}
-	if got := fmt.Sprint(first.got[0], second.got[0]); got != "map[initial:true prefix:a/ values:true] map[cursor:c2 initial:true prefix:a/ values:true]" {
-		t.Errorf("got requests %s, want the second one with the cursor of the first", got)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		second := newWatchedNode(t, laterEvents, "")
+		first := newWatchedNode(t, firstEvents)
+		first.others = []string{first.address(), second.address()}
+		out, notes := watch(t, "delete  \xff\n", "a/", "--initial", "--values", "--server", first.URL)
+		if want := "item    a\t1\nitem    b\t2\nput     a\t3\ntouch   a\nexpire  a\ndelete  \xff\n"; out != want {
+			t.Errorf("got %q, want %q", out, want)
+		}
+		if !strings.Contains(notes, "Watching") || strings.Contains(notes, "missing") {
+			t.Errorf("got notes %q, want that the command is watching", notes)
+		}
+		if got := fmt.Sprint(first.got[0], second.got[0]); got != "map[initial:true prefix:a/ values:true] map[cursor:c2 initial:true prefix:a/ values:true]" {
+			t.Errorf("got requests %s, want the second one with the cursor of the first", got)
+		}
+	})
 }
 
 func TestWatchInJSON(t *testing.T) {
 	t.Parallel()
-	n := newWatchedNode(t, firstEvents, laterEvents, "")
-	out, _ := watch(t, "/w==", "--key", "a", "--json", "--server", n.URL)
-	want := `{"type":"item","key":"a","etag":"\"0badcafe-1\"","size":1}
+	synctest.Test(t, func(t *testing.T) {
+		n := newWatchedNode(t, firstEvents, laterEvents, "")
+		out, _ := watch(t, "/w==", "--key", "a", "--json", "--server", n.URL)
+		want := `{"type":"item","key":"a","etag":"\"0badcafe-1\"","size":1}
 {"type":"item","key":"b","etag":"\"0badcafe-2\"","size":1}
 {"type":"synced"}
 {"type":"put","key":"a","etag":"\"0badcafe-3\"","size":1,"partition":1,"sequence":3}
@@ -129,33 +135,38 @@ func TestWatchInJSON(t *testing.T) {
 {"type":"delete","key":"a","reason":"expired","partition":1,"sequence":5}
 {"type":"delete","key_base64":"/w==","reason":"deleted","partition":1,"sequence":6}
 `
-	if out != want {
-		t.Errorf("got %s, want %s", out, want)
-	}
-	if got := fmt.Sprint(n.got[0]); got != "map[key:a]" {
-		t.Errorf("got request %s, want one for the key", got)
-	}
+		if out != want {
+			t.Errorf("got %s, want %s", out, want)
+		}
+		if got := fmt.Sprint(n.got[0]); got != "map[key:a]" {
+			t.Errorf("got request %s, want one for the key", got)
+		}
+	})
 }
 
 func TestInvalidWatchIsRefused(t *testing.T) {
 	t.Parallel()
-	if code, _, errOut := execute(t, "", "watch", "a/", "--key", "a"); code != exitUsage || !strings.Contains(errOut, "exclude each other") {
-		t.Errorf("got exit code %d and %q, want %d", code, errOut, exitUsage)
-	}
-	n := newWatchedNode(t)
-	n.Close()
-	if code, _, errOut := execute(t, "", "watch", "--server", n.URL); code != exitNotApplied {
-		t.Errorf("without a node: got exit code %d and %q, want %d", code, errOut, exitNotApplied)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		if code, _, errOut := execute(t, "", "watch", "a/", "--key", "a"); code != exitUsage || !strings.Contains(errOut, "exclude each other") {
+			t.Errorf("got exit code %d and %q, want %d", code, errOut, exitUsage)
+		}
+		n := newWatchedNode(t)
+		n.Close()
+		if code, _, errOut := execute(t, "", "watch", "--server", n.URL); code != exitNotApplied {
+			t.Errorf("without a node: got exit code %d and %q, want %d", code, errOut, exitNotApplied)
+		}
+	})
 }
 
 // Others choose the keys. A key must not look like several lines, or change the terminal.
 func TestKeysWithControlCharactersAreQuoted(t *testing.T) {
 	t.Parallel()
-	n := newWatchedNode(t, `{"events":[{"type":"synced"}],"cursor":"c1"}
+	synctest.Test(t, func(t *testing.T) {
+		n := newWatchedNode(t, `{"events":[{"type":"synced"}],"cursor":"c1"}
 {"events":[{"type":"put","key":"x\ndelete  a\u001b[2J","etag":"\"0badcafe-3\"","size":1,"partition":1,"sequence":3}],"cursor":"c2"}
 `, "")
-	if out, _ := watch(t, "2J", "a/", "--server", n.URL); out != `put     "x\ndelete  a\x1b[2J"`+"\n" {
-		t.Errorf("got %q, want one line with a quoted key", out)
-	}
+		if out, _ := watch(t, "2J", "a/", "--server", n.URL); out != `put     "x\ndelete  a\x1b[2J"`+"\n" {
+			t.Errorf("got %q, want one line with a quoted key", out)
+		}
+	})
 }
