@@ -17,7 +17,7 @@ PROTOC_GEN_GO    := bin/tools/protoc-gen-go-$(PROTOBUF_VERSION)
 VULN_VERSION := $(shell sed -n 's|.*golang.org/x/vuln \(v[^ ]*\).*|\1|p' .ci/go.mod)
 GOVULNCHECK  := bin/tools/govulncheck-$(VULN_VERSION)-$(shell go env GOVERSION)
 
-.PHONY: build run test ci nightly soak unit-test fuzz-test simulation-test process-test bench etcd batches listing watches memory elastic routing largevalues idle failover chaos examples wholenode powerloss simulate rules mutants generate check-generated lint vulncheck fmt clean
+.PHONY: build run test ci nightly soak fuzz-test process-test bench etcd batches listing watches memory elastic routing largevalues idle failover chaos examples wholenode powerloss simulate rules mutants generate check-generated lint vulncheck fmt clean
 
 build: ## bin/holdfast
 	@mkdir -p bin
@@ -26,10 +26,10 @@ build: ## bin/holdfast
 run: build ## show a cluster of ten nodes at work: requests, a killed node, nodes that join; SECURE=1 adds certificates and tokens
 	@go run ./scripts/demo $(if $(SECURE),-secure)
 
-test: build ## everything that must hold before a change lands
+test: ## all day: unit tests, some seconds of simulation, and a node that is killed
 	@scripts/check.sh test
 
-ci: build ## that, and what needs root and Debian packages, which it installs
+ci: ## before a change lands: that, and race detector, linter, faults and browser; as root it installs Debian packages
 	@scripts/check.sh ci
 
 nightly: build ## the same for longer: before a release, and after changes of the protocol
@@ -38,18 +38,9 @@ nightly: build ## the same for longer: before a release, and after changes of th
 soak: build ## simulation, whole nodes and chaos: make soak HOURS=8
 	@scripts/check.sh soak $(HOURS)
 
-# The race detector needs a C compiler; without one the tests run all the same, but
-# not in CI.
-unit-test:
-	@scripts/test.sh unit
-
 # A short run of every fuzz test.
 fuzz-test:
 	@scripts/test.sh fuzz
-
-# A budget of fresh seeds each time; a failure prints the line that replays it.
-simulation-test:
-	@scripts/test.sh simulation
 
 # Tests of the real program as processes. Some measure times, so nothing else should run.
 process-test: build

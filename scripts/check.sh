@@ -1,153 +1,252 @@
 #!/usr/bin/env bash
-# Runs the stages of a check, and prints a table of their times.
+# Runs the stages of a check. docs/development.md says when to use which.
 #
-#   scripts/check.sh test       before a change lands; needs Go, git and make
-#   scripts/check.sh ci         also the tests that need root and Debian packages
-#   scripts/check.sh nightly    the same for longer
+#   scripts/check.sh test       quick; needs Go, git and make
+#   scripts/check.sh ci         before a change lands; skips what this machine cannot run, unless CI is set
+#   scripts/check.sh nightly    the stages of ci for longer; skips nothing
 #   scripts/check.sh soak N     simulation, whole nodes and chaos for N hours
 #
-# FROM="whole nodes" starts at that stage.
+# FROM="whole nodes" starts ci or nightly at that stage.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-table=$(mktemp)
-trap 'rm -f "$table"' EXIT
+work=$(mktemp -d)
+table=$work/table skipped=$work/skipped
+touch "$table" "$skipped"
+background= # the process group of the stages in the background
+trap '[[ -z "$background" ]] || kill -- "-$background" 2>/dev/null || true; rm -rf "$work"' EXIT
 
-# print_times prints the table, and exits with the status of the last command.
-print_times() {
-  local status=$?
+# step NAME TEXT COMMAND... is a stage of make test. It prints one line, and the command's output only if it fails.
+step() {
+  local name=$1 text=$2 began=$SECONDS
+  shift 2
+  printf '%-11s %-60s' "$name" "$text"
+  if ! "$@" >"$work/output" 2>&1; then
+    printf 'FAILED\n\n'
+    grep -Ev '^(ok |go: downloading )' "$work/output" >&2 || true
+    exit 1
+  fi
+  printf 'ok %4d s\n' $((SECONDS - began))
+}
+
+quick() {
+  export GOGC=${GOGC:-400}
+  step "build" "the program compiles; the first time takes minutes" make build
+  step "unit tests" "each package does what it promises; documents are intact" scripts/test.sh unit
+  step "simulation" "new random schedules of faults break no guarantee" go run ./scripts/simulate -minutes 0.05
+  step "kill -9" "three real nodes, one is killed: no write is lost" scripts/test.sh process -run '^TestKilledNodeLosesNoWrite$'
   echo
-  echo "| stage | seconds |"
-  echo "|---|---|"
+  echo "All passed in $SECONDS s. There is more, as docs/development.md describes:"
+  echo "  make ci       before a change lands: race detector, linter, faults, browser"
+  echo "  make nightly  the same for longer, after changes to replication or storage"
+}
+
+# finish STATUS prints the times of the stages and what was skipped, and exits.
+finish() {
+  local status=$1
+  printf '\n| stage | seconds |\n|---|---|\n'
   cat "$table"
+  echo "| all | $SECONDS |"
+  if [[ -s "$skipped" ]]; then
+    printf '\nSkipped:\n'
+    sort -u "$skipped" | sed 's/^/- /'
+    if [[ -n "${CI:-}" ]]; then
+      echo "Nothing may be skipped in CI and at night." >&2
+      status=1
+    fi
+  fi
   exit "$status"
 }
 
-# stage NAME COMMAND... runs a stage. The first failure ends the check.
-stage() {
-  local name=$1 began=$SECONDS
+# run_stage NAME COMMAND... runs a stage, and adds its time to the table.
+run_stage() {
+  local name=$1 began=$SECONDS status=0
   shift
-  if [[ -n "${FROM:-}" && "$name" != "$FROM" ]]; then
-    echo "| $name: skipped | |" >>"$table"
+  echo "== $name"
+  "$@" || status=$?
+  if ((status != 0)); then
+    echo "== $name failed"
+    name+=": failed"
+  fi
+  echo "| $name | $((SECONDS - began)) |" >>"$table"
+  return "$status"
+}
+
+# stage NAME COMMAND... is run_stage from the stage FROM on. The first failure ends the check.
+stage() {
+  if [[ -n "${FROM:-}" && "$1" != "$FROM" ]]; then
+    echo "| $1: before FROM | |" >>"$table"
     return
   fi
   FROM=
-  echo "== $name"
-  if ! "$@"; then
-    echo "| $name: failed | $((SECONDS - began)) |" >>"$table"
-    echo "== $name failed" >&2
-    (exit 1) || print_times
-  fi
-  echo "| $name | $((SECONDS - began)) |" >>"$table"
+  run_stage "$@" || finish 1
 }
 
-# need TOOL PACKAGE... installs the Debian packages if the tool is missing.
-need() {
-  local tool=$1
+# has WHAT NEED... reports whether this machine has all needs: programs, or "root". If not, it notes that WHAT is skipped.
+has() {
+  local what=$1 need
   shift
-  command -v "$tool" >/dev/null 2>&1 && return
-  if [[ "$(id -u)" != 0 ]] || ! command -v apt-get >/dev/null 2>&1; then
-    echo "$tool is missing: install it, or run this check as root on Debian" >&2
+  for need; do
+    if [[ $need == root && "$(id -u)" == 0 ]] || [[ $need != root && -n "$(command -v "$need")" ]]; then
+      continue
+    fi
+    echo "$what (needs $need)" >>"$skipped"
     return 1
-  fi
-  echo "$tool is missing: installing $*"
-  apt-get update -qq
-  DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "$@" >/dev/null
+  done
 }
 
-prepare() {
-  if [[ "$(id -u)" != 0 ]]; then
-    echo "this check needs root, for network namespaces and a FUSE file system" >&2
-    return 1
-  fi
-  need "${CC:-gcc}" gcc libc6-dev && need ip iproute2 && need protoc protobuf-compiler || return 1
-  need "$HOLDFAST_CHROMIUM" chromium || return 1
-  [[ -z "${HOLDFAST_HAPROXY:-}" ]] || need "$HOLDFAST_HAPROXY" haproxy || return 1
-  [[ -e /dev/net/tun ]] || { mkdir -p /dev/net && mknod /dev/net/tun c 10 200; } || return 1
-  [[ -e /dev/fuse ]] || mknod /dev/fuse c 10 229 || return 1
-}
-
-# The race detector needs a C compiler. CI must have one.
-whole_nodes() {
-  local minutes=$1
-  shift
-  if [[ -n "${CI:-}" ]] || command -v "$(go env CC)" >/dev/null 2>&1; then
-    make wholenode MINUTES="$minutes" WHOLENODE="$*"
-  else
-    echo "no C compiler: running without the race detector"
-    go run ./scripts/wholenode -minutes "$minutes" "$@"
-  fi
+# install_packages installs what is missing, if it runs as root on Debian.
+install_packages() {
+  [[ "$(id -u)" == 0 ]] || return 0
+  [[ -e /dev/net/tun ]] || { mkdir -p /dev/net && mknod /dev/net/tun c 10 200; } || return
+  [[ -e /dev/fuse ]] || mknod /dev/fuse c 10 229 || return
+  [[ -n "$(command -v apt-get)" ]] || return 0
+  local need missing=()
+  for need in "$cc:gcc libc6-dev" ip:iproute2 protoc:protobuf-compiler chromium:chromium node:nodejs javac:default-jdk-headless "$@"; do
+    # shellcheck disable=SC2206 # a program may need several packages
+    [[ -n "$(command -v "${need%%:*}")" ]] || missing+=(${need#*:})
+  done
+  /usr/bin/python3 -c 'import requests' 2>/dev/null || missing+=(python3-requests)
+  ((${#missing[@]} > 0)) || return 0
+  echo "installing ${missing[*]}"
+  apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null
 }
 
 # It only type-checks: go vet for two more systems would take three minutes on a fresh machine.
 other_systems() { (cd .ci && go run ./typecheck -dir .. darwin/arm64 linux/arm64); }
 
 # Without some rules, only one of a few hundred schedules fails. 3,000 schedules find each of them.
-rules() { go run ./scripts/simulate -rules -quick -tries 1 -seeds 3000 "$@"; }
+rules() { go run ./scripts/simulate -rules -quick -tries 1 -seeds 3000 -sample "$1"; }
 
-tests() {
-  stage "lint" make lint
-  stage "other systems" other_systems
-  stage "unit tests" scripts/test.sh unit
-  [[ -z "$FUZZ" ]] || stage "fuzz tests" scripts/test.sh fuzz
-  stage "simulation" scripts/test.sh simulation
-  stage "rules left out" rules "${RULES_FLAGS[@]}"
-  stage "whole nodes" whole_nodes "$WHOLE_MINUTES"
-  [[ -z "$SECURE_WHOLE_MINUTES" ]] || stage "whole nodes with certificates" whole_nodes "$SECURE_WHOLE_MINUTES" -secure
-  stage "process tests" scripts/test.sh process
-  [[ -z "$SECURE_PROCESS_TESTS" ]] || stage "process tests with certificates" env HOLDFAST_TEST_SECURE=1 scripts/test.sh process
-  stage "chaos" go run ./scripts/chaos -duration "$CHAOS_DURATION" -network "$CHAOS_NETWORK"
-  [[ -z "$SECURE_CHAOS_DURATION" ]] || stage "chaos with certificates" go run ./scripts/chaos -secure -duration "$SECURE_CHAOS_DURATION" -network "$CHAOS_NETWORK"
-  stage "examples" go run ./scripts/examples -duration "$EXAMPLES_DURATION" "${EXAMPLES_FLAGS[@]}"
+whole_nodes() {
+  if has "the race detector in whole nodes" "$cc"; then
+    make wholenode MINUTES="$1" WHOLENODE="${2:-}"
+  else
+    go run ./scripts/wholenode -minutes "$@"
+  fi
 }
 
-# The seeds of the fuzz tests run with the unit tests. New inputs are tried at night: the
-# instrumented build alone takes a minute and a half.
-FUZZ='' SECURE_CHAOS_DURATION='' SECURE_WHOLE_MINUTES='' SECURE_PROCESS_TESTS='' RULES_FLAGS=(-sample 6) WHOLE_MINUTES=1 CHAOS_DURATION=15s CHAOS_NETWORK=auto LOSSES=2 EXAMPLES_DURATION=4s EXAMPLES_FLAGS=()
-export HOLDFAST_SIMULATION_MINUTES="${HOLDFAST_SIMULATION_MINUTES:-0.5}"
+chaos() {
+  local network=none
+  if has "faults of links in chaos" root ip; then
+    network=namespaces
+  fi
+  go run ./scripts/chaos -network "$network" "$@"
+}
+
+# source_checks RUNNER RULES [-race] runs the stages that only compute, and measure no time.
+source_checks() {
+  local run=$1 GOGC=400
+  export GOGC
+  shift
+  if has "generated code" protoc; then
+    $run "generated code" make check-generated || return
+  fi
+  $run "lint" make lint &&
+    $run "other systems" other_systems &&
+    $run "planted defects" scripts/test.sh planted ${2:+"$2"} &&
+    $run "scenarios" scripts/test.sh scenarios &&
+    $run "rules left out" rules "$1"
+}
+
+# in_background COMMAND... runs a command with the lowest priority: it gets the processors while others wait.
+in_background() {
+  set -m # a process group of its own, so that it ends with this script
+  (
+    renice -n 19 -p "$(sh -c 'echo $PPID')" >/dev/null
+    "$@"
+  ) >"$work/background" 2>&1 </dev/null &
+  background=$!
+  set +m
+}
+
+await_background() {
+  local status=0
+  wait "$background" || status=$?
+  background=
+  cat "$work/background"
+  return "$status"
+}
+
+ci() {
+  stage "packages" install_packages
+  stage "make test" env SKIPPED= make --no-print-directory test # as a developer runs it
+  make -s build # FROM may have skipped it
+  if [[ -n "${FROM:-}" ]]; then
+    source_checks stage 6
+  else
+    in_background source_checks run_stage 6 # real processes leave a third of the processors' time
+  fi
+  stage "process tests" scripts/test.sh process -skip '^TestRollingRestartBehindHAProxy$' # make nightly has that one
+  stage "chaos" chaos -duration 15s
+  stage "examples" go run ./scripts/examples -duration 4s
+  if has "power losses" root; then
+    stage "power losses" make powerloss LOSSES=2
+  fi
+  [[ -z "$background" ]] || run_stage "rest of the stages in the background" await_background || finish 1
+  if has "race detector" "$cc"; then
+    stage "race detector" scripts/test.sh race
+  fi
+  stage "simulation" go run ./scripts/simulate -minutes 0.5
+  stage "whole nodes" whole_nodes 1
+}
+
+nightly() {
+  if [[ "$(id -u)" != 0 ]]; then
+    echo "make nightly needs root, for network namespaces and a FUSE file system" >&2
+    exit 2
+  fi
+  export CI=true HOLDFAST_HAPROXY=haproxy HOLDFAST_NIGHTLY=1 # the last two for process tests
+  run_stage "packages" install_packages haproxy:haproxy || finish 1
+  source_checks stage 90 -race
+  stage "unit tests" scripts/test.sh unit
+  stage "race detector" scripts/test.sh race
+  stage "fuzz tests" scripts/test.sh fuzz # by day only their seeds run: the instrumented build alone takes minutes
+  stage "simulation" go run ./scripts/simulate -minutes 8
+  stage "whole nodes" whole_nodes 15
+  stage "whole nodes with certificates" whole_nodes 5 -secure
+  stage "process tests" scripts/test.sh process
+  stage "process tests with certificates" env HOLDFAST_TEST_SECURE=1 SKIPPED= scripts/test.sh process # some have run without them
+  stage "chaos" chaos -duration 6m
+  stage "chaos with certificates" chaos -secure -duration 3m
+  stage "examples" go run ./scripts/examples -duration 2m -longest 5s
+  stage "power losses" make powerloss LOSSES=60
+}
+
+soak() {
+  if [[ ! "${1:-}" =~ ^[1-9][0-9]*$ ]]; then
+    echo "soak needs a whole number of hours: make soak HOURS=8" >&2
+    exit 2
+  fi
+  local minutes=$(($1 * 60 / 3)) left grey=
+  stage "simulation" go run ./scripts/simulate -minutes "$minutes"
+  stage "whole nodes" whole_nodes "$minutes"
+  if [[ "$(id -u)" == 0 && -e /dev/fuse ]]; then
+    grey=-grey
+  else
+    echo "faults of disks in chaos (needs root and /dev/fuse)" >>"$skipped"
+  fi
+  for ((left = minutes; left > 0; left -= 20)); do # a run keeps its whole history in memory
+    stage "chaos" go run ./scripts/chaos -duration "$((left < 20 ? left : 20))m" $grey
+  done
+}
+
 case "${1:-}" in
   test)
-    tests
+    quick
     ;;
-  ci | nightly)
-    export CI=true HOLDFAST_CHROMIUM=chromium # for a process test
-    CHAOS_NETWORK=namespaces
-    if [[ "$1" == nightly ]]; then
-      export HOLDFAST_SIMULATION_MINUTES=8
-      FUZZ=yes
-      export HOLDFAST_HAPROXY=haproxy HOLDFAST_NIGHTLY=1 # for process tests
-      SECURE_WHOLE_MINUTES=5 SECURE_PROCESS_TESTS=yes
-      RULES_FLAGS=(-sample 90) WHOLE_MINUTES=15 CHAOS_DURATION=6m SECURE_CHAOS_DURATION=3m LOSSES=60 EXAMPLES_DURATION=2m EXAMPLES_FLAGS=(-longest 5s)
+  ci | nightly | soak)
+    cc=$(go env CC)
+    export SKIPPED=$skipped
+    "$@"
+    if [[ -n "${FROM:-}" ]]; then
+      echo "there is no stage \"$FROM\"" >&2
+      finish 2
     fi
-    FROM='' stage "packages" prepare
-    stage "generated code" make check-generated
-    tests
-    stage "power losses" make powerloss LOSSES="$LOSSES"
-    ;;
-  soak)
-    if [[ ! "${2:-}" =~ ^[1-9][0-9]*$ ]]; then
-      echo "soak needs a whole number of hours: make soak HOURS=8" >&2
-      exit 2
-    fi
-    minutes=$(($2 * 60 / 3))
-    stage "simulation" go run ./scripts/simulate -minutes "$minutes"
-    stage "whole nodes" whole_nodes "$minutes"
-    grey=(-grey)
-    if [[ "$(id -u)" != 0 || ! -e /dev/fuse ]]; then
-      grey=()
-      echo "chaos without disk faults: they need root and /dev/fuse"
-    fi
-    for ((left = minutes; left > 0; left -= 20)); do # a run keeps its whole history in memory
-      stage "chaos" go run ./scripts/chaos -duration "$((left < 20 ? left : 20))m" "${grey[@]}"
-    done
+    finish 0
     ;;
   *)
     echo "usage: $0 test|ci|nightly|soak HOURS" >&2
     exit 2
     ;;
 esac
-if [[ -n "${FROM:-}" ]]; then
-  echo "there is no stage \"$FROM\"" >&2
-  (exit 2) || print_times
-fi
-print_times

@@ -1,26 +1,69 @@
 #!/usr/bin/env bash
-# Runs one kind of tests: unit, fuzz, simulation or process. scripts/check.sh runs all.
+# Runs one kind of tests. scripts/check.sh says when each one runs.
+#
+#   unit         the product's packages and the documents
+#   race         the packages that have goroutines, also those in scripts, with the race detector
+#   planted      the programs that plant defects: their edits still fit the sources
+#   fuzz         new inputs for each fuzz test
+#   scenarios    the simulator's own tests
+#   process      the program as real processes
+#
+# More arguments go to go test. With SKIPPED=FILE, it appends the names of skipped tests to that file.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-export GOFLAGS="${GOFLAGS:-} -vet=off" # make lint runs vet; twice would take 40 s more on a fresh machine
+# make lint runs vet. With more memory, compiler and tests need a seventh less processor time.
+export GOFLAGS="${GOFLAGS:-} -vet=off" GOGC="${GOGC:-400}"
 
-race=()
-if command -v "$(go env CC)" >/dev/null 2>&1; then
-  race=(-race)
-  export CGO_ENABLED=1
-elif [[ -n "${CI:-}" ]]; then
-  echo "$(go env CC) is missing: CI needs a C compiler, for the race detector" >&2
-  exit 1
-else
-  echo "no C compiler ($(go env CC)): testing without the race detector"
-fi
+# packages INCLUDED EXCLUDED prints the packages with tests whose folders match the first pattern and not the second.
+packages() {
+  go list -f '{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}}{{end}}' ./... | sed "s|^$(go list -m)|.|" | grep -E "^\./($1)$" | grep -Ev "^\./($2)$"
+}
 
-case "${1:-}" in
+# go_test ARGUMENT... is go test. Only its verbose output names skipped tests, so most of that is removed again.
+go_test() {
+  if [[ -z "${SKIPPED:-}" ]]; then
+    go test "$@"
+    return
+  fi
+  go test -v "$@" | awk -v skipped="$SKIPPED" '
+    function flush() { for (t in lines) printf "%s", lines[t]; split("", lines); fflush() }
+    /^=== / { test = $3; next }
+    /^ *--- SKIP: / { reason = lines[$3]; gsub(/^ +|\n/, "", reason); print $3 " (" reason ")" >>skipped }
+    /^ *--- (PASS|SKIP): / { delete lines[$3]; test = ""; next }
+    /^ok / { split("", lines); print; fflush(); next }
+    /^FAIL\t/ { flush(); print; next }
+    { lines[test] = lines[test] $0 "\n" }
+    END { flush() }'
+}
+
+# Tests that wait leave the processors to others.
+side_by_side=(-p 4 -parallel 4 -timeout 10m)
+# The simulator has one goroutine, and these packages have none: the race detector has nothing to find in them.
+sequential='partition.*|transport/access|docs|dataplane/simulation|dataplane/(replica|routing|entry|codec|wire|transaction)|coordinator/(state|liveness|rebalance|ownership|protocol|internal/pb)'
+planting='scripts/(mutants|simulate|powerloss|examples|internal/(mutation|overlay))'
+
+kind=${1:-}
+shift || true
+# shellcheck disable=SC2086 # the names of packages have no spaces
+case "$kind" in
   unit)
-    # The other kinds test these packages. Seeds of the fuzz tests run here too.
-    mapfile -t packages < <(go list ./... | grep -Ev '/(dataplane/simulation|scripts/processtest)$')
-    go test "${race[@]}" -p 3 -timeout 10m "${packages[@]}" # many tests wait more than they compute
+    # No test can see whether a sync reaches the disk. Without the wait for it, storage takes half the time.
+    # The tests need up to 2 GB.
+    in_memory=()
+    if [[ -w /dev/shm && "$(df -Pk /dev/shm | awk 'NR == 2 { print $4 }')" -gt 4000000 ]]; then
+      in_memory=(-exec "env TMPDIR=/dev/shm")
+    fi
+    list=$(packages '.*' 'dataplane/simulation|scripts/.*')
+    go_test "${side_by_side[@]}" ${in_memory[@]+"${in_memory[@]}"} "$@" $list ./scripts/documents
+    ;;
+  race)
+    list=$(packages '.*' "$sequential|$planting|scripts/(documents|processtest)")
+    CGO_ENABLED=1 go_test -race "${side_by_side[@]}" "$@" $list
+    ;;
+  planted)
+    list=$(packages "$planting" '')
+    go_test "$@" $list
     ;;
   fuzz)
     # A short run of each fuzz test. Inputs that fail are kept in testdata. Inputs that
@@ -43,17 +86,16 @@ case "${1:-}" in
       done
     done
     ;;
-  simulation)
-    # The simulator uses one goroutine, so the race detector has nothing to find. Seeds are
-    # new each time, so cached results do not count.
-    go test -count=1 -timeout 10m ./dataplane/simulation
-    go run ./scripts/simulate -minutes "${HOLDFAST_SIMULATION_MINUTES:-1}"
+  scenarios)
+    # Some seeds are new each time, so cached results do not count.
+    go_test -count=1 -timeout 10m "$@" ./dataplane/simulation
     ;;
   process)
-    HOLDFAST_BINARY="$PWD/bin/holdfast" go test -count=1 -parallel 4 -timeout 15m ./scripts/processtest
+    # The servers run with the garbage collector's default, as those of users do.
+    HOLDFAST_BINARY="$PWD/bin/holdfast" go_test -exec "env -u GOGC" -count=1 -parallel 4 -timeout 20m "$@" ./scripts/processtest
     ;;
   *)
-    echo "usage: $0 unit|fuzz|simulation|process" >&2
+    echo "usage: $0 unit|race|planted|fuzz|scenarios|process" >&2
     exit 2
     ;;
 esac

@@ -1,7 +1,6 @@
 package documents
 
 import (
-	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -10,14 +9,15 @@ import (
 )
 
 // bannedWords are words that readers stumble over, and names that have a standard term.
-// They are looked for in code, comments, texts and documents, whatever their case.
+// They are looked for in code, comments, texts and documents, whatever their case. Commas separate
+// patterns. Each begins with plain text, because package regexp finds that twenty times faster.
 var bannedWords = []struct{ pattern, instead string }{
-	{`somebody|someone|nobody|anybody|everybody`, "name the actor: the primary, a secondary, the client"},
+	{`somebody, someone, nobody, anybody, everybody`, "name the actor: the primary, a secondary, the client"},
 	{`for want of`, "because ... is missing"},
 	{`of which`, "whose, that have, or a second sentence"},
 	{`is told of`, "learns, or receives"},
 	{`who (leaves|comes|waits|asks|leads)`, "name the actor"},
-	{`takes? office|in office`, "becomes primary"},
+	{`takes? office, in office`, "becomes primary"},
 	{`heirs?`, "successor"},
 	{`leavers?`, "outgoing replica"},
 	{`comers?`, "incoming replica"},
@@ -25,16 +25,16 @@ var bannedWords = []struct{ pattern, instead string }{
 	{`lanes?`, "shard"},
 	{`dut(y|ies)`, "membership"},
 	{`condemned?`, "quarantined"},
-	{`set aside|put aside|puts aside`, "quarantine"},
+	{`set aside, put aside, puts aside`, "quarantine"},
 	{`fail-overs?`, "failover"},
 	{`take-overs?`, "takeover"},
 	{`hand-overs?`, "handover"},
 	{`look-ups?`, "lookup"},
 	{`back-off`, "backoff"},
 	{`back-pressure`, "backpressure"},
-	{`judge(Hello|Welcome)|welcome`, "verifyHandshake"},
-	{`(at|most)OnceEach`, "MaxConcurrentMovesPerNode"},
-	{`becomeWaiting|takeOffice|goOn|unbar`, "startTakeover, becomePrimary, continueAsPrimary, unblockCommits"},
+	{`judge(Hello|Welcome), welcome`, "verifyHandshake"},
+	{`atOnceEach, mostOnceEach`, "MaxConcurrentMovesPerNode"},
+	{`becomeWaiting, takeOffice, goOn, unbar`, "startTakeover, becomePrimary, continueAsPrimary, unblockCommits"},
 	{`inWords`, "explain"},
 	{`askers?`, "caller"},
 	{`gets its breath`, "recovers"},
@@ -42,11 +42,13 @@ var bannedWords = []struct{ pattern, instead string }{
 
 func TestNoBannedWords(t *testing.T) {
 	t.Parallel()
-	var patterns []string
+	instead := map[*regexp.Regexp]string{}
 	for _, w := range bannedWords {
-		patterns = append(patterns, w.pattern)
+		for pattern := range strings.SplitSeq(strings.ToLower(w.pattern), ", ") {
+			instead[regexp.MustCompile(pattern+`\b`)] = w.instead
+		}
 	}
-	banned := regexp.MustCompile(`\b(?:` + strings.ToLower(strings.Join(patterns, "|")) + `)\b`)
+	inWord := regexp.MustCompile(`\w`)
 	for _, path := range sourceFiles(t) {
 		if strings.HasSuffix(path, "words_test.go") {
 			continue
@@ -56,18 +58,12 @@ func TestNoBannedWords(t *testing.T) {
 			t.Fatal(err)
 		}
 		lower := strings.ToLower(strings.ReplaceAll(string(text), "http.NoBody", "")) // a name of the standard library
-		for _, at := range banned.FindAllStringIndex(lower, -1) {
-			word, line := lower[at[0]:at[1]], strings.Count(lower[:at[0]], "\n")+1
-			t.Errorf("%s:%d: %q; better: %s", path, line, word, better(word))
+		for banned, better := range instead {
+			for _, at := range banned.FindAllStringIndex(lower, -1) {
+				if before := lower[:at[0]]; !inWord.MatchString(before[max(0, len(before)-1):]) {
+					t.Errorf("%s:%d: %q; better: %s", path, strings.Count(before, "\n")+1, lower[at[0]:at[1]], better)
+				}
+			}
 		}
 	}
-}
-
-func better(word string) string {
-	for _, w := range bannedWords {
-		if regexp.MustCompile(`(?i)^(?:` + w.pattern + `)$`).MatchString(word) {
-			return w.instead
-		}
-	}
-	return fmt.Sprintf("no entry for %q", word)
 }

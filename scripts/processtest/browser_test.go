@@ -1,11 +1,13 @@
 package processtest
 
 import (
+	"cmp"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
 	"os"
+	"os/exec"
 	"path"
 	"path/filepath"
 	"slices"
@@ -120,9 +122,9 @@ func (s *site) open(program, page string) (document string) {
 // lets another site read or change values, or give commands.
 func TestWebPagesCannotReachCluster(t *testing.T) {
 	plainOnly(t)
-	program := os.Getenv("HOLDFAST_CHROMIUM")
-	if program == "" {
-		t.Skip("HOLDFAST_CHROMIUM, the path of Chromium, is not set; make ci sets it")
+	program, err := exec.LookPath(cmp.Or(os.Getenv("HOLDFAST_CHROMIUM"), "chromium"))
+	if err != nil {
+		t.Skip("needs chromium, or its path in HOLDFAST_CHROMIUM")
 	}
 	t.Parallel()
 	c := start(t, cluster.Options{Nodes: 1, Partitions: 16})

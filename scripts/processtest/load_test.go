@@ -54,6 +54,9 @@ func startLoad(t *testing.T, keys []string, choose func(i int) *cluster.Member) 
 	l.transport.DialTLSContext = func(ctx context.Context, network, address string) (net.Conn, error) {
 		return l.certificates.Load().DialHTTP(ctx, network, address)
 	}
+	for _, key := range keys {
+		l.highest[key] = 0 // so waitForEveryKey knows it before its first write
+	}
 	for i, key := range keys {
 		l.running.Go(func() { l.use(i, key) })
 	}

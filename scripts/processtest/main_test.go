@@ -29,11 +29,14 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // defaultPartitions is how many partitions a cluster has. With as few, files and moves take less time. make nightly
 // uses as many as the program does by default.
 var defaultPartitions = func() int {
-	if os.Getenv("HOLDFAST_NIGHTLY") != "" {
+	if isNightly() {
 		return 256
 	}
 	return 64
 }()
+
+// isNightly reports whether the tests have time for their slow cases.
+func isNightly() bool { return os.Getenv("HOLDFAST_NIGHTLY") != "" }
 
 // allSecure reports whether all clusters have certificates. make nightly runs the tests in this way too.
 func allSecure() bool { return os.Getenv("HOLDFAST_TEST_SECURE") != "" }

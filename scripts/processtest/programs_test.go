@@ -57,11 +57,15 @@ func TestDocumentedProgramsWork(t *testing.T) {
 		programs[block[1]] = block[2]
 	}
 	c := start(t, cluster.Options{Nodes: 3})
+	python := "python3"
+	if exec.Command(python, "-c", "import requests").Run() != nil {
+		python = "/usr/bin/python3" // Debian's packages are for this one
+	}
 	for _, language := range []struct {
 		name, file    string
 		run, isUsable []string
 	}{
-		{"python", "program.py", []string{"python3"}, []string{"python3", "-c", "import requests"}},
+		{"python", "program.py", []string{python}, []string{python, "-c", "import requests"}},
 		{"javascript", "program.mjs", []string{"node"}, []string{"node", "-e", "fetch"}},
 		{"java", "Holdfast.java", []string{"java"}, []string{"javac", "--version"}},
 		{"go", "program.go", []string{"go", "run"}, []string{"go", "version"}},

@@ -57,11 +57,12 @@ func certificates(t *testing.T, m *processes.Member) (authorities int, own strin
 // The certificates of all processes and their authority are replaced while clients write and read. No
 // request fails, and none needs a second attempt. The old authority is refused afterwards.
 func TestRotationUnderLoad(t *testing.T) {
-	for _, way := range []string{"files", "SIGHUP"} {
+	ways := []string{"SIGHUP"}
+	if isNightly() {
+		ways = append(ways, "files") // processes look for new files every 10 s
+	}
+	for _, way := range ways {
 		t.Run(way, func(t *testing.T) {
-			if way == "files" && os.Getenv("HOLDFAST_NIGHTLY") == "" {
-				t.Skip("processes look for new files every 10 s; make nightly waits for that")
-			}
 			c := start(t, processes.Options{Partitions: 16, Secure: true})
 			user := secureClient(t, c)
 			loading, stop := context.WithCancel(t.Context())

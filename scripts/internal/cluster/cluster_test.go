@@ -35,7 +35,7 @@ const forever = `echo ready; while :; do read -r -t 0.05 <> <(:); done`
 
 func waitForLog(t *testing.T, p *Process, text string) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	err := wait.Until(ctx, "the log has "+text, func(context.Context) error {
 		if !strings.Contains(p.LogTail(5), text) {

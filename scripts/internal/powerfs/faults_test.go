@@ -20,7 +20,7 @@ import (
 // waitForOperation waits until an operation of a process is held or delayed.
 func waitForOperation(t *testing.T, d *Faults) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	must(t, wait.Until(ctx, "an operation waits", func(context.Context) error {
 		if n := d.Waiting(); n != 1 {

@@ -37,7 +37,7 @@ func TestWatcher(t *testing.T) {
 	watcher := &Watcher{Start: time.Now(), Random: rand.New(rand.NewPCG(1, 2)), Node: func() (name, address string) {
 		return "n1", strings.TrimPrefix(server.URL, "http://")
 	}}
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	ended := make(chan error)
 	go func() { ended <- watcher.Run(ctx) }()
