@@ -49,13 +49,12 @@ shift || true
 case "$kind" in
   unit)
     # No test can see whether a sync reaches the disk. Without the wait for it, storage takes half the time.
-    # The tests need up to 2 GB.
-    in_memory=()
-    if [[ -w /dev/shm && "$(df -Pk /dev/shm | awk 'NR == 2 { print $4 }')" -gt 4000000 ]]; then
-      in_memory=(-exec "env TMPDIR=/dev/shm")
+    # The tests need up to 3 GB there, and go test runs its binaries from there.
+    if grep ' /dev/shm ' /proc/mounts 2>/dev/null | tail -1 | grep -qv noexec && [[ -w /dev/shm && "$(df -Pk /dev/shm | awk 'NR == 2 { print $4 }')" -gt 5000000 ]]; then
+      export TMPDIR=/dev/shm
     fi
     list=$(packages '.*' 'dataplane/simulation|scripts/.*')
-    go_test "${side_by_side[@]}" ${in_memory[@]+"${in_memory[@]}"} "$@" $list ./scripts/documents
+    go_test "${side_by_side[@]}" "$@" $list ./scripts/documents
     ;;
   race)
     list=$(packages '.*' "$sequential|$planting|scripts/(documents|processtest)")
