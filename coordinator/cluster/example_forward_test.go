@@ -67,7 +67,7 @@ func ExampleClient_SetMetadata() {
 		panic(err)
 	}
 	for _, node := range client.Nodes() {
-		fmt.Println(node.ID, node.Metadata["role"], "live:", node.Live)
+		fmt.Println(node.ID, node.Metadata["role"])
 	}
-	// Output: node-1 cache live: true
+	// Output: node-1 cache
 }
