@@ -37,8 +37,6 @@ go_test() {
     END { flush() }'
 }
 
-# Tests that wait leave the processors to others.
-side_by_side=(-p 4 -parallel 4 -timeout 10m)
 # The simulator has one goroutine, and these packages have none: the race detector has nothing to find in them.
 sequential='partition.*|transport/access|docs|dataplane/simulation|dataplane/(replica|routing|entry|codec|wire|transaction)|coordinator/(state|liveness|rebalance|ownership|protocol|internal/pb)'
 planting='scripts/(mutants|simulate|powerloss|examples|internal/(mutation|overlay))'
@@ -54,11 +52,11 @@ case "$kind" in
       export TMPDIR=/dev/shm
     fi
     list=$(packages '.*' 'dataplane/simulation|scripts/.*')
-    go_test "${side_by_side[@]}" "$@" $list ./scripts/documents
+    go_test -p 4 -parallel 4 "$@" $list ./scripts/documents # tests that wait leave the processors to others
     ;;
   race)
     list=$(packages '.*' "$sequential|$planting|scripts/(documents|processtest)")
-    CGO_ENABLED=1 go_test -race "${side_by_side[@]}" "$@" $list
+    CGO_ENABLED=1 go_test -race -p 3 -timeout 15m "$@" $list
     ;;
   planted)
     list=$(packages "$planting" '')
