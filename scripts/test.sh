@@ -8,7 +8,7 @@
 #   scenarios    the simulator's own tests
 #   process      the program as real processes
 #
-# More arguments go to go test. With SKIPPED=FILE, it appends the names of skipped tests to that file.
+# Except for fuzz, more arguments go to go test. SKIPPED=FILE appends the names of skipped tests to that file.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -47,7 +47,7 @@ shift || true
 case "$kind" in
   unit)
     # No test can see whether a sync reaches the disk. Without the wait for it, storage takes half the time.
-    # The tests need up to 3 GB there, and go test runs its binaries from there.
+    # Each node of a test reserves about 100 MB, and go test runs its binaries from the same directory.
     if grep ' /dev/shm ' /proc/mounts 2>/dev/null | tail -1 | grep -qv noexec && [[ -w /dev/shm && "$(df -Pk /dev/shm | awk 'NR == 2 { print $4 }')" -gt 5000000 ]]; then
       export TMPDIR=/dev/shm
     fi

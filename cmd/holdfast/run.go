@@ -91,7 +91,7 @@ func newParser(line *commandLine, out, errOut io.Writer, options ...kong.Option)
 }
 
 // onlyCommand leaves all other commands out of a parser if the arguments begin with a command. kong needs
-// 25 ms to build all of them, and 2 ms for one.
+// 25 ms to build all of them. Without the others, a whole command takes about 3 ms.
 func onlyCommand(args []string) kong.Option {
 	var others []string
 	isNamed := false
