@@ -122,6 +122,10 @@ func (c *coordinators) request(from *link, body []byte) []byte {
 	if err != nil {
 		panic(err)
 	}
+	if _, registers := m.(protocol.Register); registers && from.hasLostAddress() {
+		// Real coordinators hear the other process. Restored ones would otherwise let the two replace each other.
+		return protocol.Encode(protocol.Reply{Code: protocol.Refused, Text: "another incarnation of the node runs"})
+	}
 	live := c.live()
 	c.mu.Lock()
 	defer c.mu.Unlock()

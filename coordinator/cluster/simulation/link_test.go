@@ -38,6 +38,11 @@ func (network) DialStream(context.Context, string, byte, *certs.Store, func(*cer
 
 func (n network) Dial(_ string, o transport.Options) transport.Link {
 	l := &link{c: n.c, handler: o.Handler, toClient: make(chan []byte, 1<<12), closed: make(chan struct{}), down: make(chan struct{})}
+	l.hasLostAddress = func() bool {
+		n.w.mu.Lock()
+		defer n.w.mu.Unlock()
+		return !n.p.replaced.IsZero()
+	}
 	client, err := protocol.DecodeHandshake(o.Handshake())
 	if err == nil {
 		l.client = client.NodeIncarnation()
@@ -69,6 +74,8 @@ type link struct {
 	closed    chan struct{} // by the client
 	closing   sync.Once
 	down      chan struct{} // closed when run has ended
+
+	hasLostAddress func() bool // another process runs at the address of the client's process
 }
 
 // hold delays all messages to the client.
