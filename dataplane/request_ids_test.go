@@ -12,7 +12,11 @@ import (
 // with a sorted list.
 func TestRequestIDsMatchModel(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(20) {
+	seeds := uint64(20)
+	if testing.Short() {
+		seeds = 1
+	}
+	for seed := range seeds {
 		random := rand.New(rand.NewPCG(seed, 1))
 		r := newRequestIDs(7, partition.Incarnation{Number: 3, ID: 33})
 		var open []uint64               // sorted

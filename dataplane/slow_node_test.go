@@ -66,7 +66,7 @@ func TestNoWriteIsRefusedForASlowLearner(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newConfiguredCluster(t, 4, 2, func(c *Config) {
-			c.MemtableSize, c.LogRetention, c.LearnerMemory = 1<<20, 1<<20, 6<<20
+			c.MemtableSize, c.LogRetention, c.LearnerMemory = 256<<10, 256<<10, 1536<<10
 			c.Timings = replica.DefaultTimings()
 			c.Timings.ReadmitBackoff = time.Second
 		})
@@ -96,13 +96,13 @@ func TestNoWriteIsRefusedForASlowLearner(t *testing.T) {
 		})
 		// The learner has much to copy from the start. Otherwise it could get in sync before the first
 		// writes, and n4 would then be removed as a slow node.
-		random := make([]byte, 32<<10) // cannot be compressed
+		random := make([]byte, 8<<10) // cannot be compressed
 		_, _ = rand.Read(random)
 		value := string(random)
 		for i := range 40 {
 			put(keyOf(0, 2, i), value)
 		}
-		c.network.Throttle("n1", "n4", 100<<10)
+		c.network.Throttle("n1", "n4", 25<<10)
 		place("n4")
 		pauses := func() float64 { return c.metric("n1", "holdfast_learners_given_up_total") }
 		var writing sync.WaitGroup

@@ -185,7 +185,7 @@ ci() {
   fi
   [[ -z "$background" ]] || run_stage "rest of the stages in the background" await_background || finish 1
   if has "race detector" "$cc"; then
-    stage "race detector" scripts/test.sh race
+    stage "race detector" scripts/test.sh race -short # make test has run all cases
   fi
   stage "simulation" go run ./scripts/simulate -minutes 0.5
   stage "whole nodes" whole_nodes 1

@@ -27,7 +27,7 @@ func TestBitFlipsInPartitionFile(t *testing.T) {
 	path := partitionPath(filepath.Join(f.dir, "partitions"), 1)
 	whole := readFile(t, path)
 	flips, refused, right, corrupt, hidden := 0, 0, 0, 0, 0
-	for at := 0; at < len(whole); at += 31 {
+	for at := 0; at < len(whole); at += fullOrShort(31, 499) {
 		page := at / pageSize * pageSize
 		if allZero(whole[page : page+pageSize]) {
 			continue // an unused page

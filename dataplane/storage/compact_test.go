@@ -107,7 +107,7 @@ func TestCompactionFreesSpace(t *testing.T) {
 // file must have them all, and reads must always succeed.
 func TestFlushesDuringCompactionAreKept(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(2) {
+	for seed := range fullOrShort[uint64](2, 1) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			t.Parallel()
 			b := newBusyPartition(t, smallOptions(t.TempDir()), seed)

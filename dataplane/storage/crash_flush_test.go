@@ -51,6 +51,7 @@ func TestCrashDuringFlush(t *testing.T) {
 			t.Fatalf("%s: pages %v changed, want at least 3", name, pages)
 		}
 		images := subsets(len(pages), random)
+		images = images[:fullOrShort(len(images), 4)]
 		for _, written := range images {
 			wantContent(t, fmt.Sprintf("%s: pages %v without the meta page", name, written), mixPages(before, after, selectPages(pages, written)), states, "before")
 		}

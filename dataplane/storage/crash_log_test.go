@@ -79,7 +79,7 @@ func wantRecovered(t *testing.T, dir, what string, acked uint64) {
 // tries several sets of unsynced sectors that the disk may have written.
 func TestCrashAtEveryLogOperation(t *testing.T) {
 	t.Parallel()
-	for name, run := range map[string]struct{ batches, every int }{"each operation": {24, 1}, "each 31st operation": {300, 31}} {
+	for name, run := range map[string]struct{ batches, every int }{"a short log": {24, fullOrShort(1, 7)}, "a long log": {300, fullOrShort(31, 211)}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			crashEveryNth(t, run.batches, run.every)

@@ -87,7 +87,7 @@ func TestFailureAtEveryFlushOperation(t *testing.T) {
 	if writes < 4 {
 		t.Fatalf("a flush has %d writes, want at least 4", writes)
 	}
-	for n := 1; n <= writes; n++ {
+	for n := 1; n <= writes; n += fullOrShort(1, 4) {
 		for _, fault := range []error{syscall.ENOSPC, syscall.EIO} {
 			count := 0
 			checkFailedFlush(t, random, 100, fmt.Sprintf("write %d of %d fails: %v", n, writes, fault), func(f faultyDB) { f.failWrite(n, fault, &count) }, fault, nil)

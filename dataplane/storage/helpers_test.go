@@ -277,3 +277,12 @@ func (f *fixture) scrubber() *scrubber {
 	timer.Stop()
 	return &scrubber{engine: f.Engine, rate: 1 << 40, quit: f.flusher.quit, timer: timer}
 }
+
+// fullOrShort returns short with the flag -short, else full. Under the race detector a case takes ten times
+// as long, and a few cases run the same goroutines as all do.
+func fullOrShort[T any](full, short T) T {
+	if testing.Short() {
+		return short
+	}
+	return full
+}

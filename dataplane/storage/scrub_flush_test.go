@@ -13,7 +13,7 @@ import (
 // must report nothing.
 func TestScrubBetweenFlushes(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(4) {
+	for seed := range fullOrShort[uint64](4, 1) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			t.Parallel()
 			b := newBusyPartition(t, smallOptions(t.TempDir()), seed)
@@ -105,7 +105,7 @@ func TestScrubScanAppliesFlushOnce(t *testing.T) {
 // between all steps. This pass or the next one must find it.
 func TestScrubFindsCorruptionDuringFlushes(t *testing.T) {
 	t.Parallel()
-	for kind := range numBuckets {
+	for kind := range fullOrShort(numBuckets, 1) {
 		for _, h := range corruptions {
 			t.Run(fmt.Sprintf("%s %s", bucketNames[kind], h.what), func(t *testing.T) {
 				t.Parallel()

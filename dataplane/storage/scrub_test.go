@@ -236,7 +236,7 @@ func TestCorruptKeyIsNotAbsent(t *testing.T) {
 		t.Fatal(err)
 	}
 	failed := 0
-	for n := 0; n < len(entries); n += 7 {
+	for n := 0; n < len(entries); n += fullOrShort(7, 199) {
 		key := entries[n].Key
 		for at := bytes.Index(whole, key); at >= 0; {
 			for bit := range 8 {

@@ -208,6 +208,7 @@ func TestIdempotencyKeysAndTTLsSurviveKills(t *testing.T) {
 // headers do not disturb other clients.
 func TestMalformedAndStalledClients(t *testing.T) {
 	plainOnly(t)
+	t.Parallel()
 	c := start(t, cluster.Options{Nodes: 3})
 	check := func(t *testing.T) {
 		t.Helper()

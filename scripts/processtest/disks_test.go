@@ -114,6 +114,7 @@ func TestFullDisksServeReadsAndDeletes(t *testing.T) {
 // A quota, which the free space does not show, stops one node's writes. The others continue
 // without it. It is in sync again once it can write.
 func TestNodeThatCannotWriteLeavesReplicas(t *testing.T) {
+	t.Parallel()
 	c, disks := startOnDisks(t, cluster.Options{Nodes: 4, Partitions: 16})
 	l := startLoad(t, keys("key", 32), inTurn(c.Nodes[:3]...))
 	l.waitForWrites(t, 200)

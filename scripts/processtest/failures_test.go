@@ -59,6 +59,7 @@ func TestWritesResumeAfterNodeKill(t *testing.T) {
 
 // Guarantee 3: requests do not need the coordinators.
 func TestServiceContinuesWithoutCoordinators(t *testing.T) {
+	t.Parallel()
 	c := start(t, cluster.Options{Nodes: 3})
 	l := startLoad(t, keys("key", 16), inTurn(c.Nodes...))
 	l.waitForWrites(t, 200)

@@ -20,6 +20,7 @@ import (
 )
 
 func TestGracefulShutdownFailsNoRequest(t *testing.T) {
+	t.Parallel()
 	c := start(t, cluster.Options{Nodes: 3})
 	l := startLoad(t, keys("key", 16), inTurn(c.Nodes[1:]...))
 	l.waitForWrites(t, 200)
@@ -54,6 +55,7 @@ func restartAll(t *testing.T, c *cluster.Cluster, members []*cluster.Member, l *
 }
 
 func TestRollingRestart(t *testing.T) {
+	t.Parallel()
 	c := start(t, cluster.Options{Nodes: 4})
 	l, _ := startBalancedLoad(t, c, keys("rolling", 24), 50*time.Millisecond, 1)
 	restartAll(t, c, c.Members(), l, waitUntilReady)
@@ -61,6 +63,7 @@ func TestRollingRestart(t *testing.T) {
 
 // The load balancer takes two seconds to notice that a node shuts down.
 func TestRollingRestartBehindSlowBalancer(t *testing.T) {
+	t.Parallel()
 	c := start(t, cluster.Options{Nodes: 3, NodeFlags: []string{"--shutdown-delay", "3s"}})
 	l, _ := startBalancedLoad(t, c, keys("balanced", 12), time.Second, 2)
 	restartAll(t, c, c.Members(), l, waitUntilReady)
@@ -70,6 +73,7 @@ func TestRollingRestartBehindSlowBalancer(t *testing.T) {
 // docs/operations.md.
 func TestRollingRestartBehindHAProxy(t *testing.T) {
 	plainOnly(t)
+	t.Parallel()
 	program := os.Getenv("HOLDFAST_HAPROXY")
 	if program == "" {
 		t.Skip("HOLDFAST_HAPROXY, the path of HAProxy, is not set; make nightly sets it")
@@ -115,6 +119,7 @@ func startHAProxy(t *testing.T, program string, c *cluster.Cluster) *cluster.Mem
 
 func TestUploadFinishesDuringShutdown(t *testing.T) {
 	plainOnly(t)
+	t.Parallel()
 	c := start(t, cluster.Options{Nodes: 3})
 	n1 := c.Nodes[0]
 	const part, parts = 1 << 10, 64

@@ -58,6 +58,9 @@ func schedules() int {
 	if n, err := strconv.Atoi(os.Getenv("HOLDFAST_TEST_SCHEDULES")); err == nil {
 		return n
 	}
+	if testing.Short() {
+		return 1
+	}
 	return 3
 }
 

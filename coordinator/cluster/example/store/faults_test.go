@@ -107,6 +107,9 @@ func TestNoAcknowledgedWriteIsLost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newTestCluster(t, omittedRules{}, 4)
 		faults := []func(*testCluster){(*testCluster).restartEmpty, (*testCluster).drain, (*testCluster).cutOff, (*testCluster).leave, (*testCluster).restartWithDisk, (*testCluster).drain, (*testCluster).restartEmpty}
+		if testing.Short() {
+			faults = faults[:5] // each kind once
+		}
 		for _, violation := range w.runFaults(faults...) {
 			t.Error(violation)
 		}
