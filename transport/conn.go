@@ -44,14 +44,12 @@ type conn struct {
 
 	mu            sync.Mutex // guards the fields below
 	outputQueued  sync.Cond  // wakes the writer: there is data, or the connection ends
-	outputDrained sync.Cond  // wakes the reader: less data is queued, or the connection ends
 	queues        [priorityCount]queue
 	writing       bool   // a write is in progress
 	takenBytes    uint64 // normal-priority bytes that the writer has taken so far
 	calls         callTable
 	nextCheck     int64 // when the timer goroutine wakes next
 	writerWaiting bool  // the writer waits for data
-	readPaused    bool  // the reader waits until less data is queued
 	closing       bool  // Close was called: nothing more is queued
 	retiredAt     int64 // when another connection has replaced this one; 0: none has
 	err           error // why the connection ended; set once
@@ -70,7 +68,7 @@ func newConn(o *Options, nc, raw net.Conn, in *frameReader, identity any) *conn 
 		remote: raw.RemoteAddr().String(), started: time.Now(),
 		closed: make(chan struct{}), wake: make(chan struct{}, 1), calls: newCallTable(),
 	}
-	c.outputQueued.L, c.outputDrained.L = &c.mu, &c.mu
+	c.outputQueued.L = &c.mu
 	return c
 }
 
@@ -97,7 +95,6 @@ func (c *conn) close() {
 	}
 	c.closing = true
 	c.outputQueued.Signal()
-	c.outputDrained.Signal()
 	_ = c.raw.SetDeadline(time.Now().Add(closeGrace)) // fails only if the connection is gone already
 }
 
@@ -149,7 +146,6 @@ func (c *conn) fail(err error) {
 	if first {
 		c.err = err
 		c.outputQueued.Signal()
-		c.outputDrained.Signal()
 	}
 	c.mu.Unlock()
 	if first {
@@ -176,6 +172,9 @@ func (c *conn) readFrames() error {
 		if errors.Is(err, io.EOF) {
 			return errors.New("the peer closed the connection")
 		}
+		if err == nil {
+			err = c.checkIdle(c.now()) // the frame may have waited in the reader's buffer
+		}
 		if err != nil {
 			return err
 		}
@@ -183,8 +182,8 @@ func (c *conn) readFrames() error {
 		case messageFrame:
 			c.options.Handler.Message(c, body)
 		case requestFrame:
-			if !c.handleRequest(id, body) {
-				return ErrClosed
+			if err := c.handleRequest(id, body); err != nil {
+				return err
 			}
 		case replyFrame:
 			c.endCall(id, body, nil)
@@ -235,6 +234,19 @@ func (c *conn) Read(b []byte) (int, error) {
 		c.frameDeadline.Store(c.now() + int64(c.options.frameTimeout()))
 	}
 	n, err := c.nc.Read(b)
-	c.lastRead.Store(c.now())
+	now := c.now()
+	if err := c.checkIdle(now); err != nil {
+		return 0, err
+	}
+	c.lastRead.Store(now)
 	return n, err
+}
+
+// checkIdle returns an error if nothing was read for IdleTimeout. The reader checks that too, not only the
+// timers: after a pause of this process it may run first, and would handle what waited in the socket.
+func (c *conn) checkIdle(now int64) error {
+	if now-c.lastRead.Load() >= int64(c.options.IdleTimeout) {
+		return fmt.Errorf("%w: nothing received for %s", ErrIdle, c.options.IdleTimeout)
+	}
+	return nil
 }

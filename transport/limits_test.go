@@ -71,7 +71,7 @@ func TestQueuedRepliesAreLimited(t *testing.T) {
 			t.Fatal(err)
 		}
 		var ready []func([]byte)
-		for range asked { // wait for all requests: none is read once replies are queued
+		for range asked { // wait for all requests: they are rejected once replies are queued
 			ready = append(ready, <-replies)
 		}
 		for _, reply := range ready {

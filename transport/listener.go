@@ -21,8 +21,10 @@ type listener struct {
 	ctx     context.Context // ends with Close
 	cancel  context.CancelFunc
 	wg      sync.WaitGroup
-	limiter *connLimiter
+	// byAddress limits all connections, byPeer those with a certificate.
+	byAddress, byPeer *Limiter
 
+	atLimit    rate.Sometimes // warnings
 	withoutTLS rate.Sometimes // warnings about peers that have no certificates, or that have some
 	mu         sync.Mutex
 	unverified []net.Conn // oldest first
@@ -30,7 +32,9 @@ type listener struct {
 
 func newListener(nl net.Listener, o Options) *listener {
 	l := &listener{options: o.withDefaults(), nl: nl, withoutTLS: rate.Sometimes{First: 10, Interval: time.Minute}}
-	l.limiter = newConnLimiter(&l.options, OpenFileLimit())
+	l.atLimit.Interval = time.Minute
+	total := min(l.options.MaxConns, OpenFileLimit()/4) // the other files are for clients and data
+	l.byAddress, l.byPeer = NewLimiter(total, total), NewLimiter(2*total, l.options.MaxConnsPerPeer)
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 	l.wg.Go(l.accept)
 	return l
@@ -61,13 +65,13 @@ func (l *listener) accept() {
 		raw, err := l.nl.Accept()
 		if err == nil {
 			wait.Reset()
-			counted, ok := l.limiter.acquire(raw)
-			if !ok {
+			held := &slots{}
+			if l.acquire(held, l.byAddress, SourceNetwork(raw.RemoteAddr().String())) != nil {
 				_ = raw.Close()
 				continue
 			}
 			if l.addUnverified(raw) {
-				l.wg.Go(func() { l.serve(raw, counted) })
+				l.wg.Go(func() { l.serve(raw, held) })
 			}
 			continue
 		}
@@ -80,6 +84,43 @@ func (l *listener) accept() {
 			return
 		}
 	}
+}
+
+// acquire takes a slot of a limiter for a connection.
+func (l *listener) acquire(held *slots, limiter *Limiter, source string) error {
+	if err := limiter.Acquire(source); err != nil {
+		l.atLimit.Do(func() { l.options.Logger.Warn("too many peer connections; closing new ones", "err", err) })
+		return err
+	}
+	held.releases = append(held.releases, func() { limiter.Release(source) })
+	return nil
+}
+
+// slots are those that one connection has of the limiters.
+type slots struct {
+	once     sync.Once
+	releases []func()
+}
+
+// release returns all slots. It may be called more than once.
+func (s *slots) release() {
+	s.once.Do(func() {
+		for _, release := range s.releases {
+			release()
+		}
+	})
+}
+
+// countedConn is a connection of another protocol. It counts until it is closed.
+type countedConn struct {
+	net.Conn
+	held *slots
+}
+
+// Close implements net.Conn.
+func (c *countedConn) Close() error {
+	c.held.release()
+	return c.Conn.Close()
 }
 
 // addUnverified adds a connection whose handshake has not finished. At the limit it closes
@@ -112,11 +153,11 @@ func (l *listener) removeUnverified(raw net.Conn) {
 }
 
 // serve serves a connection, which counts until it has ended.
-func (l *listener) serve(raw net.Conn, counted *openConn) {
-	c, stream, err := l.negotiate(raw, counted)
+func (l *listener) serve(raw net.Conn, held *slots) {
+	c, stream, err := l.negotiate(raw, held)
 	l.removeUnverified(raw)
 	if stream == nil {
-		defer counted.release()
+		defer held.release()
 	}
 	switch {
 	case err != nil:
@@ -132,7 +173,7 @@ func (l *listener) serve(raw net.Conn, counted *openConn) {
 // negotiate finds out which protocol a new connection uses. For the transport protocol it
 // returns a conn. For another protocol of Options.Streams it returns a function that serves
 // the connection; that connection counts until it is closed.
-func (l *listener) negotiate(raw net.Conn, counted *openConn) (c *conn, stream func(), err error) {
+func (l *listener) negotiate(raw net.Conn, held *slots) (c *conn, stream func(), err error) {
 	if err := raw.SetDeadline(time.Now().Add(l.options.DialTimeout)); err != nil {
 		return nil, nil, err
 	}
@@ -141,8 +182,10 @@ func (l *listener) negotiate(raw net.Conn, counted *openConn) (c *conn, stream f
 		return nil, nil, err
 	}
 	peer := peerOf(secured)
-	if err := counted.setPeer(peer); err != nil {
-		return nil, nil, err
+	if peer != nil {
+		if err := l.acquire(held, l.byPeer, peer.Identity.String()); err != nil {
+			return nil, nil, err
+		}
 	}
 	if first != firstByte {
 		take := l.options.Streams[first]
@@ -158,7 +201,7 @@ func (l *listener) negotiate(raw net.Conn, counted *openConn) (c *conn, stream f
 		if secured != nil {
 			watchStream(secured) // until it is closed
 		}
-		return nil, func() { take(&countedConn{nc, counted.release}, peer) }, nil
+		return nil, func() { take(&countedConn{nc, held}, peer) }, nil
 	}
 	in := newFrameReader(nc)
 	in.unreadByte(first)

@@ -4,8 +4,10 @@ import (
 	"context"
 	"fmt"
 	"net"
+	"time"
 
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/resolver"
 )
 
 // Streams opens the byte streams that a Network runs over. TCP uses the machine's network;
@@ -44,9 +46,13 @@ func (n network) DialStream(ctx context.Context, addr string, kind byte, certifi
 	return openStream(ctx, raw, addr, kind, certificates, verify)
 }
 
+// userTimeout ends an accepted connection whose peer has vanished. Linux would repeat its data for 15 minutes.
+const userTimeout = 30 * time.Second
+
 // ListenTCP accepts plain TCP connections on addr, "host:port". Port 0 selects a free port.
 func ListenTCP(addr string) (net.Listener, error) {
-	var c net.ListenConfig
+	c := net.ListenConfig{Control: setUserTimeout}
+	c.SetMultipathTCP(false) // its sockets do not take the timeout
 	return c.Listen(context.Background(), "tcp", addr)
 }
 
@@ -55,8 +61,7 @@ type tcp struct{}
 func (tcp) Listen(addr string) (net.Listener, error) { return ListenTCP(addr) }
 
 func (tcp) Dial(ctx context.Context, addr string) (net.Conn, error) {
-	var d net.Dialer
-	return d.DialContext(ctx, "tcp", addr)
+	return resolver.Dial(ctx, "tcp", addr)
 }
 
 // openStream starts another protocol on a connection by sending its first byte.

@@ -27,7 +27,7 @@ type Options struct {
 	// same value. Default: 16 MiB.
 	MaxMessage int
 	// SendBuffer limits the bytes that wait to be written, for each priority. At the limit,
-	// Send and Call fail with ErrBacklog, and no further requests of the peer are read. An
+	// Send and Call fail with ErrBacklog, and so does the peer's Call. An
 	// empty buffer always accepts one message. Default: 32 MiB.
 	SendBuffer int
 	// RequestBuffer limits the bytes of a connection's unanswered requests. At the limit,
@@ -43,10 +43,10 @@ type Options struct {
 	// MaxUnverified limits the accepted connections whose handshake has not finished. At
 	// the limit, the oldest of them is closed. Default: 256.
 	MaxUnverified int
-	// MaxConns limits a Listener's open connections, MaxConnsPerAddress those from one
-	// address. At either limit, new connections are closed. Connections of Streams count
-	// too. Defaults: 8192 and 2048, or less if the process may open few files.
-	MaxConns, MaxConnsPerAddress int
+	// MaxConns limits a Listener's open connections, which addresses share as in a Limiter.
+	// At the limit, new connections are closed. Connections of Streams count too. Default:
+	// 8192, or a quarter of the files that the process may open.
+	MaxConns int
 	// MaxConnsPerPeer limits a Listener's open connections with the same certificate's
 	// identity. Default: 256.
 	MaxConnsPerPeer int
@@ -73,7 +73,6 @@ func (o Options) withDefaults() Options {
 	setDefault(&o.RequestBuffer, 64<<20)
 	setDefault(&o.MaxUnverified, 256)
 	setDefault(&o.MaxConns, 8192)
-	setDefault(&o.MaxConnsPerAddress, 2048)
 	setDefault(&o.MaxConnsPerPeer, 256)
 	setDefault(&o.IdleTimeout, 10*time.Second)
 	setDefault(&o.DialTimeout, 3*time.Second)

@@ -83,16 +83,19 @@ func TestMessageFitsEmptySendBuffer(t *testing.T) {
 	})
 }
 
-// A peer that sends requests but does not read the replies is not read any more.
-func TestUnreadRepliesPauseReading(t *testing.T) {
+// A peer that does not read its replies gets its requests rejected. Its messages are still read: they may be
+// the log entries of another partition.
+func TestUnreadRepliesDoNotStopMessages(t *testing.T) {
 	t.Parallel()
 	forEachNetwork(t, func(t *testing.T, p *connPair) {
 		const asked = 500
 		var handled atomic.Int64
+		var hasMessage atomic.Bool
 		p.serverSide.onRequest = func(_ Conn, _ []byte, reply func([]byte)) {
 			handled.Add(1)
 			reply(make([]byte, 100_000))
 		}
+		p.serverSide.onMessage = func(Conn, []byte) { hasMessage.Store(true) }
 		p.connect(Options{SendBuffer: 200_000}, Options{})
 		blocked := make(chan struct{})
 		release := sync.OnceFunc(func() { close(blocked) })
@@ -101,23 +104,21 @@ func TestUnreadRepliesPauseReading(t *testing.T) {
 		for range asked {
 			p.link.Call([]byte("x"), time.Minute, func(_ []byte, err error) { <-blocked; ended <- err })
 		}
-		server := p.serverSide.lastConn().(*conn)
-		eventually(t, "the server to stop reading", func() bool {
-			server.mu.Lock()
-			defer server.mu.Unlock()
-			if server.backlog() > 500_000 {
-				t.Fatalf("%d bytes are queued, want at most 500000", server.backlog())
-			}
-			return server.readPaused
-		})
-		if n := handled.Load(); n == asked {
-			t.Fatal("the server handled all requests, want it to stop")
+		if err := p.link.Send([]byte("entry")); err != nil {
+			t.Fatal(err)
 		}
+		eventually(t, "the message behind the requests", hasMessage.Load)
 		release()
+		var answered int64
 		for range asked {
-			if err := <-ended; err != nil {
+			if err := <-ended; err == nil {
+				answered++
+			} else if !errors.Is(err, ErrBacklog) {
 				t.Fatal(err)
 			}
+		}
+		if answered != handled.Load() || answered == asked {
+			t.Errorf("%d of %d requests were handled and %d answered, want that the others are rejected", handled.Load(), asked, answered)
 		}
 	})
 }

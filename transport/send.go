@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"fmt"
 	"net"
 	"runtime"
 	"sync/atomic"
@@ -96,30 +97,24 @@ func (c *conn) enqueue(priority Priority, k kind, id uint64, body []byte, shared
 	}
 }
 
-// handleRequest passes a request to the handler, or rejects it if the request buffer is
-// full. It first waits until the peer has read enough of the queued replies; meanwhile the
-// peer's next requests stay in the sockets. It returns false if the connection ended.
-func (c *conn) handleRequest(id uint64, body []byte) bool {
+// handleRequest passes a request to the handler. It rejects the request if the request buffer is full, or if
+// too many replies wait to be written. It never waits, because one-way messages follow on the same connection.
+func (c *conn) handleRequest(id uint64, body []byte) error {
 	cost := int64(requestOverhead + len(body))
 	c.mu.Lock()
-	if c.backlog() > c.options.SendBuffer {
-		c.readPaused = true
-		for c.backlog() > c.options.SendBuffer && c.err == nil {
-			c.outputDrained.Wait()
-		}
-		c.readPaused = false
-		c.lastRead.Store(c.now()) // this side did not read in the meantime
-	}
-	if c.err != nil {
-		c.mu.Unlock()
-		return false
-	}
-	if held := c.requestBytes.Load(); held > 0 && held+cost > int64(c.options.RequestBuffer) {
+	backlog, held := c.backlog(), c.requestBytes.Load()
+	isRejected := backlog > c.options.SendBuffer || held > 0 && held+cost > int64(c.options.RequestBuffer)
+	if isRejected {
 		c.enqueue(PriorityNormal, rejectedFrame, id, nil)
-		c.mu.Unlock()
-		return true
 	}
+	err := c.err
 	c.mu.Unlock()
+	switch {
+	case backlog > 3*c.options.SendBuffer+c.options.MaxMessage: // more than replies can take
+		return fmt.Errorf("%w: the peer sends requests, and does not read their rejections", ErrProtocol)
+	case err != nil, isRejected:
+		return err
+	}
 	c.requestBytes.Add(cost)
 	var replied atomic.Bool
 	c.options.Handler.Request(c, body, func(reply []byte) {
@@ -127,7 +122,7 @@ func (c *conn) handleRequest(id uint64, body []byte) bool {
 			c.queueReply(id, reply, cost)
 		}
 	})
-	return true
+	return nil
 }
 
 // queueReply queues the reply to a request. It queues up to twice SendBuffer, because the
@@ -185,9 +180,6 @@ func (c *conn) writeQueued() {
 		c.writing = false
 		for i := range c.queues {
 			c.queues[i].finishBatch()
-		}
-		if c.readPaused {
-			c.outputDrained.Signal()
 		}
 	}
 }

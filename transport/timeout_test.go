@@ -1,6 +1,8 @@
 package transport
 
 import (
+	"errors"
+	"net"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -17,8 +19,7 @@ func newSyncPair(t *testing.T) (*connPair, *memnet.Network) {
 	return p, m
 }
 
-// A peer may read a large reply for longer than IdleTimeout. Meanwhile this side reads
-// nothing from the peer, which must not count as the peer's silence.
+// A peer may read a large reply for longer than IdleTimeout.
 func TestSlowReaderIsNotIdle(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -27,21 +28,46 @@ func TestSlowReaderIsNotIdle(t *testing.T) {
 		p.connect(Options{SendBuffer: 100_000}, Options{})
 		m.Throttle("server", "client", 200_000)
 		start := time.Now()
-		ended := make(chan error, 2)
-		for range 2 { // the second is handled only after the first reply was read
-			p.link.Call([]byte("x"), time.Hour, func(_ []byte, err error) { ended <- err })
-		}
-		for range 2 {
-			if err := <-ended; err != nil {
-				t.Errorf("got %v after %v, want a reply", err, time.Since(start))
-			}
-		}
-		if took := time.Since(start); took < 60*time.Second {
-			t.Errorf("the replies took %v, want at least 60s", took)
+		ended := make(chan error, 1)
+		p.link.Call([]byte("x"), time.Hour, func(_ []byte, err error) { ended <- err })
+		if err, took := <-ended, time.Since(start); err != nil || took < 30*time.Second {
+			t.Errorf("got %v after %v, want a reply after at least 30s", err, took)
 		}
 		_ = p.link.Close()
 		_ = p.listener.Close()
 	})
+}
+
+// After a pause of the process, the reader may run before the timers. It must not handle what has waited in the
+// socket, or in its own buffer.
+func TestNothingIsHandledAfterPause(t *testing.T) {
+	t.Parallel()
+	for _, where := range []string{"socket", "buffer"} {
+		synctest.Test(t, func(t *testing.T) {
+			near, far := net.Pipe()
+			defer near.Close()
+			handled := 0
+			handler := newRecorder()
+			handler.onMessage = func(Conn, []byte) {
+				handled++
+				<-time.After(10 * time.Second) // the pause; this connection has no goroutine for its timers
+			}
+			o := Options{Handler: handler}.withDefaults()
+			c, _ := newVerifiedConn(&o, near, near, nil, newFrameReader(near), nil)
+			go func() {
+				defer far.Close()
+				frame := appendFrame(nil, messageFrame, 0, []byte("x"))
+				if where == "buffer" {
+					frame = append(frame, frame...)
+				}
+				_, _ = far.Write(frame)
+				_, _ = far.Write(frame)
+			}()
+			if err := c.readFrames(); !errors.Is(err, ErrIdle) || handled != 1 {
+				t.Errorf("a message in the %s: got %v after %d messages, want ErrIdle after the first", where, err, handled)
+			}
+		})
+	}
 }
 
 // If a peer accepts connections and closes them at once, the link backs off to one attempt

@@ -72,11 +72,8 @@ func (c *conn) checkTimers(now int64) (expired []func([]byte, error), next int64
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	expired = c.calls.expire(now)
-	if c.readPaused {
-		lastRead = now // it is this side that does not read
-	}
-	if now-lastRead >= idle {
-		return expired, 0, fmt.Errorf("%w: nothing received for %s", ErrIdle, c.options.IdleTimeout)
+	if err := c.checkIdle(now); err != nil {
+		return expired, 0, err
 	}
 	for _, due := range []int64{c.frameDeadline.Load(), c.pieceDeadline.Load()} {
 		if due != 0 && now >= due {

@@ -146,7 +146,7 @@ func (c *Conn) logRefusal(err error) error {
 	if err == nil {
 		return nil
 	}
-	c.store.metrics.refused.Inc()
+	c.store.refused.Add(1)
 	r := Refusal{Addr: c.remote, Err: err}
 	if len(c.chain) > 0 {
 		r.Identity, r.Serial = c.chain[0].Subject.String(), serialOf(c.chain[0])

@@ -18,6 +18,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/certs/certmetrics"
 )
 
 type end struct {
@@ -208,9 +209,10 @@ func TestConnectionsOfReplacedCertificateAreCounted(t *testing.T) {
 	a, _ := newAuthority(t)
 	n1, n2 := identity(certs.Node, "n1"), identity(certs.Node, "n2")
 	dir, registry, log := newDir(t, a, n1), prometheus.NewRegistry(), new(bytes.Buffer)
-	one, err := certs.Open(certs.Config{Dir: dir, Cluster: "shop", Role: certs.Node, Registerer: registry, Logger: slog.New(slog.NewTextHandler(log, nil))})
+	one, err := certs.Open(certs.Config{Dir: dir, Cluster: "shop", Role: certs.Node, Logger: slog.New(slog.NewTextHandler(log, nil))})
 	must(t, err)
 	defer one.Close()
+	registry.MustRegister(certmetrics.Collector(one))
 	two := open(t, newDir(t, a, n2), n2)
 	connection := func() *certs.Conn {
 		atServer, atClient := connect(t, one.Server, two.Client)

@@ -9,6 +9,8 @@ import (
 	"net"
 	"net/http"
 	"strings"
+
+	"github.com/holdfast-io/holdfast/transport/resolver"
 )
 
 // ServerHTTP runs the TLS handshake with a client of the HTTP interface. The client may have a
@@ -41,7 +43,7 @@ func (c *Conn) verifyHTTPClient(state tls.ConnectionState) error {
 
 // DialHTTP connects to an HTTP server with TLS. Use it as http.Transport.DialTLSContext.
 func (s *Store) DialHTTP(ctx context.Context, network, addr string) (net.Conn, error) {
-	raw, err := new(net.Dialer).DialContext(ctx, network, addr)
+	raw, err := resolver.Dial(ctx, network, addr)
 	if err != nil {
 		return nil, err
 	}

@@ -15,8 +15,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/prometheus/client_golang/prometheus"
 )
 
 const (
@@ -35,9 +33,8 @@ type Config struct {
 	Name    string // of this process in its certificate; "": any
 	// Hosts are the host names and IP addresses by which HTTP clients call this process. The
 	// certificate must have them.
-	Hosts      []string
-	Logger     *slog.Logger          // default: nothing is logged
-	Registerer prometheus.Registerer // for metrics; may be nil
+	Hosts  []string
+	Logger *slog.Logger // default: nothing is logged
 }
 
 // Revocations says which certificates are revoked. Its method must not block: it is called at each
@@ -56,7 +53,9 @@ type Store struct {
 	current     atomic.Pointer[set]
 	revocations atomic.Pointer[Revocations]
 	onRefusal   atomic.Pointer[func(Refusal) bool]
-	metrics     *storeMetrics
+
+	reloadFailed atomic.Bool
+	refused      atomic.Uint64 // handshakes
 
 	reload struct {
 		sync.Mutex
@@ -87,9 +86,6 @@ func Open(c Config) (*Store, error) {
 	}
 	s := &Store{config: c, log: c.Logger, conns: map[*Conn]struct{}{}, replaced: map[string]time.Time{}}
 	s.current.Store(first)
-	if s.metrics, err = newMetrics(s); err != nil {
-		return nil, err
-	}
 	ctx, cancel := context.WithCancel(context.Background())
 	s.cancel = cancel
 	s.ended.Go(func() { s.run(ctx) })
@@ -108,7 +104,6 @@ func load(c *Config, now time.Time) (*set, error) {
 func (s *Store) Close() {
 	s.cancel()
 	s.ended.Wait()
-	s.metrics.close()
 }
 
 func (s *Store) run(ctx context.Context) {
@@ -136,7 +131,7 @@ func (s *Store) Reload() error {
 	next, err := load(&s.config, now)
 	switch {
 	case err != nil:
-		s.metrics.reloadFailed.Set(1)
+		s.reloadFailed.Store(true)
 		if text := err.Error(); text != s.reload.failure { // files often change one after another
 			s.reload.failure = text
 			s.log.Error("new certificates refused; the old ones stay in use", "dir", s.config.Dir, "err", err)
@@ -147,7 +142,7 @@ func (s *Store) Reload() error {
 		s.log.Info("certificates reloaded", "dir", s.config.Dir, "serial", next.serial, "ends", next.ends.UTC().Format(time.RFC3339))
 	}
 	s.reload.failure = ""
-	s.metrics.reloadFailed.Set(0)
+	s.reloadFailed.Store(false)
 	return nil
 }
 

@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/certs/certmetrics"
 )
 
 // gauge returns the sum of a metric's values.
@@ -104,10 +105,11 @@ func TestBadCertificatesAreRefused(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			dir, registry, log := newDir(t, a, identity(certs.Node, "n1")), prometheus.NewRegistry(), new(bytes.Buffer)
-			config := certs.Config{Dir: dir, Cluster: "shop", Role: certs.Node, Name: "n1", Hosts: []string{"n1.example"}, Registerer: registry, Logger: slog.New(slog.NewTextHandler(log, nil))}
+			config := certs.Config{Dir: dir, Cluster: "shop", Role: certs.Node, Name: "n1", Hosts: []string{"n1.example"}, Logger: slog.New(slog.NewTextHandler(log, nil))}
 			s, err := certs.Open(config)
 			must(t, err)
 			defer s.Close()
+			registry.MustRegister(certmetrics.Collector(s))
 			before := s.Generation()
 			c.harm(t, dir)
 			for range 2 {
@@ -118,7 +120,6 @@ func TestBadCertificatesAreRefused(t *testing.T) {
 			if s.Generation() != before || gauge(t, registry, "holdfast_certificate_reload_failed") != 1 || strings.Count(log.String(), "the old ones stay in use") != 1 {
 				t.Errorf("want the old certificates, a metric and one line in the log; got %s", log)
 			}
-			config.Registerer = nil
 			if s, err := certs.Open(config); err == nil {
 				s.Close()
 				t.Error("a start with these certificates succeeds")

@@ -62,6 +62,8 @@ type Server struct {
 	Refuse func(w http.ResponseWriter, r *httpguard.Refusal)
 	// OnRefused, if set, counts a refused request. The code is that of the Refusal.
 	OnRefused func(code string)
+	// OnAuditError, if set, counts a line that the audit log has lost.
+	OnAuditError func()
 	// Certificates, if set, refuse the certificates that the access table revokes, and end their
 	// connections, also those between processes.
 	Certificates *certs.Store
@@ -123,7 +125,8 @@ func New(settings Settings, server Server) (*Authorizer, error) {
 		if err != nil {
 			return nil, fmt.Errorf("open the audit log: %w", err)
 		}
-		a.refusals.audit, a.refusals.auditFile = slog.New(slog.NewJSONHandler(f, nil)), f
+		a.refusals.auditFile = newAuditFile(f, &server)
+		a.refusals.audit = slog.New(slog.NewJSONHandler(a.refusals.auditFile, nil))
 	}
 	if server.Certificates != nil {
 		server.Certificates.SetRevocations(a)

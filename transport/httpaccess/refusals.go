@@ -6,7 +6,6 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
-	"os"
 	"slices"
 	"strings"
 	"sync"
@@ -35,7 +34,7 @@ const (
 // refusals counts refused requests and certificates by address, and summarizes them.
 type refusals struct {
 	log, audit *slog.Logger
-	auditFile  *os.File // nil if there is no audit log
+	auditFile  *auditFile // nil if there is no audit log
 
 	mu     sync.Mutex
 	closed bool
@@ -87,7 +86,7 @@ func (f *refusals) note(address string, isFailure bool, err error, attributes fu
 func (f *refusals) noteCertificate(r *certs.Refusal) (mayLog bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	_, w := f.window(transport.SourceNetwork(textAddr(r.Addr)))
+	_, w := f.window(transport.SourceNetwork(r.Addr))
 	if w == nil {
 		return true
 	}
@@ -162,7 +161,7 @@ func (a *Authorizer) addressOf(r *http.Request) string {
 		}
 		address = net.JoinHostPort(next, "0")
 	}
-	return transport.SourceNetwork(textAddr(address))
+	return transport.SourceNetwork(address)
 }
 
 func (a *Authorizer) isTrustedProxy(address string) bool {
@@ -172,9 +171,3 @@ func (a *Authorizer) isTrustedProxy(address string) bool {
 	peer, err := netip.ParseAddrPort(address)
 	return err == nil && slices.ContainsFunc(a.settings.TrustedProxies, func(p netip.Prefix) bool { return p.Contains(peer.Addr().Unmap().WithZone("")) })
 }
-
-// textAddr is an address as a net.Addr.
-type textAddr string
-
-func (textAddr) Network() string  { return "tcp" }
-func (a textAddr) String() string { return string(a) }

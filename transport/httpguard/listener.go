@@ -4,7 +4,9 @@ import (
 	"errors"
 	"log/slog"
 	"net"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -14,22 +16,26 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
-// Listener limits the connections of a net.Listener. At the limit, Accept waits until a
-// connection ends, so clients wait. One address may have as many connections as are still free,
-// and new ones beyond that are closed. So one address gets at most half of all, the next one half of
-// the rest, and a few addresses cannot keep out the others.
+// maxSpare limits the connections beyond the limit. At maxSpare, the oldest one is closed.
+const maxSpare = 128
+
+// Listener guards the connections of a net.Listener, below TLS.
+//
+// It limits them as transport.Limiter does. A connection beyond the limit is a spare one: it may send one
+// request, and Admit lets only a probe pass. It also closes all connections after a pause of the process.
 type Listener struct {
 	net.Listener
-	limit int
-	log   *slog.Logger
+	limit, maxSpare int
+	slots           *transport.Limiter
+	log             *slog.Logger
+	pauses          pauseDetector
 
 	mu     sync.Mutex
-	ended  sync.Cond // a connection ended, or the Listener was closed
-	open   int
-	from   map[string]int
+	conns  map[*limitedConn]struct{}
+	spare  []*limitedConn // oldest first
 	closed bool
 
-	waiting, refused, wrongTLS rate.Sometimes // warnings
+	refused, wrongTLS rate.Sometimes // warnings
 
 	isSecure bool // TLS runs over the connections; set before the first one
 }
@@ -37,11 +43,17 @@ type Listener struct {
 // onceAMinute limits equal warnings.
 func onceAMinute() rate.Sometimes { return rate.Sometimes{Interval: time.Minute} }
 
-// LimitListener returns l with a limit. At least half of the files that the process may open are
-// left for other uses, even if limit is higher.
-func LimitListener(l net.Listener, limit int, log *slog.Logger) *Listener {
-	out := &Listener{Listener: l, limit: min(limit, transport.OpenFileLimit()/2), log: log, from: map[string]int{}, waiting: onceAMinute(), refused: onceAMinute(), wrongTLS: onceAMinute()}
-	out.ended.L = &out.mu
+// NewListener returns l with a limit. At least half of the files that the process may open are
+// left for other uses, even if limit is higher. clock is steady, and should run while the machine sleeps.
+func NewListener(l net.Listener, limit int, clock func() time.Duration, log *slog.Logger) *Listener {
+	files := transport.OpenFileLimit()
+	spare := min(maxSpare, files/16)
+	limit = min(limit, files/2-spare)
+	out := &Listener{
+		Listener: l, limit: limit, maxSpare: spare, slots: transport.NewLimiter(limit, limit), log: log,
+		conns: map[*limitedConn]struct{}{}, refused: onceAMinute(), wrongTLS: onceAMinute(),
+	}
+	out.startTicks(clock)
 	return out
 }
 
@@ -51,62 +63,63 @@ func (l *Listener) Limit() int { return l.limit }
 // Accept implements net.Listener.
 func (l *Listener) Accept() (net.Conn, error) {
 	for {
-		l.awaitRoom()
-		c, err := l.Listener.Accept()
+		accepted, err := l.Listener.Accept()
 		if err != nil {
 			return nil, err
 		}
-		if from, ok := l.track(c); ok {
-			return &limitedConn{Conn: c, l: l, from: from}, nil
+		c := &limitedConn{Conn: accepted, l: l, from: transport.SourceNetwork(accepted.RemoteAddr().String())}
+		if l.add(c) {
+			return c, nil
 		}
-		c.Close()
+		_ = accepted.Close()
 	}
 }
 
-// awaitRoom waits while the limit is reached.
-func (l *Listener) awaitRoom() {
+// add counts a connection. It returns false if the connection may have arrived during a pause.
+func (l *Listener) add(c *limitedConn) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.open >= l.limit {
-		l.waiting.Do(func() { l.log.Warn("too many HTTP connections; new ones wait", slog.Int("limit", l.limit)) })
+	if l.closeAllIfPaused(); l.pauses.drainTicks > 0 || l.closed {
+		return false
 	}
-	for l.open >= l.limit && !l.closed {
-		l.ended.Wait()
+	l.conns[c] = struct{}{}
+	if c.isSpare = !l.acquire(c.from); c.isSpare {
+		if l.spare = append(l.spare, c); len(l.spare) > l.maxSpare {
+			_ = l.spare[0].Conn.Close() // its goroutine then calls Close
+			l.spare = l.spare[1:]
+		}
 	}
+	return true
 }
 
-// track counts a connection, or returns false if its address has too many.
-func (l *Listener) track(c net.Conn) (from string, ok bool) {
-	from = transport.SourceNetwork(c.RemoteAddr())
+// acquire takes a slot for an address, or returns false.
+func (l *Listener) acquire(from string) bool {
+	err := l.slots.Acquire(from)
+	if err != nil {
+		l.refused.Do(func() { l.log.Warn("too many HTTP connections; new ones get 429, except for probes", "err", err) })
+	}
+	return err == nil
+}
+
+// remove ends the counting of a connection. It may be called more than once.
+func (l *Listener) remove(c *limitedConn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if free := l.limit - l.open; l.from[from] >= free {
-		l.refused.Do(func() {
-			l.log.Warn("too many HTTP connections from one address; closing new ones",
-				slog.String("addr", from), slog.Int("open", l.from[from]), slog.Int("free", free))
-		})
-		return from, false
+	if _, isOpen := l.conns[c]; !isOpen {
+		return
 	}
-	l.open++
-	l.from[from]++
-	return from, true
+	delete(l.conns, c)
+	if c.isSpare {
+		l.spare = slices.DeleteFunc(l.spare, func(other *limitedConn) bool { return other == c })
+	} else {
+		l.slots.Release(c.from)
+	}
 }
 
-func (l *Listener) release(from string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.open--
-	if l.from[from]--; l.from[from] == 0 {
-		delete(l.from, from)
-	}
-	l.ended.Signal()
-}
-
-// Close implements net.Listener.
+// Close implements net.Listener. Open connections stay, and are still closed after a pause.
 func (l *Listener) Close() error {
 	l.mu.Lock()
 	l.closed = true
-	l.ended.Broadcast()
 	l.mu.Unlock()
 	return l.Listener.Close()
 }
@@ -114,16 +127,21 @@ func (l *Listener) Close() error {
 // limitedConn counts until it is closed.
 type limitedConn struct {
 	net.Conn
-	l       *Listener
-	from    string
-	once    sync.Once
-	hasData bool // the client has sent something; only the reading goroutine uses it
+	l        *Listener
+	from     string
+	isSpare  bool         // it is beyond the limit, and has no slot
+	hasData  bool         // the client has sent something; only the reading goroutine uses it
+	isStale  atomic.Bool  // the process was paused while the connection was open
+	requests atomic.Int32 // that Admit counts
 }
 
 // Read implements net.Conn. It warns if the client uses TLS and the server does not: the client sees
 // only that the response makes no sense.
 func (c *limitedConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
+	if n > 0 && c.wasPaused() {
+		return 0, &net.OpError{Op: "read", Err: net.ErrClosed} // net/http sends no response for such an error
+	}
 	if n > 0 && !c.hasData {
 		if c.hasData = true; b[0] == certs.FirstByte && !c.l.isSecure {
 			c.l.wrongTLS.Do(func() {
@@ -136,7 +154,7 @@ func (c *limitedConn) Read(b []byte) (int, error) {
 
 // Close implements net.Conn.
 func (c *limitedConn) Close() error {
-	c.once.Do(func() { c.l.release(c.from) })
+	c.l.remove(c)
 	return c.Conn.Close()
 }
 

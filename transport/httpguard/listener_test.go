@@ -1,128 +1,160 @@
 package httpguard
 
 import (
+	"bufio"
+	"io"
 	"log/slog"
 	"net"
+	"net/http"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"go.uber.org/goleak"
 
 	"github.com/holdfast-io/holdfast/transport"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
-// clients is a net.Listener whose connections come from any address.
-type clients struct {
-	dialed chan net.Conn
-	closed chan struct{}
+func steadyClock() func() time.Duration {
+	start := time.Now()
+	return func() time.Duration { return time.Since(start) }
 }
 
-type clientOf struct {
-	net.Conn
-	address string
+// testServer is an HTTP server behind a Listener. The test can pause it.
+type testServer struct {
+	t        *testing.T
+	network  *memnet.Network
+	paused   atomic.Int64 // time that has passed for the server's clock only
+	served   atomic.Int32
+	onHandle func()
 }
 
-func (c clientOf) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.ParseIP(c.address), Port: 9} }
-
-func (c clients) dial(t *testing.T, address string) {
-	client, server := net.Pipe()
-	t.Cleanup(func() { client.Close(); server.Close() })
-	c.dialed <- clientOf{server, address}
-}
-
-func (c clients) Accept() (net.Conn, error) {
-	select {
-	case conn := <-c.dialed:
-		return conn, nil
-	case <-c.closed:
-		return nil, net.ErrClosed
-	}
-}
-
-func (c clients) Close() error   { close(c.closed); return nil }
-func (c clients) Addr() net.Addr { return &net.TCPAddr{} }
-
-// accepted returns the connections that a Listener accepts, until it is closed.
-func accepted(t *testing.T, limit int) (clients, *Listener, <-chan net.Conn) {
+func newTestServer(t *testing.T, limit int) *testServer {
 	t.Helper()
-	from := clients{make(chan net.Conn, 100), make(chan struct{})}
-	l, out := LimitListener(from, limit, slog.New(slog.DiscardHandler)), make(chan net.Conn)
-	go func() {
-		defer close(out)
-		for {
-			c, err := l.Accept()
-			if err != nil {
-				return
-			}
-			out <- c
-		}
-	}()
-	return from, l, out
+	s := &testServer{t: t, network: memnet.New(), onHandle: func() {}}
+	raw, err := s.network.Host("server").Listen("server:80")
+	if err != nil {
+		t.Fatal(err)
+	}
+	steady := steadyClock()
+	l := NewListener(raw, limit, func() time.Duration { return steady() + time.Duration(s.paused.Load()) }, slog.New(slog.DiscardHandler))
+	server := &http.Server{ConnContext: ConnContext, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		Admit(w, r, func(w http.ResponseWriter, r *Refusal) { w.WriteHeader(r.Status) }, func() {
+			s.onHandle()
+			AbortIfPaused(r.Context())
+			s.served.Add(1)
+		})
+	})}
+	go server.Serve(l)
+	t.Cleanup(func() { server.Close() })
+	return s
 }
 
-// At the limit, a new connection waits until another one ends.
-func TestTotalLimitDelaysConnections(t *testing.T) {
-	t.Parallel()
-	from, l, conns := accepted(t, 2)
-	for _, address := range []string{"10.0.0.1", "10.0.0.2", "10.0.0.3"} {
-		from.dial(t, address)
+func (s *testServer) dial(from string) net.Conn {
+	s.t.Helper()
+	c, err := s.network.Host(from).Dial(s.t.Context(), "server:80")
+	if err != nil {
+		s.t.Fatal(err)
 	}
-	first, second := <-conns, <-conns
-	checkNone := func() {
-		t.Helper()
-		select {
-		case <-conns:
-			t.Fatal("accepted a third connection, want at most 2")
-		case <-time.After(20 * time.Millisecond): // without the limit, it would be accepted at once
-		}
-	}
-	checkNone()
-	first.Close()
-	first.Close() // the second call must not count
-	third := <-conns
-	from.dial(t, "10.0.0.4")
-	checkNone()
-	l.Close() // ends the waiting Accept
-	second.Close()
-	third.Close()
-	for c := range conns {
-		c.Close()
-	}
+	s.t.Cleanup(func() { c.Close() })
+	synctest.Wait()
+	return c
 }
 
-// Addresses that open all connections that they can get leave some to the next one.
+// get returns the status of a response, or 0 if there is none.
+func get(c net.Conn, path string) int {
+	_, _ = io.WriteString(c, "GET "+path+" HTTP/1.1\r\nHost: server\r\n\r\n")
+	response, err := http.ReadResponse(bufio.NewReader(c), nil)
+	if err != nil {
+		return 0
+	}
+	defer response.Body.Close()
+	return response.StatusCode
+}
+
+// An address that has its share gets 429, except for probes. Other addresses are served.
 func TestAddressesShareConnections(t *testing.T) {
 	t.Parallel()
-	from, l, conns := accepted(t, 60)
-	open := map[string]int{}
-	for _, address := range []string{"10.0.0.1", "10.0.0.2", "10.0.0.3", "2001:db8::1"} {
-		for range 60 {
-			from.dial(t, address)
-			from.dial(t, "10.0.1.1") // shows that the one before was accepted or closed
-			c := <-conns
-			for c.RemoteAddr().String() != "10.0.1.1:9" {
-				open[address]++
-				c = <-conns
+	synctest.Test(t, func(t *testing.T) {
+		s := newTestServer(t, 4)
+		first := s.dial("a")
+		s.dial("a")
+		want := func(what string, got, want int) {
+			t.Helper()
+			if got != want {
+				t.Errorf("%s: got status %d, want %d", what, got, want)
 			}
-			c.Close()
 		}
-	}
-	l.Close()
-	for range conns { //nolint:revive // until Accept has ended
-	}
-	if open["10.0.0.1"] != 30 || open["10.0.0.2"] != 15 || open["10.0.0.3"] != 8 || open["2001:db8::1"] != 4 {
-		t.Errorf("got %v, want that each address gets half of what is left", open)
-	}
+		want("a third connection", get(s.dial("a"), "/v1/kv/k"), http.StatusTooManyRequests)
+		want("another address", get(s.dial("b"), "/v1/kv/k"), http.StatusOK)
+		want("the last slot", get(s.dial("c"), "/v1/kv/k"), http.StatusOK)
+		want("beyond the total", get(s.dial("d"), "/v1/kv/k"), http.StatusTooManyRequests)
+		oldest := s.dial("a")
+		for range maxSpare {
+			s.dial("a")
+		}
+		want("the oldest spare connection", get(oldest, "/livez"), 0)
+		for _, path := range probes {
+			c := s.dial("a")
+			want(path, get(c, path), http.StatusOK)
+			want("a second request on a spare connection", get(c, path), 0)
+		}
+		first.Close()
+		synctest.Wait()
+		want("after a connection has ended", get(s.dial("d"), "/v1/kv/k"), http.StatusOK)
+	})
 }
 
 func TestHalfOfFilesIsLeft(t *testing.T) {
 	t.Parallel()
-	files := transport.OpenFileLimit()
-	for limit, want := range map[int]int{files: files / 2, 3: 3} {
-		if got := LimitListener(nil, limit, nil).Limit(); got != want {
-			t.Errorf("limit %d with %d files: got %d, want %d", limit, files, got, want)
+	synctest.Test(t, func(t *testing.T) {
+		files := transport.OpenFileLimit()
+		if l := NewListener(nil, files, steadyClock(), nil); l.Limit()+l.maxSpare != files/2 {
+			t.Errorf("got %d and %d spare connections with %d files, want half as many together", l.Limit(), l.maxSpare, files)
 		}
+	})
+}
+
+// A request is not served if it was anywhere between the client and the handler's deadline during a pause.
+func TestRequestsAreNotServedAfterPause(t *testing.T) {
+	t.Parallel()
+	pause := func(s *testServer) { s.paused.Add(int64(maxPause)) }
+	for name, request := range map[string]func(*testServer) int{
+		"in a socket":               func(s *testServer) int { c := s.dial("a"); pause(s); return get(c, "/") },
+		"in the queue of listening": func(s *testServer) int { pause(s); return get(s.dial("a"), "/") },
+		"in a handler":              func(s *testServer) int { s.onHandle = func() { pause(s) }; return get(s.dial("a"), "/") },
+		"in a socket that is read late": func(s *testServer) int {
+			c := s.dial("a")
+			pause(s)
+			<-time.After(time.Minute)
+			return get(c, "/")
+		},
+		"in the queue during a second, short pause": func(s *testServer) int {
+			pause(s)
+			s.dial("a")
+			s.paused.Add(int64(maxPause / 2))
+			return get(s.dial("a"), "/")
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				s := newTestServer(t, 10)
+				if status := request(s); status != 0 || s.served.Load() > 0 {
+					t.Errorf("got status %d, and %d requests were served, want none", status, s.served.Load())
+				}
+				s.onHandle = func() {}
+				<-time.After(2 * time.Second)
+				c := s.dial("a")
+				s.paused.Add(int64(maxPause - time.Second))
+				if status := get(c, "/"); status != http.StatusOK {
+					t.Errorf("a new request after a short pause: got status %d, want 200", status)
+				}
+			})
+		})
 	}
 }

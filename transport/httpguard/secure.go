@@ -179,17 +179,29 @@ func (c *clientConn) SyscallConn() (syscall.RawConn, error) {
 	return nil, errors.ErrUnsupported
 }
 
-type connKey struct{}
+type (
+	connKey    struct{} // of a *clientConn
+	limitedKey struct{} // of a *limitedConn
+)
 
-// ConnContext adds a TLS connection to the context of its requests, for Client and CheckCertificate. Use
-// it as http.Server.ConnContext.
+// ConnContext adds a connection of Secure to the context of its requests. All functions of this package that
+// judge a request by its connection need it. Use it as http.Server.ConnContext.
 func ConnContext(ctx context.Context, c net.Conn) context.Context {
 	if secured, ok := c.(*tls.Conn); ok {
-		if c, ok := secured.NetConn().(*clientConn); ok {
-			return context.WithValue(ctx, connKey{}, c)
+		if client, ok := secured.NetConn().(*clientConn); ok {
+			ctx, c = context.WithValue(ctx, connKey{}, client), client.Conn
 		}
 	}
+	if limited, ok := c.(*limitedConn); ok {
+		return context.WithValue(ctx, limitedKey{}, limited)
+	}
 	return ctx
+}
+
+// connOf returns the connection of a request's context, or nil if no Listener has accepted it.
+func connOf(ctx context.Context) *limitedConn {
+	c, _ := ctx.Value(limitedKey{}).(*limitedConn)
+	return c
 }
 
 // Client returns who a request comes from, as the certificate of the connection proves it. It returns

@@ -12,6 +12,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/transport/certs"
 	"github.com/holdfast-io/holdfast/transport/certs/authority"
+	"github.com/holdfast-io/holdfast/transport/certs/certmetrics"
 	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
 
@@ -36,9 +37,10 @@ func TestConnectionsWithOldCertificateEnd(t *testing.T) {
 			return err
 		}
 		must(replace())
-		store, err := certs.Open(certs.Config{Dir: dir, Cluster: "shop", Role: certs.Node, Registerer: registry})
+		store, err := certs.Open(certs.Config{Dir: dir, Cluster: "shop", Role: certs.Node})
 		must(err)
 		defer store.Close()
+		registry.MustRegister(certmetrics.Collector(store))
 		server := http.Server{ConnContext: ConnContext, ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if refusal := CheckCertificate(w, r); refusal != nil {
 				t.Errorf("got %v, want no refusal", refusal)
@@ -46,7 +48,7 @@ func TestConnectionsWithOldCertificateEnd(t *testing.T) {
 		})}
 		raw, err := memhttp.Listen("")
 		must(err)
-		l := Secure(LimitListener(raw, 10, slog.New(slog.DiscardHandler)), SecureOptions{Certificates: store, Timeout: time.Minute, Logger: slog.New(slog.DiscardHandler)})
+		l := Secure(NewListener(raw, 10, steadyClock(), slog.New(slog.DiscardHandler)), SecureOptions{Certificates: store, Timeout: time.Minute, Logger: slog.New(slog.DiscardHandler)})
 		ended := make(chan error, 1)
 		go func() { ended <- server.Serve(l) }()
 		defer func() { server.Close(); <-ended }()

@@ -3,6 +3,7 @@ package transport
 import (
 	"errors"
 	"net"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -17,7 +18,7 @@ func TestConnectionLimits(t *testing.T) {
 	m := memnet.New()
 	streams := make(chan net.Conn, 10)
 	l, err := New(m.Host("server")).Listen("server:0", Options{
-		MaxConns: 3, MaxConnsPerAddress: 2, Streams: map[byte]func(net.Conn, *certs.Peer){'R': func(nc net.Conn, _ *certs.Peer) { streams <- nc }},
+		MaxConns: 3, Streams: map[byte]func(net.Conn, *certs.Peer){'R': func(nc net.Conn, _ *certs.Peer) { streams <- nc }},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -61,14 +62,24 @@ func TestConnectionLimits(t *testing.T) {
 	}
 }
 
-// If the process may open few files, peers leave most of them for clients and data.
-func TestConnectionLimitsWithFewFiles(t *testing.T) {
+// Sources that take all slots that they can get leave some to the next one.
+func TestSourcesShareSlots(t *testing.T) {
 	t.Parallel()
-	o := Options{}.withDefaults()
-	for files, want := range map[int][2]int{1 << 20: {8192, 2048}, 256: {64, 32}} {
-		if c := newConnLimiter(&o, files); c.maxTotal != want[0] || c.maxPerSource != want[1] {
-			t.Errorf("%d files: got limits %d and %d, want %v", files, c.maxTotal, c.maxPerSource, want)
+	l := NewLimiter(100, 30)
+	take := func(source string) (n int) {
+		for l.Acquire(source) == nil {
+			n++
 		}
+		return n
+	}
+	if got, want := []int{take("a"), take("b"), take("c"), take("d")}, []int{30, 30, 20, 10}; !slices.Equal(got, want) {
+		t.Errorf("got %v slots, want %v", got, want)
+	}
+	for range 30 {
+		l.Release("a")
+	}
+	if got := take("a"); got != 20 {
+		t.Errorf("got %d slots after their release, want half of the 40 free ones", got)
 	}
 }
 
@@ -78,11 +89,7 @@ func TestSourceNetwork(t *testing.T) {
 		"10.0.0.1:80": "10.0.0.1", "[::ffff:10.0.0.1]:80": "10.0.0.1",
 		"[2001:db8::1]:80": "2001:db8::/64", "[2001:db8::2:1%eth0]:80": "2001:db8::/64",
 	} {
-		at, err := net.ResolveTCPAddr("tcp", addr)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if got := SourceNetwork(at); got != want {
+		if got := SourceNetwork(addr); got != want {
 			t.Errorf("SourceNetwork(%s) = %s, want %s", addr, got, want)
 		}
 	}

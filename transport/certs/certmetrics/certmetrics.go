@@ -1,0 +1,50 @@
+// Package certmetrics has the Prometheus metrics of a process's certificates. It is not part of package
+// certs, because programs with the Go client import that one, and should not get Prometheus with it.
+package certmetrics
+
+import (
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/holdfast-io/holdfast/transport/certs"
+)
+
+var (
+	reloadFailed = prometheus.NewDesc("holdfast_certificate_reload_failed",
+		"1 if the certificates on disk are not valid, so that older ones are in use.", nil, nil)
+	refused = prometheus.NewDesc("holdfast_certificate_refused_total",
+		"TLS handshakes that this process refused because of the other side's certificate.", nil, nil)
+	expiry = prometheus.NewDesc("holdfast_certificate_expiry_seconds",
+		"Time until a certificate in use ends; negative if it has ended.", []string{"file", "serial"}, nil)
+	connections = prometheus.NewDesc("holdfast_certificate_connections",
+		"Open TLS connections, by the certificate of this process that they use.", []string{"serial"}, nil)
+)
+
+// Collector returns the metrics of a Store.
+func Collector(s *certs.Store) prometheus.Collector { return collector{s} }
+
+type collector struct{ store *certs.Store }
+
+// Describe implements prometheus.Collector.
+func (collector) Describe(out chan<- *prometheus.Desc) {
+	for _, d := range []*prometheus.Desc{reloadFailed, refused, expiry, connections} {
+		out <- d
+	}
+}
+
+// Collect implements prometheus.Collector.
+func (c collector) Collect(out chan<- prometheus.Metric) {
+	stats, failed := c.store.Stats(), 0.0
+	if stats.ReloadFailed {
+		failed = 1
+	}
+	out <- prometheus.MustNewConstMetric(reloadFailed, prometheus.GaugeValue, failed)
+	out <- prometheus.MustNewConstMetric(refused, prometheus.CounterValue, float64(stats.Refused))
+	for certificate, ends := range stats.Ends {
+		out <- prometheus.MustNewConstMetric(expiry, prometheus.GaugeValue, time.Until(ends).Seconds(), certificate.File, certificate.Serial)
+	}
+	for serial, n := range stats.Connections {
+		out <- prometheus.MustNewConstMetric(connections, prometheus.GaugeValue, float64(n), serial)
+	}
+}

@@ -1,0 +1,43 @@
+package httpaccess
+
+import (
+	"io"
+	"log/slog"
+	"time"
+
+	"golang.org/x/time/rate"
+)
+
+// auditFile is the file of the audit log. slog ignores errors of its writer, so auditFile reports them. slog
+// calls Write with one line at a time, and never concurrently.
+type auditFile struct {
+	io.WriteCloser
+	log     *slog.Logger
+	onError func() // may be nil
+	errors  rate.Sometimes
+	isTorn  bool // the file ends in the middle of a line
+}
+
+func newAuditFile(f io.WriteCloser, server *Server) *auditFile {
+	return &auditFile{WriteCloser: f, log: server.Logger, onError: server.OnAuditError, errors: rate.Sometimes{Interval: time.Minute}}
+}
+
+// Write implements io.Writer.
+func (f *auditFile) Write(line []byte) (int, error) {
+	text := line
+	if f.isTorn {
+		text = append([]byte{'\n'}, line...)
+	}
+	n, err := f.WriteCloser.Write(text)
+	if n > 0 {
+		f.isTorn = text[n-1] != '\n'
+	}
+	if err == nil {
+		return len(line), nil
+	}
+	f.errors.Do(func() { f.log.Error("writing the audit log failed; lines are lost until it works again", "err", err) })
+	if f.onError != nil {
+		f.onError()
+	}
+	return 0, err
+}

@@ -1,0 +1,42 @@
+package httpaccess
+
+import (
+	"bytes"
+	"log/slog"
+	"strings"
+	"syscall"
+	"testing"
+)
+
+// smallDisk is a file with room for some bytes.
+type smallDisk struct {
+	bytes.Buffer
+	room int
+}
+
+func (d *smallDisk) Write(b []byte) (int, error) {
+	n, _ := d.Buffer.Write(b[:min(len(b), d.room)])
+	if d.room -= n; n < len(b) {
+		return n, syscall.ENOSPC
+	}
+	return n, nil
+}
+
+func (*smallDisk) Close() error { return nil }
+
+func TestAuditLogOnFullDisk(t *testing.T) {
+	t.Parallel()
+	var logged bytes.Buffer
+	disk, lost := &smallDisk{room: 10}, 0
+	audit := slog.New(slog.NewJSONHandler(newAuditFile(disk, &Server{Logger: slog.New(slog.NewTextHandler(&logged, nil)), OnAuditError: func() { lost++ }}), nil))
+	audit.Info("torn")
+	audit.Info("lost")
+	disk.room = 1000
+	audit.Info("whole")
+	if lost != 2 || strings.Count(logged.String(), "level=ERROR") != 1 || !strings.Contains(logged.String(), "no space left") {
+		t.Errorf("got %d lost lines and the log %q, want 2 and one error", lost, logged.String())
+	}
+	if lines := strings.Split(disk.String(), "\n"); len(lines) != 3 || !strings.HasPrefix(lines[1], `{"time"`) {
+		t.Errorf("got %q, want the whole line on a line of its own", lines)
+	}
+}

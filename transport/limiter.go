@@ -1,0 +1,65 @@
+package transport
+
+import (
+	"fmt"
+	"net"
+	"net/netip"
+	"sync"
+)
+
+// Limiter shares a number of slots, such as connections, among sources. A source may have as many slots as
+// are still free. So one source gets at most half of all, the next one half of the rest, and a few sources
+// cannot keep out the others. A Limiter is safe for concurrent use.
+type Limiter struct {
+	total, perSource int
+
+	mu   sync.Mutex
+	used int
+	of   map[string]int // slots in use, by source
+}
+
+// NewLimiter returns a Limiter with total slots. No source gets more than perSource.
+func NewLimiter(total, perSource int) *Limiter {
+	return &Limiter{total: total, perSource: perSource, of: map[string]int{}}
+}
+
+// Acquire takes a slot for a source. The error says which limit is reached.
+func (l *Limiter) Acquire(source string) error {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if has, free := l.of[source], l.total-l.used; has >= min(free, l.perSource) {
+		return fmt.Errorf("%s has %d, and %d of %d are free", source, has, free, l.total)
+	}
+	l.used++
+	l.of[source]++
+	return nil
+}
+
+// Release returns a slot that Acquire took.
+func (l *Limiter) Release(source string) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.used--
+	if l.of[source]--; l.of[source] == 0 {
+		delete(l.of, source)
+	}
+}
+
+// SourceNetwork returns the source that a connection from the address, "host:port", counts for. All
+// addresses of an IPv6 /64 network are one source, because one customer usually has the
+// whole network. An address that is not an IP address counts by its host name.
+func SourceNetwork(addr string) string {
+	host, _, err := net.SplitHostPort(addr)
+	if err != nil {
+		return addr
+	}
+	ip, err := netip.ParseAddr(host)
+	if err != nil {
+		return host
+	}
+	ip = ip.Unmap().WithZone("")
+	if network, err := ip.Prefix(64); ip.Is6() && err == nil {
+		return network.String()
+	}
+	return ip.String()
+}

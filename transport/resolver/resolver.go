@@ -1,0 +1,128 @@
+// Package resolver dials host names, and remembers their last addresses. So processes that have reached
+// each other once do so again while the name server is silent. Every connection of the servers and of the
+// Go client is dialed here. Addresses are remembered in memory only.
+package resolver
+
+import (
+	"cmp"
+	"context"
+	"net"
+	"net/netip"
+	"sync"
+	"time"
+)
+
+const (
+	// patience is how long a dial waits for the name server if the name has known addresses. It is
+	// shorter than the timeout of an election.
+	patience = 100 * time.Millisecond
+	// lookupTimeout limits a lookup. It goes on after the dial, so that a slow name server is heard too.
+	lookupTimeout = 10 * time.Second
+	// maxNames limits the remembered names. Beyond it, a random one is forgotten.
+	maxNames = 4096
+)
+
+// resolver dials host names. It is safe for concurrent use.
+type resolver struct {
+	lookUp func(ctx context.Context, network, host string) ([]netip.Addr, error)
+
+	mu    sync.Mutex
+	names map[string]*name
+}
+
+// name is what is known of a host name. resolver.mu guards it.
+type name struct {
+	addrs     []netip.Addr  // of the last successful lookup
+	err       error         // of the last lookup
+	done      chan struct{} // closed when the lookup under way ends; nil: there is none
+	startedAt time.Time     // of the lookup under way
+}
+
+// system is shared by the whole process: one connection to a host teaches all others its address.
+var system = &resolver{lookUp: net.DefaultResolver.LookupNetIP, names: map[string]*name{}}
+
+// Dial connects to "host:port" like net.Dialer.DialContext. If the host's name does not resolve within
+// 100 ms, Dial uses the addresses that the name had last. Errors are of type *net.OpError.
+func Dial(ctx context.Context, network, address string) (net.Conn, error) {
+	return system.dial(ctx, network, address)
+}
+
+func (r *resolver) dial(ctx context.Context, network, address string) (net.Conn, error) {
+	var d net.Dialer
+	host, port, err := net.SplitHostPort(address)
+	if _, notIP := netip.ParseAddr(host); err != nil || notIP == nil || host == "" {
+		return d.DialContext(ctx, network, address)
+	}
+	addrs, err := r.resolve(ctx, host)
+	if err != nil {
+		return nil, &net.OpError{Op: "dial", Net: network, Err: err}
+	}
+	var first error
+	for i, addr := range addrs {
+		if deadline, ok := ctx.Deadline(); ok { // an address that does not answer leaves time for the others
+			d.Timeout = time.Until(deadline) / time.Duration(len(addrs)-i)
+		}
+		conn, err := d.DialContext(ctx, network, net.JoinHostPort(addr.Unmap().String(), port))
+		if err == nil {
+			return conn, nil
+		}
+		first = cmp.Or(first, err)
+	}
+	return nil, first
+}
+
+// resolve returns the host's present addresses, or else its last ones.
+func (r *resolver) resolve(ctx context.Context, host string) ([]netip.Addr, error) {
+	r.mu.Lock()
+	n := r.startLookup(ctx, host)
+	done := n.done
+	var impatient <-chan time.Time
+	if n.addrs != nil {
+		impatient = time.After(patience - time.Since(n.startedAt))
+	}
+	r.mu.Unlock()
+	select {
+	case <-done:
+	case <-impatient:
+	case <-ctx.Done():
+		return nil, &net.DNSError{Name: host, Err: "the name server has not answered: " + ctx.Err().Error(), UnwrapErr: ctx.Err(), IsTimeout: true}
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if n.addrs == nil {
+		return nil, n.err
+	}
+	return n.addrs, nil
+}
+
+// startLookup starts a lookup of the host unless one is under way. The caller holds mu.
+func (r *resolver) startLookup(ctx context.Context, host string) *name {
+	n := r.names[host]
+	if n == nil {
+		for other := range r.names {
+			if len(r.names) < maxNames {
+				break
+			}
+			delete(r.names, other)
+		}
+		n = &name{}
+		r.names[host] = n
+	}
+	if n.done != nil {
+		return n
+	}
+	n.done, n.startedAt = make(chan struct{}), time.Now()
+	go func() {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), lookupTimeout)
+		defer cancel()
+		addrs, err := r.lookUp(ctx, "ip", host)
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		if n.err = err; err == nil {
+			n.addrs = addrs
+		}
+		close(n.done)
+		n.done = nil
+	}()
+	return n
+}

@@ -1,0 +1,89 @@
+package resolver
+
+import (
+	"context"
+	"errors"
+	"net"
+	"net/netip"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.uber.org/goleak"
+)
+
+func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+
+// nameServer answers after a delay with an address, or with an error if it has none.
+type nameServer struct {
+	delay time.Duration
+	addr  string
+}
+
+var errNoSuchHost = &net.DNSError{Err: "no such host", IsNotFound: true}
+
+func (s nameServer) lookUp(ctx context.Context, _, _ string) ([]netip.Addr, error) {
+	select {
+	case <-time.After(s.delay):
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	}
+	if s.addr == "" {
+		return nil, errNoSuchHost
+	}
+	return []netip.Addr{netip.MustParseAddr(s.addr)}, nil
+}
+
+func TestLastAddressIsRemembered(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		r := &resolver{names: map[string]*name{}}
+		for _, step := range []struct {
+			what   string
+			server nameServer
+			want   string
+			err    error
+			took   time.Duration
+		}{
+			{"an unknown name", nameServer{}, "", errNoSuchHost, 0},
+			{"silence about an unknown name", nameServer{delay: time.Hour}, "", context.DeadlineExceeded, 3 * time.Second},
+			{"a slow first answer", nameServer{2 * time.Second, "10.0.0.1"}, "10.0.0.1", nil, 2 * time.Second},
+			{"silence", nameServer{delay: time.Hour}, "10.0.0.1", nil, patience},
+			{"an error", nameServer{}, "10.0.0.1", nil, 0},
+			{"a new address", nameServer{addr: "10.0.0.2"}, "10.0.0.2", nil, 0},
+			{"a new address that comes late", nameServer{5 * time.Second, "10.0.0.3"}, "10.0.0.2", nil, patience},
+			{"silence after the late answer", nameServer{delay: time.Hour}, "10.0.0.3", nil, patience},
+		} {
+			r.lookUp = step.server.lookUp
+			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+			start := time.Now()
+			addrs, err := r.resolve(ctx, "c1.example")
+			cancel()
+			isWanted := slices.ContainsFunc(addrs, func(a netip.Addr) bool { return a.String() == step.want })
+			if took := time.Since(start); !errors.Is(err, step.err) || isWanted != (step.err == nil) || took != step.took {
+				t.Errorf("%s: got %v, %v after %v, want %q, %v after %v", step.what, addrs, err, took, step.want, step.err, step.took)
+			}
+			<-time.After(lookupTimeout)
+			synctest.Wait()
+		}
+	})
+}
+
+func TestEachAddressIsTried(t *testing.T) {
+	t.Parallel()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	_, port, _ := net.SplitHostPort(l.Addr().String())
+	r := &resolver{names: map[string]*name{}, lookUp: func(context.Context, string, string) ([]netip.Addr, error) {
+		return []netip.Addr{netip.IPv6Loopback(), netip.MustParseAddr("::ffff:127.0.0.1")}, nil
+	}}
+	conn, err := r.dial(t.Context(), "tcp", net.JoinHostPort("n1.example", port))
+	if err != nil {
+		t.Fatal(err)
+	}
+	conn.Close()
+}
