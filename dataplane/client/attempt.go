@@ -27,6 +27,9 @@ type attempt struct {
 func (c *Client) tryOnce(ctx context.Context, at *attempt) (*response, *Error) {
 	op := at.op
 	a, err := c.send(ctx, at)
+	if !errors.Is(ctx.Err(), context.Canceled) {
+		c.servers.observe(at.server, err == nil && !a.fromIntermediary)
+	}
 	if err != nil {
 		e := &Error{Operation: op.name, Key: op.key, Cause: err, Kind: op.kindWithoutResponse(), retryable: true}
 		if errors.Is(err, errNotSent) {

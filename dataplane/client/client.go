@@ -7,6 +7,7 @@
 // client never reports a result that no node has confirmed.
 //
 // Watch, WatchKey and Wait follow changes, and Mirror keeps a local copy of keys up to date.
+// Package lock has locks and leader elections.
 //
 // Keys are strings of any bytes. Values that the client returns belong to the caller, except
 // those of a View, which all readers share. A value that the caller passes must not change
@@ -21,21 +22,18 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
-	"sync/atomic"
 	"time"
 )
 
 // Client is a connection pool to a cluster. It is safe for concurrent use.
 type Client struct {
-	servers    []string // base URLs
-	roundRobin bool
-	failFast   bool
-	timeout    time.Duration
-	header     http.Header // of every request
-	http       connections
-	watches    watchLimit
-	nextServer atomic.Uint32
-	router     *directRouter // nil with ServerSide
+	servers  *serverList
+	failFast bool
+	timeout  time.Duration
+	header   http.Header // of every request
+	http     connections
+	watches  watchLimit
+	router   *directRouter // nil with ServerSide
 }
 
 // New returns a client. It does not connect yet. The error lists everything that is wrong
@@ -45,11 +43,11 @@ func New(c Config) (*Client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("client: %w", err)
 	}
-	out := &Client{servers: c.Servers, roundRobin: c.RoundRobin, failFast: c.FailFast, timeout: c.Timeout, header: c.Header}
+	out := &Client{servers: newServerList(c.Servers, c.RoundRobin), failFast: c.FailFast, timeout: c.Timeout, header: c.Header}
 	out.watches.limit = int64(c.MaxWatches)
 	out.http = connections{transport: c.Transport, certificates: c.Certificates, token: c.Token, tls: c.TLS, maxIdle: c.MaxIdleConnsPerServer}
 	if c.Routing == Direct {
-		scheme, _, _ := strings.Cut(out.servers[0], "://")
+		scheme, _, _ := strings.Cut(c.Servers[0], "://")
 		out.router = newDirectRouter(out, scheme)
 	}
 	return out, nil

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/resolver"
 )
 
 // DefaultTimeout is the default of Config.Timeout.
@@ -31,7 +32,8 @@ const (
 type Config struct {
 	// Servers are the addresses of nodes: HOST:PORT, http://HOST:PORT or https://HOST:PORT.
 	// HOST:PORT means https if Certificates is set, and http otherwise. The client starts with
-	// the first one and tries the others if it fails.
+	// the first one and tries the others if it fails. After a server has not answered, operations
+	// start with the others for 5 s.
 	Servers []string
 	// Certificates check the certificates of the servers, and identify this program to them:
 	// see certs.Open. The client follows their changes. The caller closes them after the
@@ -143,9 +145,11 @@ func headerFault(name string, values []string) string {
 }
 
 // dialTCP opens connections. The tests of this package replace it.
-var dialTCP = (&net.Dialer{Timeout: dialTimeout}).DialContext
+var dialTCP = resolver.Dial
 
 func dial(ctx context.Context, network, address string) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	defer cancel()
 	conn, err := dialTCP(ctx, network, address)
 	if err == nil {
 		limitSendBuffer(conn)

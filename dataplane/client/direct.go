@@ -3,7 +3,6 @@ package client
 import (
 	"context"
 	"net/http"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -153,22 +152,4 @@ func (d *directRouter) fetch(ctx context.Context) (*routingTable, error) {
 		return nil, err
 	}
 	return newRoutingTable(d.scheme, partitions, nodes), nil
-}
-
-// serverOrder returns the servers in the order in which an operation tries them. target is
-// the first one if the map has chosen it, and "" otherwise.
-func (c *Client) serverOrder(ctx context.Context, op *operation) (servers []string, target string) {
-	start := 0
-	if c.roundRobin {
-		start = int(c.nextServer.Add(1) % uint32(len(c.servers)))
-	}
-	servers = slices.Concat(c.servers[start:], c.servers[:start])
-	if c.router == nil || !op.hasTimeout() || op.key == "" {
-		return servers, ""
-	}
-	if target = c.router.serverFor(ctx, op.key, op.write); target == "" {
-		return servers, ""
-	}
-	servers = slices.DeleteFunc(servers, func(s string) bool { return s == target })
-	return append([]string{target}, servers...), target
 }

@@ -26,6 +26,14 @@ var (
 	ErrOutcomeUnknown = errors.New("outcome unknown")
 )
 
+// An error may also wrap one of these, which say why a request was refused. A repetition does not help.
+var (
+	// ErrPermissionDenied means that the caller has no valid token or certificate, or lacks a right.
+	ErrPermissionDenied = errors.New("permission denied")
+	// ErrInvalid means that the request itself is wrong, such as a value that is too large.
+	ErrInvalid = errors.New("invalid request")
+)
+
 // Error is the type of all errors that operations return. It wraps Kind and Cause. If the
 // caller's context ended the operation, it also wraps the context's error.
 type Error struct {
@@ -38,11 +46,17 @@ type Error struct {
 	ETag       string        // with ErrPreconditionFailed and ErrNotModified: of the current value, if there is one
 	Kind       error         // one of the errors above, such as ErrNotFound
 	Cause      error         // why there is no response, or the error of an earlier attempt; may be nil
+	Info       ResponseInfo  // with ErrNotFound and ErrNotModified: of the response
 
 	retryable        bool
+	refusal          error // ErrPermissionDenied, ErrInvalid or nil
 	fromIntermediary bool  // the response did not come from a Holdfast server
 	stopReason       error // why there was no retry; nil if none was needed
 }
+
+// Retryable reports whether the same operation may succeed later, without a change. The client has already
+// repeated it until its deadline. Repeat a write of unknown outcome only with its IdempotencyKey.
+func (e *Error) Retryable() bool { return e.retryable }
 
 // withStopReason returns a copy of the error with the reason for not retrying.
 func (e *Error) withStopReason(err error) *Error {
@@ -85,10 +99,10 @@ func (e *Error) describe() string {
 	return text
 }
 
-// Unwrap returns Kind, Cause and the context's error, if they are set.
+// Unwrap returns Kind, the reason of a refusal, Cause and the context's error, if they are set.
 func (e *Error) Unwrap() []error {
 	out := []error{e.Kind}
-	for _, err := range []error{e.Cause, e.stopReason} {
+	for _, err := range []error{e.refusal, e.Cause, e.stopReason} {
 		if err != nil {
 			out = append(out, err)
 		}

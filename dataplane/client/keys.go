@@ -33,24 +33,20 @@ type DeleteResult struct {
 }
 
 // Get returns the key's value. If the key has none, the error wraps ErrNotFound. With IfNoneMatch, it may
-// wrap ErrNotModified. In both cases only Info of the returned Value is set. After any other error the
-// Value is nil.
+// wrap ErrNotModified. After any error the Value is nil.
 func (c *Client) Get(ctx context.Context, key string, options ...Option) (*Value, error) {
 	return newValue(c.do(ctx, newOperation("get", http.MethodGet, key, nil, options)))
 }
 
 // newValue returns the result of a read.
 func newValue(resp *response, err error) (*Value, error) {
-	if resp == nil {
+	if err != nil {
 		return nil, err
 	}
-	value := &Value{Info: resp.info}
-	if err == nil {
-		value.Data, value.ETag = resp.body, resp.header.Get("ETag")
-		value.ContentType, value.ContentEncoding = resp.header.Get("Content-Type"), resp.header.Get("Content-Encoding")
-		value.ExpiresIn = resp.expiresIn()
-	}
-	return value, err
+	return &Value{
+		Data: resp.body, ETag: resp.header.Get("ETag"), ExpiresIn: resp.expiresIn(), Info: resp.info,
+		ContentType: resp.header.Get("Content-Type"), ContentEncoding: resp.header.Get("Content-Encoding"),
+	}, nil
 }
 
 // Put sets the key to the value. The key has 1 to 1024 bytes, the value at most 8 MiB. The value must not

@@ -58,7 +58,11 @@ func (c *Client) List(ctx context.Context, prefix string, options ...Option) ite
 				yield(Item{}, err)
 				return
 			}
+			arrivedAt := time.Now()
 			for _, i := range page.merged() {
+				if i.HasTTL { // the program may be slow
+					i.ExpiresIn = max(0, i.ExpiresIn-elapsed(arrivedAt).Truncate(time.Millisecond))
+				}
 				if !yield(i, nil) {
 					return
 				}
@@ -78,7 +82,7 @@ func (c *Client) List(ctx context.Context, prefix string, options ...Option) ite
 // was lost.
 func (c *Client) DeletePrefix(ctx context.Context, prefix string, options ...Option) (deleted int, err error) {
 	if prefix == "" {
-		return 0, &Error{Operation: "delete", Kind: ErrNotApplied, Detail: "the prefix is empty; that would delete all keys"}
+		return 0, &Error{Operation: "delete", Kind: ErrNotApplied, Detail: "the prefix is empty; that would delete all keys", refusal: ErrInvalid}
 	}
 	op := newListOperation("delete", http.MethodDelete, prefix, options)
 	for {

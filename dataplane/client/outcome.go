@@ -39,7 +39,7 @@ func (op *operation) classify(a *response) *Error {
 	switch {
 	case a.status == http.StatusNotModified && isConditionalRead && a.info.Node != "" && e.ETag != "":
 		e.Kind, e.retryable = ErrNotModified, false
-	case e.Code == "":
+	case e.Code == "" && a.status != http.StatusTooManyRequests: // over HTTP/2, a 429 may have no body
 		e.Detail = a.describe()
 	default:
 		op.classifyStatus(e)
@@ -57,7 +57,19 @@ func (op *operation) classifyStatus(e *Error) {
 	case isNotApplied(e.Status):
 		// A connection with an old certificate is refused. The next one has the new certificate.
 		e.Kind, e.retryable = op.kindNotApplied(), isRetryable(e.Status) || e.Code == "certificate-refused"
+		e.refusal = refusalOf(e.Status)
 	}
+}
+
+// refusalOf returns why a server has refused a request with this status, or nil if it may not do so again.
+func refusalOf(status int) error {
+	switch {
+	case status == http.StatusUnauthorized, status == http.StatusForbidden:
+		return ErrPermissionDenied
+	case status/100 == 4 && !isRetryable(status):
+		return ErrInvalid
+	}
+	return nil
 }
 
 // isSuccess reports whether the response is a documented success of the operation.

@@ -89,7 +89,7 @@ func (op *operation) hasTimeout() bool {
 func (op *operation) validate() *Error {
 	for name, values := range op.header {
 		if fault := headerFault(name, values); fault != "" {
-			return &Error{Operation: op.name, Key: op.key, Kind: op.kindNotApplied(), Detail: fault}
+			return &Error{Operation: op.name, Key: op.key, Kind: op.kindNotApplied(), Detail: fault, refusal: ErrInvalid}
 		}
 	}
 	return nil

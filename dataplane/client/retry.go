@@ -100,6 +100,9 @@ func (r *retrier) try(ctx context.Context) (*response, *Error) {
 	if resp != nil {
 		resp.info.Duration, resp.info.Attempts = time.Since(r.startedAt), r.attempts
 	}
+	if resp != nil && e != nil {
+		e.Info = resp.info
+	}
 	if e == nil {
 		resp.info.unknown = r.unknown.err
 		return resp, nil

@@ -189,3 +189,75 @@ func TestNoWriteRetryNearDeadline(t *testing.T) {
 		}
 	})
 }
+
+// Only one operation in some seconds waits for a server that hangs, and never a batch, which cannot be repeated.
+func TestHangingServerIsAvoided(t *testing.T) {
+	t.Parallel()
+	for _, roundRobin := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			var isBack atomic.Bool
+			node := newFakeNode()
+			hanging, asked := serve(t, func(w http.ResponseWriter, r *http.Request) {
+				if _, _ = io.Copy(io.Discard, r.Body); !isBack.Load() {
+					<-r.Context().Done()
+				}
+				succeed(w, r)
+			})
+			good, _ := serve(t, node.ServeHTTP)
+			c, err := client.New(client.Config{Servers: []string{hanging, good}, RoundRobin: roundRobin})
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer c.Close()
+			put := func(when string, want int32) {
+				for range 10 {
+					if _, err := c.Put(t.Context(), "k", nil); err != nil {
+						t.Fatal(err)
+					}
+				}
+				if got := asked.Swap(0); got != want {
+					t.Errorf("round robin %t, %s: the first server got %d of 10 operations, want %d", roundRobin, when, got, want)
+				}
+			}
+			put("at first", 1)
+			<-time.After(5 * time.Second)
+			for range 2 {
+				if _, err := c.Batch(t.Context(), []client.Op{client.PutOp("k", nil)}); err != nil {
+					t.Error(err)
+				}
+			}
+			put("after 5 s", 1)
+			isBack.Store(true)
+			<-time.After(5 * time.Second)
+			put("when it answers again", map[bool]int32{false: 10, true: 5}[roundRobin])
+		})
+	}
+}
+
+// An error says why a request was refused, and whether a repetition helps. It comes without a value.
+func TestErrorsSayWhatHelps(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		status    int
+		code      string
+		reason    error
+		retryable bool
+	}{
+		{404, "key-not-found", client.ErrNotFound, false},
+		{401, "unauthenticated", client.ErrPermissionDenied, false},
+		{403, "permission-denied", client.ErrPermissionDenied, false},
+		{400, "key-too-long", client.ErrInvalid, false},
+		{429, "overloaded", client.ErrUnavailable, true},
+		{429, "", client.ErrUnavailable, true},
+		{503, "unavailable", client.ErrUnavailable, true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			url, _ := serve(t, problem(test.status, test.code))
+			v, err := newClient(t, url).Get(t.Context(), "k")
+			var e *client.Error
+			if v != nil || !errors.Is(err, test.reason) || !errors.As(err, &e) || e.Retryable() != test.retryable || test.retryable && errors.Is(err, client.ErrInvalid) {
+				t.Errorf("%d: got %v, %v, want no value, %v, and retryable %t", test.status, v, err, test.reason, test.retryable)
+			}
+		})
+	}
+}

@@ -112,7 +112,7 @@ func (t *Txn) do(ctx context.Context, options []Option) (*TxnResult, error) {
 	op := newPostOperation("txn", txnRoute, body, writes, options)
 	op.key, op.earlier = t.firstKey(), t.unknown
 	if t.isDone {
-		return nil, &Error{Operation: op.name, Key: op.key, Kind: op.kindNotApplied(), Detail: "this transaction has run; make another one for the next"}
+		return nil, &Error{Operation: op.name, Key: op.key, Kind: op.kindNotApplied(), Detail: "this transaction has run; make another one for the next", refusal: ErrInvalid}
 	}
 	response, info, err := doJSON[txnResponse](ctx, t.client, op)
 	if err != nil {
@@ -139,7 +139,7 @@ func (i *ResponseInfo) doubt(op *operation, hasWritten bool) error {
 	if hasWritten || i.unknown == nil {
 		return nil
 	}
-	return &Error{Operation: op.name, Key: op.key, Status: http.StatusOK, Kind: ErrOutcomeUnknown, Cause: i.unknown}
+	return &Error{Operation: op.name, Key: op.key, Status: http.StatusOK, Kind: ErrOutcomeUnknown, Cause: i.unknown, retryable: true}
 }
 
 // txnResponse is the JSON of a transaction's result.

@@ -118,6 +118,9 @@ func newStreamDelays() *backoff.ExponentialBackOff {
 func (w *watcher) follow(ctx context.Context, n int, show func([]Event) bool) *Error {
 	op := w.operation()
 	s, e := w.client.openStream(ctx, &attempt{op: op, server: w.servers[n%len(w.servers)]}, w.openTimeout(n+1))
+	if ctx.Err() == nil {
+		w.client.servers.observe(w.servers[n%len(w.servers)], e == nil || e.Status != 0)
+	}
 	if e != nil {
 		return e
 	}

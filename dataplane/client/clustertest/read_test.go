@@ -15,7 +15,7 @@ func TestConditionalRead(t *testing.T) {
 		t.Fatal(err)
 	}
 	v, err := c.Get(t.Context(), "conditional", client.IfNoneMatch(`"0badcafe-1"`, put.ETag))
-	if !errors.Is(err, client.ErrNotModified) || v == nil || v.Info.Node != "n1" || v.Data != nil {
+	if e := (*client.Error)(nil); !errors.Is(err, client.ErrNotModified) || v != nil || !errors.As(err, &e) || e.Info.Node != "n1" {
 		t.Errorf("unchanged value: got %+v, %v, want %v", v, err, client.ErrNotModified)
 	}
 	if _, err := c.Get(t.Context(), "conditional", client.IfMatch(`"0badcafe-1"`)); !errors.Is(err, client.ErrPreconditionFailed) {

@@ -1,0 +1,210 @@
+// Package lock has locks and leader elections on a Holdfast cluster.
+//
+// A lock has at most one owner. The owner renews it in the background, and its context ends before another
+// program can get the lock. This holds while clock rates differ by less than 10 %.
+//
+// A lock alone does not protect data: an owner may be paused between its last look at the context and its
+// write. So what the lock protects must check the writer, by Lock.Check or by the fencing token (Kleppmann,
+// "How to do distributed locking", 2016).
+//
+// An election is a lock whose Options.Value is the candidate's address: Acquire campaigns, Release resigns,
+// and Observe follows the leader. The lock "report" uses the keys {report}lock and {report}token.
+package lock
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/client"
+)
+
+const (
+	// DefaultTTL is the default of Options.TTL.
+	DefaultTTL = 15 * time.Second
+	// minTTL leaves time for a renewal.
+	minTTL = time.Second
+	// retryDelay is the pause after a request that has failed.
+	retryDelay = 100 * time.Millisecond
+)
+
+var (
+	// ErrLocked means that the lock has another owner.
+	ErrLocked = errors.New("the lock has another owner")
+	// ErrLost means that the lock was not renewed in time, or was deleted.
+	ErrLost = errors.New("the lock is lost")
+	// ErrReleased means that the owner has called Release.
+	ErrReleased = errors.New("the lock is released")
+)
+
+// Options configure a lock. The zero value has the defaults.
+type Options struct {
+	// TTL is how long others wait for the lock after its owner has crashed: at least 1 s. The owner loses the
+	// lock if it reaches no node for about half of this time. The default is DefaultTTL.
+	TTL time.Duration
+	// Value is what others learn about the owner, such as its address.
+	Value string
+}
+
+// keys are the keys of a lock.
+type keys struct{ name, lock, token string }
+
+func keysOf(name string) (keys, error) {
+	if name == "" || strings.ContainsAny(name, "{}") {
+		return keys{}, fmt.Errorf("lock %q: %w: want a name that is not empty and has no braces", name, client.ErrInvalid)
+	}
+	return keys{name, "{" + name + "}lock", "{" + name + "}token"}, nil
+}
+
+// Lock is a lock that this program has acquired. It is safe for concurrent use.
+type Lock struct {
+	client *client.Client
+	keys   keys
+	ttl    time.Duration
+	value  []byte // of the key: a random ID, a space, and Options.Value
+	token  int64
+
+	// sentAt is when the last successful request was first sent. Its answer proves no later time: the answer
+	// may be delayed, or may be the remembered result of an earlier attempt.
+	sentAt  atomic.Pointer[time.Time]
+	ctx     context.Context
+	end     context.CancelCauseFunc
+	stopped chan struct{} // closed when the renewals have ended
+}
+
+// Acquire waits until it has the lock, or until ctx ends. ctx limits only the wait. Acquire hides failures
+// of nodes, but returns errors that no repetition changes. Call Release at the end.
+func Acquire(ctx context.Context, c *client.Client, name string, o Options) (*Lock, error) {
+	for {
+		l, err := TryAcquire(ctx, c, name, o)
+		if errors.Is(err, ErrLocked) {
+			_, err = c.Wait(ctx, "{"+name+"}lock", "*") // it ends when the key has no value
+		}
+		switch {
+		case l != nil:
+			return l, nil
+		case ctx.Err() != nil:
+			return nil, fmt.Errorf("acquire lock %q: %w", name, ctx.Err())
+		case err == nil, errors.Is(err, client.ErrNotFound):
+		case errors.Is(err, ErrLost), errors.Is(err, client.ErrNotModified), isTemporary(err):
+			pause(ctx, retryDelay)
+		default:
+			return nil, err
+		}
+	}
+}
+
+// TryAcquire is Acquire without the wait. The error wraps ErrLocked if the lock has another owner, and
+// ErrLost if the answer came too late.
+func TryAcquire(ctx context.Context, c *client.Client, name string, o Options) (*Lock, error) {
+	k, err := keysOf(name)
+	if err != nil {
+		return nil, err
+	}
+	l := &Lock{client: c, keys: k, ttl: cmp.Or(o.TTL, DefaultTTL).Truncate(time.Millisecond), value: []byte(rand.Text() + " " + o.Value)}
+	if l.ttl < minTTL {
+		return nil, fmt.Errorf("lock %q: %w: TTL %v: want at least %v", name, client.ErrInvalid, o.TTL, minTTL)
+	}
+	sentAt := time.Now()
+	l.sentAt.Store(&sentAt)
+	attempt, cancel := context.WithTimeout(ctx, l.ttl) // a later answer would be of no use
+	defer cancel()
+	result, err := c.Txn().If(client.Absent(k.lock)).Then(client.PutOp(k.lock, l.value, client.TTL(l.ttl)), client.IncrementOp(k.token, 1)).Do(attempt)
+	switch {
+	case err == nil && !result.Succeeded:
+		err = ErrLocked
+	case err == nil && l.timeLeft() <= 0:
+		err = ErrLost
+	case err == nil:
+		l.token, l.stopped = result.Results[1].Sum, make(chan struct{})
+		l.ctx, l.end = context.WithCancelCause(context.WithoutCancel(ctx))
+		go l.renew()
+		return l, nil
+	}
+	if errors.Is(err, ErrLost) || errors.Is(err, client.ErrOutcomeUnknown) {
+		_ = l.delete(ctx) // if it fails, the key expires
+	}
+	return nil, fmt.Errorf("acquire lock %q: %w", name, err)
+}
+
+// Token returns the fencing token. It is higher than that of every earlier owner, unless an operator has
+// recovered the partition with a loss, or restored it.
+func (l *Lock) Token() int64 { return l.token }
+
+// Check returns a check for a transaction on keys with the lock's hash tag. It holds only for this owner.
+func (l *Lock) Check() client.Check { return client.Equals(l.keys.lock, l.value) }
+
+// Context returns a context that ends when the lock is lost or released. Its cause is the error of Err.
+func (l *Lock) Context() context.Context { return l.ctx }
+
+// Err returns nil while the program has the lock, and then an error that wraps ErrLost or ErrReleased. It reads
+// the clock, so it is right at once after a pause of the process, when the context has not ended yet.
+func (l *Lock) Err() error {
+	if l.timeLeft() <= 0 {
+		l.end(fmt.Errorf("lock %q: %w: it was not renewed in time", l.keys.name, ErrLost))
+	}
+	return context.Cause(l.ctx)
+}
+
+// Release ends the context, and then frees the lock if it still has this owner. After an error, the lock
+// expires by itself.
+func (l *Lock) Release(ctx context.Context) error {
+	l.end(fmt.Errorf("lock %q: %w", l.keys.name, ErrReleased))
+	<-l.stopped
+	if err := l.delete(ctx); err != nil {
+		return fmt.Errorf("release lock %q: %w", l.keys.name, err)
+	}
+	return nil
+}
+
+func (l *Lock) delete(ctx context.Context) error {
+	_, err := l.client.Txn().If(l.Check()).Then(client.DeleteOp(l.keys.lock)).Do(ctx)
+	return err
+}
+
+// timeLeft returns how long the lock is certain to last. A fifth of the TTL is the margin for clock rates. The
+// wall clock counts too, because the monotonic one may stop while the machine sleeps.
+func (l *Lock) timeLeft() time.Duration {
+	sentAt, now := *l.sentAt.Load(), time.Now()
+	return l.ttl*4/5 - max(now.Sub(sentAt), now.Round(0).Sub(sentAt.Round(0)))
+}
+
+// renew renews the lock after each quarter of its TTL, until it is lost or released.
+func (l *Lock) renew() {
+	defer close(l.stopped)
+	for {
+		pause(l.ctx, min(l.timeLeft(), max(retryDelay, l.ttl/4-time.Since(*l.sentAt.Load()))))
+		if l.Err() != nil {
+			return
+		}
+		sentAt := time.Now()
+		ctx, cancel := context.WithTimeout(l.ctx, l.timeLeft())
+		result, err := l.client.Txn().If(l.Check()).Then(client.TouchOp(l.keys.lock, l.ttl)).Do(ctx)
+		cancel()
+		switch {
+		case err != nil, l.Err() != nil: // a lost lock stays lost
+		case result.Succeeded:
+			l.sentAt.Store(&sentAt)
+		default:
+			l.end(fmt.Errorf("lock %q: %w: its key was deleted or replaced", l.keys.name, ErrLost))
+		}
+	}
+}
+
+// isTemporary reports whether another request may succeed after the error.
+func isTemporary(err error) bool {
+	var e *client.Error
+	return errors.As(err, &e) && e.Retryable()
+}
+
+func pause(ctx context.Context, d time.Duration) {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+}

@@ -1,0 +1,75 @@
+package lock
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"strconv"
+	"strings"
+
+	"github.com/holdfast-io/holdfast/dataplane/client"
+)
+
+// Owner is the owner of a lock, or the leader of an election. The zero value means that there is none.
+type Owner struct {
+	Value string // its Options.Value
+	Token int64  // its fencing token, or term; above 0
+}
+
+// GetOwner returns the present owner of a lock.
+func GetOwner(ctx context.Context, c *client.Client, name string) (Owner, error) {
+	k, err := keysOf(name)
+	if err != nil {
+		return Owner{}, err
+	}
+	owner, _, err := k.read(ctx, c)
+	return owner, err
+}
+
+// read returns the owner, and the ETag of the lock's key.
+func (k keys) read(ctx context.Context, c *client.Client) (owner Owner, etag string, err error) {
+	result, err := c.Txn().Then(client.GetOp(k.lock), client.GetOp(k.token)).Do(ctx)
+	if err != nil {
+		return Owner{}, "", fmt.Errorf("read lock %q: %w", k.name, err)
+	}
+	lock, token := result.Results[0].Value, result.Results[1].Value
+	if lock == nil {
+		return Owner{}, "", nil
+	}
+	if _, owner.Value, _ = strings.Cut(string(lock.Data), " "); token != nil {
+		owner.Token, _ = strconv.ParseInt(string(token.Data), 10, 64)
+	}
+	if owner.Token <= 0 {
+		return Owner{}, "", fmt.Errorf("read lock %q: %s has no token; another program has written the lock's keys", k.name, k.token)
+	}
+	return owner, lock.ETag, nil
+}
+
+// Observe yields the present owner of a lock, and then each change. It may leave out an owner that had the
+// lock only briefly. It hides failures of nodes, and ends with ctx or after another error.
+func Observe(ctx context.Context, c *client.Client, name string) iter.Seq2[Owner, error] {
+	return func(yield func(Owner, error) bool) {
+		k, err := keysOf(name)
+		last := Owner{Token: -1}
+		for err == nil {
+			var owner Owner
+			var etag string
+			if owner, etag, err = k.read(ctx, c); err == nil {
+				if owner != last && !yield(owner, nil) {
+					return
+				}
+				last = owner
+				_, err = c.Wait(ctx, k.lock, etag, client.IgnoreTTL())
+			}
+			switch {
+			case ctx.Err() != nil:
+				return
+			case errors.Is(err, client.ErrNotFound), errors.Is(err, client.ErrNotModified), isTemporary(err):
+				pause(ctx, retryDelay)
+				err = nil
+			}
+		}
+		yield(Owner{}, err)
+	}
+}

@@ -1,0 +1,23 @@
+package client_test
+
+import (
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// A program with the client gets the three modules that the package comment promises.
+func TestClientNeedsThreeModules(t *testing.T) {
+	t.Parallel()
+	out, err := exec.CommandContext(t.Context(), "go", "list", "-deps", "-f", "{{with .Module}}{{if not .Main}}{{.Path}}{{end}}{{end}}", ".", "./lock").Output()
+	if err != nil {
+		t.Fatal(err)
+	}
+	allowed := []string{"github.com/cenkalti/backoff/v5", "github.com/tidwall/btree", "golang.org/x/sys"}
+	for _, module := range strings.Fields(string(out)) {
+		if !slices.Contains(allowed, module) {
+			t.Errorf("the client imports %s, want only %v", module, allowed)
+		}
+	}
+}

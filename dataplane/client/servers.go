@@ -1,0 +1,85 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync/atomic"
+	"time"
+)
+
+// avoidTime is how long operations begin elsewhere after a server has not answered.
+const avoidTime = 5 * time.Second
+
+// serverList has the configured servers, and knows which of them have not answered. It is safe for
+// concurrent use.
+type serverList struct {
+	urls       []string
+	roundRobin bool
+	next       atomic.Uint32 // with roundRobin
+	createdAt  time.Time
+	// avoidUntil has a time since createdAt for each server whose last attempt got no answer, and else 0.
+	avoidUntil map[string]*atomic.Int64
+}
+
+func newServerList(urls []string, roundRobin bool) *serverList {
+	l := &serverList{urls: urls, roundRobin: roundRobin, createdAt: time.Now(), avoidUntil: map[string]*atomic.Int64{}}
+	for _, url := range urls {
+		l.avoidUntil[url] = new(atomic.Int64)
+	}
+	return l
+}
+
+// order returns the servers in the order in which an operation tries them. Those that have not answered come
+// last, the latest failure at the end. After avoidTime, one operation tries such a server first again, if it
+// may be repeated elsewhere.
+func (l *serverList) order(mayRepeat bool) []string {
+	start := 0
+	if l.roundRobin {
+		start = int(l.next.Add(1) % uint32(len(l.urls)))
+	}
+	type avoided struct {
+		url   string
+		until int64
+	}
+	first, last, now := make([]string, 0, len(l.urls)), []avoided(nil), int64(time.Since(l.createdAt))
+	for i := range l.urls {
+		url := l.urls[(start+i)%len(l.urls)]
+		until := l.avoidUntil[url].Load()
+		if until == 0 || mayRepeat && len(first) == 0 && now >= until && l.avoidUntil[url].CompareAndSwap(until, now+int64(avoidTime)) {
+			first = append(first, url)
+		} else {
+			last = append(last, avoided{url, until})
+		}
+	}
+	slices.SortStableFunc(last, func(a, b avoided) int { return cmp.Compare(a.until, b.until) })
+	for _, s := range last {
+		first = append(first, s.url)
+	}
+	return first
+}
+
+// observe notes whether a server has answered an attempt.
+func (l *serverList) observe(url string, hasAnswered bool) {
+	switch until := l.avoidUntil[url]; {
+	case until == nil: // direct routing has chosen it
+	case !hasAnswered:
+		until.Store(int64(time.Since(l.createdAt) + avoidTime))
+	case until.Load() != 0:
+		until.Store(0)
+	}
+}
+
+// serverOrder returns the servers in the order in which an operation tries them. target is
+// the first one if the map has chosen it, and "" otherwise.
+func (c *Client) serverOrder(ctx context.Context, op *operation) (servers []string, target string) {
+	servers = c.servers.order(!op.once)
+	if c.router == nil || !op.hasTimeout() || op.key == "" {
+		return servers, ""
+	}
+	if target = c.router.serverFor(ctx, op.key, op.write); target == "" {
+		return servers, ""
+	}
+	servers = slices.DeleteFunc(servers, func(s string) bool { return s == target })
+	return append([]string{target}, servers...), target
+}
