@@ -7,6 +7,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
 const maxBatchOperations = 1000
@@ -65,6 +66,7 @@ func (g *Gateway) batch(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	deadline := g.backend.Now().Add(req.query.timeout - req.mapWait)
+	httpguard.AbortIfPaused(r.Context())
 	for i := range operations {
 		op := &operations[i]
 		op.Partition, op.Deadline = partition.Of(op.Key, req.partition.count), deadline

@@ -89,11 +89,22 @@ func (b *memoryBudget) release(n int64) {
 	b.usedGauge.Sub(float64(n))
 }
 
+// shrink releases what a transfer has reserved beyond size bytes.
+func (b *memoryBudget) shrink(t *transfer, size int64) {
+	b.mu.Lock()
+	freed := t.reserved - size
+	b.used -= freed
+	b.usedLarge -= largeBytes(t.reserved) - largeBytes(size)
+	t.reserved = size
+	b.grantWaiting()
+	b.mu.Unlock()
+	b.usedGauge.Sub(float64(freed))
+}
+
 // add registers a transfer. The budget calls stop to end it early and release its memory. If
 // stop is nil, the transfer is not stopped before restartClock.
 func (b *memoryBudget) add(stop func()) *transfer {
 	t := &transfer{stop: stop, startedAt: time.Now(), granted: make(chan struct{}, 1)}
-	t.addProgress(0)
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	t.element = b.transfers.PushBack(t)
@@ -189,7 +200,6 @@ func (b *memoryBudget) grantWaiting() {
 		t.reserved += t.requested
 		t.requested = 0
 		t.waitTime += time.Since(t.requestedAt)
-		t.addProgress(0) // the wait does not count as a stall
 		t.granted <- struct{}{}
 	}
 }

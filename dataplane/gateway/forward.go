@@ -95,7 +95,7 @@ func (f *forwarder) run(ctx context.Context, now, judgeAt replica.Time) routing.
 func (f *forwarder) send(d routing.Decision, m *partition.Map) {
 	f.abandonAttempt()
 	f.trace.startAttempt(d.To, &m.Partitions[f.op.Partition])
-	f.op.Epoch, f.target = d.Epoch, d.To
+	f.op.Epoch, f.op.Attempt, f.target = d.Epoch, d.Attempt, d.To
 	f.refs.Add(1)
 	f.attempt.start()
 	sent := false

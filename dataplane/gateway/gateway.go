@@ -68,9 +68,11 @@ func New(o Options) (*Gateway, error) {
 		usedGauge: g.metrics.requestMemory, rejected: g.metrics.bodiesRejected}
 	g.responseMemory = memoryBudget{size: limits.ResponseMemory, largeLimit: limits.ResponseMemory, usedGauge: g.metrics.responseMemory, rejected: g.metrics.responsesRejected}
 	g.initialReads = memoryBudget{size: int64(limits.MaxInitialReads), usedGauge: g.metrics.initialReads, rejected: g.metrics.readsRejected}
-	g.watches = watches{gauge: g.metrics.watches, limit: limits.MaxWatches, open: map[*openWatch]struct{}{}}
+	g.watches = watches{gauge: g.metrics.watches, open: map[*openWatch]struct{}{}}
+	g.watches.setLimit(limits.MaxWatches)
 	g.authorizer, err = httpaccess.New(o.Authorization, httpaccess.Server{
 		Rights: routeRights, Refuse: writeRefusal, Certificates: o.Certificates, Logger: o.Logger, OnRefused: func(code string) { g.metrics.refused.WithLabelValues(code).Inc() },
+		OnAuditError: g.metrics.auditErrors.Inc,
 	})
 	if err != nil {
 		g.metrics.registry.Close()
@@ -116,7 +118,12 @@ func (g *Gateway) serveHTTP(w http.ResponseWriter, r *http.Request, allowedHost 
 			return true
 		}
 	}
-	g.router.ServeHTTP(w, r)
+	httpguard.Admit(w, r, writeRefusal, func() {
+		g.router.ServeHTTP(w, r)
+		if stream, ok := w.(*streamWriter); ok {
+			stream.finish()
+		}
+	})
 	return true
 }
 

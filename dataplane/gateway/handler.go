@@ -12,6 +12,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/access"
 	"github.com/holdfast-io/holdfast/transport/httpaccess"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
 // kvRequest is a request for a key. Its handler's goroutine owns it.
@@ -255,7 +256,7 @@ func (req *kvRequest) read(mayWait bool) (hasResponded bool) {
 	defer f.finish()
 	f.keyBuffer = append(f.keyBuffer[:0], req.key...)
 	f.op = replica.Operation{
-		Action: replica.Get, Partition: req.partition.id, Epoch: req.partition.epoch, Key: f.keyBuffer, MaxValueSize: smallValueSize,
+		Action: replica.Get, Partition: req.partition.id, Epoch: req.partition.epoch, Key: f.keyBuffer, MaxValueSize: req.unreservedSize(),
 		Deadline: req.deadline,
 	}
 	req.trace.endPhase(phaseBody)
@@ -322,6 +323,7 @@ func (req *kvRequest) forward(f *forwarder) routing.Decision {
 	now := req.gateway.backend.Now()
 	if f.op.Deadline == 0 {
 		f.op.Deadline = now.Add(req.query.timeout - req.mapWait)
+		httpguard.AbortIfPaused(req.r.Context())
 	}
 	action := req.action
 	if req.isRead() {

@@ -21,6 +21,7 @@ type streamWriter struct {
 	stream          *http.ResponseController
 	timeout         time.Duration
 	handlerDeadline atomic.Bool // a handler has set another deadline
+	hasBody         bool
 }
 
 func newStreamWriter(w http.ResponseWriter, timeout time.Duration) *streamWriter {
@@ -32,6 +33,7 @@ func (w *streamWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
 // Write implements http.ResponseWriter.
 func (w *streamWriter) Write(b []byte) (n int, err error) {
+	w.hasBody = true
 	for {
 		chunk := b[n:min(len(b), n+writeChunkSize)]
 		if !w.handlerDeadline.Load() {
@@ -41,6 +43,14 @@ func (w *streamWriter) Write(b []byte) (n int, err error) {
 		if n += m; err != nil || n == len(b) {
 			return n, err
 		}
+	}
+}
+
+// finish waits until the client has taken the whole body. net/http would wait after the handler's end, where
+// the request counts for no limit.
+func (w *streamWriter) finish() {
+	if w.hasBody {
+		_ = w.stream.Flush() // if it fails, the client has gone
 	}
 }
 

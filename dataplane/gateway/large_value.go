@@ -12,6 +12,15 @@ import (
 // socket's send buffer, so a slow client does not hold it in the gateway's memory.
 const smallValueSize = 64 << 10
 
+// unreservedSize returns the largest value that the response may have without reserved memory. Over HTTP/2, a
+// response waits in memory until the client asks for it, so the size is that of net/http's own buffer.
+func (req *kvRequest) unreservedSize() int {
+	if req.r.ProtoMajor >= 2 {
+		return 4 << 10
+	}
+	return smallValueSize
+}
+
 // reserveResponse reserves memory for a value before a replica reads it. The memory is released
 // after the response.
 func (req *kvRequest) reserveResponse(size int) bool {

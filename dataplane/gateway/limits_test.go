@@ -1,10 +1,7 @@
 package gateway
 
 import (
-	"errors"
 	"fmt"
-	"io"
-	"os"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -43,22 +40,16 @@ func TestLimitsAreInclusive(t *testing.T) {
 	})
 }
 
-// The server accepts no more connections than it may have, and at most half of them from one address.
+// Beyond the limit of connections, the server answers only probes.
 func TestConnectionsAreLimited(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		for limit, patience := range map[int]time.Duration{1: 50 * time.Millisecond, 2: 10 * time.Second} {
-			n := serve(t, newFakeBackend("n4"), Limits{MaxConnections: limit})
-			const request = "GET /livez HTTP/1.1\r\nHost: a\r\n\r\n"
-			first, second := n.dial(t), n.dial(t)
-			io.WriteString(first, request)
-			readResponse(t, first)
-			io.WriteString(second, request)
-			second.SetReadDeadline(time.Now().Add(patience))
-			_, err := second.Read(make([]byte, 1))
-			if waits := errors.Is(err, os.ErrDeadlineExceeded); err == nil || waits != (limit == 1) {
-				t.Errorf("second connection with a limit of %d: got %v, want that it waits for 1, and ends for 2", limit, err)
-			}
+		n := serve(t, newFakeBackend("n4"), Limits{MaxConnections: 2})
+		n.dial(t)
+		if r := n.do("PUT", "/v1/kv/a", "v").want(t, 429, "too-many-connections"); r.Header.Get("Retry-After") == "" || r.Header.Get("Holdfast-Node") == "" {
+			t.Errorf("got the header %v, want Retry-After and the node", r.Header)
 		}
+		n.do("GET", "/livez", "").want(t, 200, "")
+		n.do("GET", "/readyz", "").want(t, 200, "")
 	})
 }

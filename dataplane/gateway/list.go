@@ -220,12 +220,9 @@ func (l *listRequest) readPage() (page listing.Page, p *problem, detail string) 
 	if m == nil || len(m.Partitions) == 0 {
 		return page, &unavailable, g.notPlacedReason()
 	}
-	if !l.reserve(len(m.Nodes) * l.nodePageSize()) {
-		return page, &overloaded, ""
-	}
 	ctx, cancel := context.WithTimeout(l.r.Context(), l.query.timeout)
 	defer cancel()
-	page, err := listing.Gather(ctx, g.backend, &l.query.Query, l.reserve)
+	page, err := listing.Gather(ctx, g.backend, &l.query.Query, l.hold)
 	switch {
 	case errors.Is(err, listing.ErrNoMemory):
 		return page, &overloaded, ""
@@ -238,22 +235,18 @@ func (l *listRequest) readPage() (page listing.Page, p *problem, detail string) 
 	return page, nil, ""
 }
 
-// nodePageSize returns how much memory the part of one node may take, in bytes.
-func (l *listRequest) nodePageSize() int {
-	if l.query.Values {
-		return l.query.MaxBytes
-	}
-	return min(l.query.MaxBytes, l.query.Limit*(MaxKeySize+256))
-}
-
-// reserve reserves more memory for the present page.
-func (l *listRequest) reserve(bytes int) bool {
+// hold sets how much memory is reserved for the present page.
+func (l *listRequest) hold(bytes int) bool {
 	budget := &l.gateway.responseMemory
 	if l.memory == nil {
 		l.memory = budget.add(nil)
 	}
-	more := min(int64(bytes), l.gateway.limits.ResponseMemory-l.memory.reserved)
-	return more <= 0 || budget.reserve(l.r.Context(), l.memory, more)
+	size := min(int64(bytes), l.gateway.limits.ResponseMemory)
+	if size > l.memory.reserved {
+		return budget.reserve(l.r.Context(), l.memory, size-l.memory.reserved)
+	}
+	budget.shrink(l.memory, size)
+	return true
 }
 
 func (l *listRequest) releaseMemory() {

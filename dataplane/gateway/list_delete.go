@@ -2,8 +2,8 @@ package gateway
 
 import (
 	"context"
+	"fmt"
 	"net/http"
-	"strconv"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/listing"
@@ -11,6 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/routing"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/access"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
 // deletedKeys is the response to a deletion of many keys.
@@ -20,8 +21,8 @@ type deletedKeys struct {
 }
 
 // deletePrefix deletes the next keys with a prefix: as many as the limit says. The client repeats the
-// request with the returned position, until there is none. If some keys may not be deleted, others
-// are: the outcome is unknown, and the client can repeat the request.
+// request with the returned position, until there is none. After an error some keys may be
+// deleted, and the client can repeat the request.
 func (g *Gateway) deletePrefix(w http.ResponseWriter, r *http.Request) {
 	l := listRequest{gateway: g, w: w, r: r, startedAt: time.Now()}
 	defer l.finish()
@@ -60,12 +61,12 @@ func (g *Gateway) deletePrefix(w http.ResponseWriter, r *http.Request) {
 		l.reject(denied(err))
 		return
 	}
-	deleted, failed := g.deleteAll(r.Context(), page.Items, q.timeout, judge)
-	if failed > 0 {
-		l.reject(&outcomeUnknown, strconv.Itoa(failed)+" of "+strconv.Itoa(len(page.Items))+" keys may not be deleted; send the request again")
+	counts := g.deleteAll(r.Context(), page.Items, q.timeout, judge)
+	if p, detail := counts.problem(len(page.Items)); p != nil {
+		l.reject(p, detail)
 		return
 	}
-	out := deletedKeys{Deleted: deleted}
+	out := deletedKeys{Deleted: counts.deleted}
 	if page.More {
 		out.listNext = newListNext(l.query.After)
 	}
@@ -74,25 +75,49 @@ func (g *Gateway) deletePrefix(w http.ResponseWriter, r *http.Request) {
 	writeJSON(w, out)
 }
 
-// deleteAll deletes keys. It returns how many had a value, and how many it could not delete for sure.
-// The timeout is that of all keys together, and judge is as for runOperations.
-func (g *Gateway) deleteAll(ctx context.Context, items []listing.Item, timeout time.Duration, judge func() error) (deleted int64, failed int) {
+// deletionCounts count the keys of a deletion by their outcomes.
+type deletionCounts struct {
+	deleted                          int64 // they had a value
+	unknown, unavailable, overloaded int
+}
+
+// problem returns the error of a deletion of so many keys, or nil.
+func (c *deletionCounts) problem(keys int) (p *problem, detail string) {
+	failed := fmt.Sprintf("%d of %d keys", c.unknown+c.unavailable+c.overloaded, keys)
+	switch {
+	case c.unknown > 0:
+		return &outcomeUnknown, failed + " may not be deleted; send the request again"
+	case c.unavailable > 0:
+		return &unavailable, failed + " were not deleted, because their partitions are unavailable; send the request again"
+	case c.overloaded > 0:
+		return &overloaded, failed + " were not deleted, because a node is short of memory; send the request again after Retry-After"
+	}
+	return nil, ""
+}
+
+// deleteAll deletes keys. The timeout is that of all keys together, and judge is as for runOperations.
+func (g *Gateway) deleteAll(ctx context.Context, items []listing.Item, timeout time.Duration, judge func() error) (counts deletionCounts) {
 	m := g.backend.Map()
 	if m == nil { // the node was fenced after the list
-		return 0, len(items)
+		return deletionCounts{unavailable: len(items)}
 	}
 	operations, deadline := make([]replica.Operation, len(items)), g.backend.Now().Add(timeout)
+	httpguard.AbortIfPaused(ctx)
 	for i := range items {
 		key := items[i].Name
 		operations[i] = replica.Operation{Action: replica.Delete, Partition: partition.Of(key, len(m.Partitions)), Key: key, Deadline: deadline}
 	}
 	for _, item := range g.runOperations(ctx, operations, 0, judge) {
 		switch d := &item.decision; {
+		case d.Verdict == routing.OutcomeUnknown:
+			counts.unknown++
+		case d.Verdict == routing.Answered && d.Answer.Outcome == replica.Overloaded:
+			counts.overloaded++
 		case d.Verdict != routing.Answered || d.Answer.Outcome != replica.Done:
-			failed++
+			counts.unavailable++
 		case d.Answer.Result.Existed:
-			deleted++
+			counts.deleted++
 		}
 	}
-	return deleted, failed
+	return counts
 }

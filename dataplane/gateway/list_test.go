@@ -7,6 +7,7 @@ import (
 	"net/url"
 	"reflect"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -158,11 +159,40 @@ func TestDeletePrefix(t *testing.T) {
 		n.send = func(partition.NodeID, replica.Operation, func(replica.Answer, routing.Delivery)) {}
 		n.mu.Unlock()
 		n.do(http.MethodDelete, "/v1/kv?prefix=o&timeout=50ms", "").want(t, 504, "outcome-unknown")
+		for outcome, status := range map[replica.Outcome]int{replica.Overloaded: 429, replica.TimedOut: 503} { // nothing is unknown
+			n.mu.Lock()
+			n.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
+				done(replica.Answer{Outcome: outcome, Epoch: op.Epoch}, routing.Replied)
+			}
+			n.mu.Unlock()
+			n.do(http.MethodDelete, "/v1/kv?prefix=o&timeout=50ms", "").want(t, status, "")
+		}
 		n.mu.Lock()
 		n.send = nil
 		n.mu.Unlock()
 		if r := n.do(http.MethodDelete, "/v1/kv?confirm=all", "").want(t, 200, ""); !reflect.DeepEqual(strings.TrimSpace(string(r.body)), `{"deleted":1}`) {
 			t.Errorf("delete all: got %s, want 1 key", r.body)
 		}
+	})
+}
+
+// Lists that wait for a partition hold no memory for nodes that they do not ask.
+func TestWaitingListsLeaveMemoryToReads(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f, m := newFakeBackend("n2"), newFakeMap(2, 1, "n2")
+		for i := len(m.Nodes); i < 130; i++ {
+			m.Nodes = append(m.Nodes, partition.Node{ID: partition.NodeID(fmt.Sprint("x", i))})
+		}
+		f.setMap(m)
+		f.values["healthy"], f.listFails = fakeValue{value: make([]byte, 100<<10), sequence: 1}, true
+		n := serve(t, f, Limits{})
+		var lists sync.WaitGroup
+		for range 200 {
+			lists.Go(func() { n.do("GET", "/v1/kv?values=true&timeout=5s", "").want(t, 503, "unavailable") })
+		}
+		synctest.Wait()
+		n.do("GET", "/v1/kv/healthy", "").want(t, 200, "")
+		lists.Wait()
 	})
 }

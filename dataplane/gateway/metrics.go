@@ -63,6 +63,7 @@ type gatewayMetrics struct {
 	retries           prometheus.Counter
 	disconnects       prometheus.Counter
 	refused           *prometheus.CounterVec // by code
+	auditErrors       prometheus.Counter
 	requestMemory     prometheus.Gauge
 	bodiesRejected    prometheus.Counter
 	responseMemory    prometheus.Gauge
@@ -83,6 +84,7 @@ func newMetrics(to prometheus.Registerer) (*gatewayMetrics, error) {
 		retries:           r.Counter("gateway_retries_total", "Repeated attempts to serve client requests."),
 		disconnects:       r.Counter("gateway_client_disconnects_total", "Requests whose client disconnected before the response."),
 		refused:           r.CounterVec("gateway_requests_refused_total", "Requests refused because of their caller's rights, by error code.", "code"),
+		auditErrors:       r.Counter("gateway_audit_errors_total", "Lines that could not be written to the audit log."),
 		requestMemory:     r.Gauge("gateway_request_memory_bytes", "Memory of request bodies."),
 		bodiesRejected:    r.Counter("gateway_requests_rejected_total", "Requests rejected because there was no memory for their bodies."),
 		responseMemory:    r.Gauge("gateway_response_memory_bytes", "Memory of large values while clients read them."),

@@ -155,7 +155,7 @@ func (s *operationSet) advance(now replica.Time, i int) {
 	switch d := &item.decision; d.Step {
 	case routing.Send:
 		item.attempt++
-		item.op.Epoch, item.wakeAt = d.Epoch, d.Until
+		item.op.Epoch, item.op.Attempt, item.wakeAt = d.Epoch, d.Attempt, d.Until
 		s.send(i)
 	case routing.WaitForMap:
 		item.wakeAt = min(d.Until, now.Add(mapCheckInterval))

@@ -61,7 +61,7 @@ var (
 	answerTooLarge      = problem{413, "answer-too-large", "the values do not fit into one response; read them one by one", false}
 	badExpectation      = problem{417, "expectation-failed", "the Expect header is not supported; use 100-continue or leave it out. Nothing was applied", false}
 	overloaded          = problem{429, "overloaded", "this node has no memory left for the request; try again after Retry-After. Nothing was applied", true}
-	tooManyWatchers     = problem{429, "too-many-watchers", "this node has as many watches as it may have; use another node", true}
+	tooManyWatchers     = problem{429, "too-many-watchers", "this node has as many watches as it may have, or your address has as many as are still free; use another node", true}
 	headerTooLarge      = problem{431, "header-too-large", "the request header is too large; send fewer or shorter fields", false}
 	diskFailed          = problem{500, "disk-failed", "the node cannot read or change its data directory", false}
 	transferEncoding    = problem{501, "transfer-encoding", "this Transfer-Encoding is not supported; use chunked or Content-Length", false}

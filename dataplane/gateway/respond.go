@@ -81,7 +81,7 @@ func (req *kvRequest) respondFound(a *replica.Answer) {
 	h := req.setHeaders(a)
 	h[headerETag] = []string{tag.String()}
 	// For short responses net/http sets the length. A ninth header would make the map grow.
-	if size := max(len(a.Value), a.OmittedSize); size > autoLengthSize || req.r.Method == http.MethodHead {
+	if size := max(len(a.Value), a.OmittedSize); size > autoLengthSize || req.r.Method == http.MethodHead || req.r.ProtoMajor >= 2 {
 		h[headerContentLength] = []string{formatLength(size)}
 	}
 	setFormat(h, a.Format)
@@ -137,7 +137,8 @@ func (req *kvRequest) respondJSON(value any) {
 func (req *kvRequest) setHeaders(a *replica.Answer) http.Header {
 	h := req.w.Header()
 	h[headerCacheControl] = noStore
-	if req.action == replica.Get { // caches may keep a value, and ask whether its ETag still holds
+	// Caches may keep a value, and ask whether its ETag still holds. They must not answer a wait by themselves.
+	if req.action == replica.Get && req.query.wait == 0 {
 		h[headerCacheControl] = noCache
 	}
 	req.gateway.setConnection(h)

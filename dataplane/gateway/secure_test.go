@@ -12,6 +12,7 @@ import (
 	"net/url"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -287,4 +288,92 @@ func TestRevokedClient(t *testing.T) {
 			t.Errorf("new connection: got %s, want that the handshake fails", resp.Status)
 		}
 	})
+}
+
+// Over HTTP/2, each response that waits for its client counts as a connection. Its value is small, or in the budget.
+func TestStalledStreamsAreLimited(t *testing.T) {
+	t.Parallel()
+	for _, size := range []int{1 << 10, 32 << 10} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFakeBackend("n2")
+			f.values["a"] = fakeValue{value: make([]byte, size), sequence: 1}
+			n := serveSecure(t, f, Limits{MaxConnections: 20})
+			client := n.http2Client(t)
+			client.Transport.(*http.Transport).HTTP2 = &http.HTTP2Config{MaxReceiveBufferPerStream: 1}
+			statuses := map[int]int{}
+			for range 50 {
+				response, err := client.Get(n.url + "/v1/kv/a")
+				if err != nil {
+					t.Fatal(err)
+				}
+				defer response.Body.Close()
+				statuses[response.StatusCode]++
+			}
+			if statuses[200] != 10 || statuses[429] != 40 || n.isMemoryFree() != (size <= 4<<10) {
+				t.Errorf("values of %d bytes: got statuses %v, memory is free: %t; want 10 responses that wait", size, statuses, n.isMemoryFree())
+			}
+			n.do("GET", "/v1/kv/a", "").want(t, 429, "too-many-connections")
+			n.do("GET", "/livez", "").want(t, 200, "")
+		})
+	}
+}
+
+// After a pause of the process, a write that has waited in a socket is not applied, with any protocol.
+func TestWritesOfPauseAreNotApplied(t *testing.T) {
+	t.Parallel()
+	for _, protocol := range []string{"HTTP/1.1", "HTTP/1.1 over TLS", "HTTP/2"} {
+		for _, request := range [][3]string{
+			{"PUT", "/v1/kv/a", "v"}, {"DELETE", "/v1/kv?prefix=a", ""},
+			{"POST", "/v1/batch", `{"operations":[{"op":"delete","key":"a"}]}`}, {"POST", "/v1/txn", `{"then":[{"op":"delete","key":"a"}]}`},
+		} {
+			for _, isRead := range []bool{false, true} {
+				synctest.Test(t, func(t *testing.T) { testPause(t, protocol, request, isRead) })
+			}
+		}
+	}
+}
+
+// pausedBackend has a clock that jumps, as that of a process that was paused.
+type pausedBackend struct {
+	*fakeBackend
+	paused      atomic.Int64
+	pausesAtMap atomic.Bool // the pause comes when a handler has its request, and looks at the map
+}
+
+func (b *pausedBackend) Now() replica.Time {
+	return b.fakeBackend.Now() + replica.Time(b.paused.Load())
+}
+
+func (b *pausedBackend) Map() *partition.Map {
+	if b.pausesAtMap.Swap(false) {
+		b.paused.Add(int64(time.Hour))
+	}
+	return b.fakeBackend.Map()
+}
+
+func testPause(t *testing.T, protocol string, request [3]string, isRead bool) {
+	t.Helper()
+	b := &pausedBackend{fakeBackend: newFakeBackend("n2")}
+	b.values["a"] = fakeValue{value: []byte("newer"), sequence: 1}
+	pausable := func(o *Options) { o.Backend = b }
+	n := serve(t, b.fakeBackend, Limits{}, pausable)
+	if protocol != "HTTP/1.1" {
+		secure := serveSecure(t, b.fakeBackend, Limits{}, pausable)
+		if n = secure.testNode; protocol == "HTTP/2" {
+			n.client = secure.http2Client(t)
+		}
+	}
+	n.do("GET", "/livez", "").want(t, 200, "") // opens the connection
+	if b.pausesAtMap.Store(isRead); !isRead {
+		b.paused.Add(int64(time.Hour))
+	}
+	r, _ := http.NewRequest(request[0], n.url+request[1], strings.NewReader(request[2]))
+	r.Header.Set("Content-Type", "application/json")
+	if response, err := n.client.Do(r); err == nil {
+		response.Body.Close()
+		t.Errorf("%s over %s: got %s, want no response", request, protocol, response.Status)
+	}
+	if synctest.Wait(); b.attempts() > 0 {
+		t.Errorf("%s over %s: it was sent to a replica", request, protocol)
+	}
 }

@@ -69,11 +69,8 @@ type connContext struct {
 type connContextKey struct{}
 
 func newConnContext(ctx context.Context, c net.Conn) context.Context {
-	if secured, ok := c.(secureConn); ok {
-		ctx = httpguard.ConnContext(ctx, secured.secured)
-	}
 	if c := connOf(c); c != nil {
-		return &connContext{Context: ctx, conn: c}
+		return &connContext{Context: httpguard.ConnContext(ctx, c.Conn), conn: c}
 	}
 	return httpguard.ConnContext(ctx, c)
 }
@@ -155,8 +152,8 @@ func ResponseAtPeerPort(node partition.NodeID) []byte {
 // Serve accepts connections and serves them. It returns nil after Shutdown or Close, and the
 // listener's error otherwise.
 func (g *Gateway) Serve(l net.Listener) error {
-	limited := httpguard.LimitListener(l, g.limits.MaxConnections, g.log)
-	g.watches.lowerLimit(limited.Limit() * 4 / 5)
+	limited := httpguard.NewListener(l, g.limits.MaxConnections, func() time.Duration { return time.Duration(g.backend.Now()) }, g.log)
+	g.watches.setLimit(min(g.limits.MaxWatches, limited.Limit()*4/5)) // other requests need connections too
 	clients := httpguard.Secure(limited, httpguard.SecureOptions{
 		Certificates: g.certificates, Timeout: g.limits.ReadHeaderTimeout, Header: headerNode + ": " + g.nodeHeader[0], Logger: g.log,
 	})

@@ -55,7 +55,7 @@ func (req *kvRequest) serveTransaction(t *transaction.Transaction) {
 	f := req.gateway.acquireForwarder(req.body.reserved)
 	defer f.finish()
 	req.body.body = body{} // the forwarder releases its memory
-	f.op = replica.Operation{Action: replica.Transact, Partition: req.partition.id, Value: t.Encode(), MaxValueSize: smallValueSize}
+	f.op = replica.Operation{Action: replica.Transact, Partition: req.partition.id, Value: t.Encode(), MaxValueSize: req.unreservedSize()}
 	if int64(t.LargestValue()) > req.gateway.limits.MaxValueBytes {
 		req.reject(&valueTooLarge, "a value of the transaction is too large; the limit is "+strconv.FormatInt(req.gateway.limits.MaxValueBytes, 10)+" bytes. Nothing was applied")
 		return

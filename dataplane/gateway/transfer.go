@@ -9,20 +9,18 @@ import (
 	"time"
 )
 
-// When memory runs short, a transfer may be stopped if it is older than minAge, and if it
-// either moved fewer than minRate bytes per second on average, or nothing for maxStall.
+// When memory runs short, a transfer may be stopped if it is older than minAge, and has moved fewer than
+// minRate bytes per second on average. A pause says nothing: the system takes a steady download in bursts.
 const (
-	minAge   = time.Second
-	minRate  = 64 << 10
-	maxStall = 5 * time.Second
+	minAge  = time.Second
+	minRate = 64 << 10
 )
 
 // transfer is a large request body or response.
 type transfer struct {
-	stop         func() // ends the transfer early; called with mu held; nil: it must not be stopped yet
-	startedAt    time.Time
-	transferred  atomic.Int64 // bytes
-	lastProgress atomic.Int64 // time of the last progress, in nanoseconds since startedAt
+	stop        func() // ends the transfer early; called with mu held; nil: it must not be stopped yet
+	startedAt   time.Time
+	transferred atomic.Int64 // bytes
 
 	// The budget's lock guards these. They change only while the transfer waits for memory.
 	element     *list.Element
@@ -37,10 +35,7 @@ type transfer struct {
 }
 
 // addProgress notes that n bytes were transferred.
-func (t *transfer) addProgress(n int) {
-	t.transferred.Add(int64(n))
-	t.lastProgress.Store(int64(time.Since(t.startedAt)))
-}
+func (t *transfer) addProgress(n int) { t.transferred.Add(int64(n)) }
 
 // restartClock starts the time of a response when the client can begin to read it. From then
 // on the transfer may be stopped.
@@ -48,7 +43,6 @@ func (b *memoryBudget) restartClock(t *transfer, stop func()) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	t.stop, t.startedAt, t.waitTime = stop, time.Now(), 0
-	t.addProgress(0)
 }
 
 // isStopped reports whether the budget has stopped the transfer.
@@ -71,10 +65,9 @@ func (t *transfer) ifNotStopped(f func()) {
 // rate returns the transfer's average rate in bytes per second, without the time in which it
 // waited for memory. slow reports whether it may be stopped.
 func (t *transfer) rate(now time.Time) (rate float64, slow bool) {
-	age := now.Sub(t.startedAt)
-	active := age - t.waitTime
+	active := now.Sub(t.startedAt) - t.waitTime
 	rate = float64(t.transferred.Load()) / active.Seconds()
-	return rate, active > minAge && (rate < minRate || age-time.Duration(t.lastProgress.Load()) > maxStall)
+	return rate, active > minAge && rate < minRate
 }
 
 // stopSlowTransfers stops slow transfers, the slowest first, until their memory is enough for

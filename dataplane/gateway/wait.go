@@ -27,7 +27,7 @@ func (req *kvRequest) serveWait() {
 		return
 	}
 	target := watch.Target{Text: req.key, IsKey: true, IgnoreTTL: req.query.ignoreTTL}
-	ctx, open, why := g.watches.begin(ctx)
+	ctx, open, why := g.watches.begin(ctx, req.r.RemoteAddr)
 	if why != nil {
 		req.endWait(why)
 		return

@@ -89,7 +89,7 @@ func (g *Gateway) awaitPartitions(ctx context.Context) (count int, detail string
 func (s *stream) run(r *http.Request, q watch.Request) outcome {
 	ctx, unfollow := s.gateway.session(r).Follow(r.Context(), watchRight(&q))
 	defer unfollow()
-	ctx, open, why := s.gateway.watches.begin(ctx)
+	ctx, open, why := s.gateway.watches.begin(ctx, r.RemoteAddr)
 	if why != nil {
 		s.begin()
 		s.end(why)

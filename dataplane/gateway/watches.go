@@ -9,6 +9,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/httpaccess"
 )
 
@@ -64,30 +65,34 @@ type watches struct {
 	gauge prometheus.Gauge
 
 	mu    sync.Mutex
-	limit int
+	slots *transport.Limiter
 	open  map[*openWatch]struct{}
 	ended *watchEnd // why there are no new watches; nil: there are
 }
 
 // openWatch is a watch whose client is connected.
-type openWatch struct{ cancel context.CancelCauseFunc }
+type openWatch struct {
+	cancel  context.CancelCauseFunc
+	release func() // returns its slot
+}
 
 // end ends the watch. The client learns the reason.
 func (w *openWatch) end(why *watchEnd) { w.cancel(why) }
 
-// begin adds a watch. Its context ends with end, or with ctx. If there can be no new watch, begin returns
+// begin adds a watch of the client at addr. Its context ends with end, or with ctx. If there can be no new watch, begin returns
 // the reason.
-func (s *watches) begin(ctx context.Context) (context.Context, *openWatch, *watchEnd) {
+func (s *watches) begin(ctx context.Context, addr string) (context.Context, *openWatch, *watchEnd) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	slots, source := s.slots, transport.SourceNetwork(addr)
 	switch {
 	case s.ended != nil:
 		return nil, nil, s.ended
-	case len(s.open) >= s.limit:
+	case slots.Acquire(source) != nil:
 		return nil, nil, endTooMany
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
-	w := &openWatch{cancel: cancel}
+	w := &openWatch{cancel: cancel, release: func() { slots.Release(source) }}
 	s.open[w] = struct{}{}
 	s.gauge.Inc()
 	return ctx, w, nil
@@ -96,6 +101,7 @@ func (s *watches) begin(ctx context.Context) (context.Context, *openWatch, *watc
 // remove removes a watch that has ended.
 func (s *watches) remove(w *openWatch) {
 	w.cancel(nil)
+	w.release()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.open, w)
@@ -112,9 +118,9 @@ func (s *watches) endAll(why *watchEnd) {
 	}
 }
 
-// lowerLimit lowers the number of watches, so that other requests get connections too.
-func (s *watches) lowerLimit(limit int) {
+// setLimit sets the number of watches that all clients share.
+func (s *watches) setLimit(limit int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.limit = min(s.limit, limit)
+	s.slots = transport.NewLimiter(limit, limit)
 }

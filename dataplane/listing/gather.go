@@ -25,8 +25,8 @@ type Cluster interface {
 var (
 	// ErrNotPlaced means that the cluster has no partitions yet.
 	ErrNotPlaced = errors.New("the cluster has no partitions yet")
-	// ErrNoMemory means that there is no memory for a large value.
-	ErrNoMemory = errors.New("no memory for a large value")
+	// ErrNoMemory means that there is no memory for the pages.
+	ErrNoMemory = errors.New("no memory for a page")
 )
 
 // Waits between two rounds. They double.
@@ -40,30 +40,31 @@ const largeItemOverhead = 4096
 
 // Gather returns a page of the whole cluster. It asks this node first, and then the primaries of the
 // other partitions. A partition that no node can serve yet is asked for again until ctx ends: a page never
-// lacks one. reserve reserves memory for a large value, which then comes alone.
-func Gather(ctx context.Context, c Cluster, q *Query, reserve func(size int) bool) (Page, error) {
+// lacks one. A large value comes alone.
+//
+// Gather calls hold whenever the memory that it needs changes, with the new total in bytes. It needs a whole
+// page for a node only while it asks that node. The last call is for the returned page.
+func Gather(ctx context.Context, c Cluster, q *Query, hold func(bytes int) bool) (Page, error) {
 	m := c.Map()
 	if m == nil || len(m.Partitions) == 0 {
 		return Page{}, ErrNotPlaced
 	}
 	count := len(m.Partitions)
 	for {
-		pages, err := ask(ctx, c, q, partitionsOf(q, count))
+		pages, err := ask(ctx, c, q, partitionsOf(q, count), hold)
 		if err != nil {
 			return Page{}, err
 		}
 		page := Combine(q, pages)
 		if len(page.Items) == 0 || !page.Items[0].IsOmitted {
+			hold(min(page.Bytes(), bytesOf(pages))) // that is not more than before
 			return page, nil
 		}
 		large := &page.Items[0]
-		if !reserve(large.Size) {
-			return Page{}, ErrNoMemory
-		}
 		// The next key of its partition may be another one now.
 		one := *q
 		one.Limit, one.MaxBytes = 1, large.Size+largeItemOverhead
-		if pages, err = ask(ctx, c, &one, []partition.ID{partition.Of(large.Name, count)}); err != nil {
+		if pages, err = ask(ctx, c, &one, []partition.ID{partition.Of(large.Name, count)}, hold); err != nil {
 			return Page{}, err
 		}
 		if found := pages[0].Items; len(found) == 1 && !found[0].IsOmitted && bytes.Compare(found[0].Name, large.Name) <= 0 {
@@ -94,17 +95,41 @@ func partitionsOf(q *Query, count int) []partition.ID {
 	return all
 }
 
+// maxPageBytes returns how much memory the page of one node may take.
+func maxPageBytes(q *Query) int {
+	if q.Values {
+		return q.MaxBytes
+	}
+	return min(q.MaxBytes, q.Limit*largeItemOverhead)
+}
+
+func bytesOf(pages []Page) (n int) {
+	for i := range pages {
+		n += pages[i].Bytes()
+	}
+	return n
+}
+
 // ask returns pages that have all partitions.
-func ask(ctx context.Context, c Cluster, q *Query, missing []partition.ID) (pages []Page, err error) {
+func ask(ctx context.Context, c Cluster, q *Query, missing []partition.ID, hold func(int) bool) (pages []Page, err error) {
+	holdFor := func(nodes int) bool { return hold(bytesOf(pages) + nodes*maxPageBytes(q)) }
 	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
+		if !holdFor(1) {
+			return nil, ErrNoMemory
+		}
 		page, others := c.List(ctx, c.Self(), q, missing)
 		if len(others) < len(missing) {
 			pages = append(pages, page)
 		}
-		if len(others) > 0 {
-			pages, others = askPrimaries(ctx, c, q, others, pages)
+		groups, unasked := byPrimary(c, others)
+		if !holdFor(len(groups)) {
+			return nil, ErrNoMemory
 		}
-		if missing = others; len(missing) == 0 {
+		pages, others = askPrimaries(ctx, c, q, groups, pages)
+		if !holdFor(0) {
+			return nil, ErrNoMemory
+		}
+		if missing = append(unasked, others...); len(missing) == 0 {
 			return pages, nil
 		}
 		select {
@@ -115,11 +140,9 @@ func ask(ctx context.Context, c Cluster, q *Query, missing []partition.ID) (page
 	}
 }
 
-// askPrimaries asks the primaries of partitions, all at once. It adds their pages, and returns the
-// partitions that are still missing.
-func askPrimaries(ctx context.Context, c Cluster, q *Query, partitions []partition.ID, pages []Page) ([]Page, []partition.ID) {
-	var missing []partition.ID
-	groups := map[partition.NodeID][]partition.ID{}
+// byPrimary groups partitions by their primaries. missing are those without a primary on another node.
+func byPrimary(c Cluster, partitions []partition.ID) (groups map[partition.NodeID][]partition.ID, missing []partition.ID) {
+	groups = map[partition.NodeID][]partition.ID{}
 	m := c.Map()
 	for _, id := range partitions {
 		if m == nil || int(id) >= len(m.Partitions) || m.Partitions[id].Primary == "" || m.Partitions[id].Primary == c.Self() {
@@ -129,6 +152,12 @@ func askPrimaries(ctx context.Context, c Cluster, q *Query, partitions []partiti
 		primary := m.Partitions[id].Primary
 		groups[primary] = append(groups[primary], id)
 	}
+	return groups, missing
+}
+
+// askPrimaries asks nodes for their partitions, all at once. It adds their pages, and returns the
+// partitions that are still missing.
+func askPrimaries(ctx context.Context, c Cluster, q *Query, groups map[partition.NodeID][]partition.ID, pages []Page) (_ []Page, missing []partition.ID) {
 	type result struct {
 		page      Page
 		hasServed bool
