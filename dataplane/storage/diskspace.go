@@ -28,6 +28,7 @@ const (
 type diskMonitor struct {
 	space        diskSpace                 // used by Open, then by watchDisk
 	free         atomic.Int64              // bytes
+	files        atomic.Int64              // bytes of all partition files
 	full         atomic.Bool               // the last result of space
 	lastNoSpace  atomic.Pointer[time.Time] // when a write last failed for lack of space
 	reserveMu    sync.Mutex                // held while the reserve file is created or removed
@@ -79,6 +80,11 @@ func (e *Engine) DiskFull() bool {
 // DiskFree returns the free bytes on the disk of the data directory, as last measured.
 func (e *Engine) DiskFree() int64 { return e.disk.free.Load() }
 
+// FileBytes returns the size of all partition files. It is measured every fileBytesInterval.
+func (e *Engine) FileBytes() int64 { return e.disk.files.Load() }
+
+const fileBytesInterval = 5 * time.Second
+
 // noteDiskFull records that a write failed for lack of space.
 func (e *Engine) noteDiskFull() {
 	now := time.Now()
@@ -90,12 +96,16 @@ func (e *Engine) noteDiskFull() {
 func (e *Engine) watchDisk(quit <-chan struct{}) {
 	tick := time.NewTicker(diskCheckInterval)
 	defer tick.Stop()
-	var reserveRetry time.Time
+	var reserveRetry, filesMeasured time.Time
 	for {
 		select {
 		case <-quit:
 			return
 		case now := <-tick.C:
+			if now.Sub(filesMeasured) >= fileBytesInterval {
+				filesMeasured = now
+				e.disk.files.Store(max(0, e.storedBytes(e.partitionIDs())-e.retention.bytes()))
+			}
 			if !e.DiskFull() && now.After(reserveRetry) && e.ensureReserve() != nil {
 				reserveRetry = now.Add(noSpaceDuration)
 			}

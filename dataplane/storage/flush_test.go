@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -10,6 +11,7 @@ import (
 	"testing/synctest"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"go.etcd.io/bbolt"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/partition"
@@ -160,13 +162,13 @@ func TestIdleRecordProtectsLastBatch(t *testing.T) {
 		f.write(1, f.CreatePartition(1, lineage), puts(1, 1, 10)...)
 		before := f.writer.durable.Load()
 		eventually(t, "an idle record is written", func() bool { return f.writer.lastIdle.Load() > before })
-		if got := f.writer.durable.Load(); got != before+1 {
-			t.Errorf("%d batches written while idle, want 1", got-before)
+		if got := f.writer.durable.Load(); got != before+2 {
+			t.Errorf("%d batches written while idle, want 2", got-before)
 		}
 		dir := crashImage(t, f.dir)
 		path := segments(t, dir)[0]
 		all := batchOffsets(t, dir, path)
-		editFile(t, path, flipBit(all[len(all)-2][1]-20))
+		editFile(t, path, flipBit(all[len(all)-3][1]-20))
 		wantOpenRefused(t, dir, filepath.Base(path))
 	})
 }
@@ -302,4 +304,84 @@ func TestMetrics(t *testing.T) {
 	}
 	f.close()
 	open(t, o) // registers the same metrics
+}
+
+// The end of a flush may be handled after the log has the records of the partition's next replica. A received
+// snapshot is in that state until its file is renamed. The flush must not release the entries of that replica.
+func TestFlushReleasesOnlyItsGeneration(t *testing.T) {
+	t.Parallel()
+	f := open(t, smallOptions(t.TempDir()))
+	old := f.CreatePartition(1, lineage)
+	f.write(1, old, puts(1, 10, 10)...)
+	f.writer.append(appendRequest{internal: &record{kind: createdRecord, partition: 1, lineage: lineage, generation: old.generation + 1}})
+	f.sync(records(1, puts(1, 3, 10)...)...)
+	f.flusher.handleFlushDone(flushDone{id: 1, generation: old.generation, sequence: 10})
+	if kept, _ := f.retention.unflushedEntries(1); len(kept) != 3 {
+		t.Errorf("the log keeps %d entries of the new replica, want 3", len(kept))
+	}
+}
+
+// Each flush deletes at least as many forgotten results as the one before has added. A snapshot with many results
+// is written in small transactions.
+func TestManyIdempotencyResults(t *testing.T) {
+	t.Parallel()
+	o := smallOptions(t.TempDir())
+	o.ScrubRate = -1
+	f := open(t, o)
+	p, n := f.CreatePartition(1, lineage), fullOrShort[uint64](maxForgottenPerFlush+1000, 10_000)
+	for round := range uint64(2) {
+		for s := round*n + 1; s <= (round+1)*n; s++ {
+			e := put(s, "key", "value")
+			e.LoggedAt, e.Idempotency = entry.LoggedTime(round+1)*11*60*1000, &entry.Idempotency{}
+			binary.BigEndian.PutUint64(e.Idempotency.ID[:], s)
+			p.Apply([]*entry.Entry{e})
+		}
+		if err := f.flush(1, false); err != nil {
+			t.Fatal(err)
+		}
+	}
+	err := p.currentFile().view(func(tx *bbolt.Tx) error {
+		if got := tx.Bucket(idempotencyBucket).Stats().KeyN; got != int(n) {
+			t.Errorf("the file has %d results, want the last %d", got, n)
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	s, err := f.Snapshot(1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer s.Close()
+	r, err := open(t, smallOptions(t.TempDir())).Receive(1, s.Lineage, s.Applied)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer r.Abort()
+	first := r.file.committedTx.Load()
+	for range 6 {
+		chunk, err := s.Next()
+		if err = errors.Join(err, r.Write(chunk)); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if r.file.committedTx.Load() == first {
+		t.Error("six chunks of results are in one transaction, want at most 256 KiB")
+	}
+}
+
+// A secondary keeps the replaced entries in its heap of expiries. After a failover, no sweep goes through all.
+func TestFirstSweepIsBounded(t *testing.T) {
+	t.Parallel()
+	p := open(t, smallOptions(t.TempDir())).CreatePartition(1, lineage)
+	for _, e := range puts(1, 3*maxPops, 1) {
+		e.Key, e.Expires = []byte("session"), entry.LoggedTime(e.Sequence)
+		p.Apply([]*entry.Entry{e})
+	}
+	for sweep := 1; sweep <= 3; sweep++ {
+		if keys, err := p.Expired(3*maxPops, 10); err != nil || len(keys) != sweep/3 {
+			t.Errorf("sweep %d: got %q, %v, want the key in the third", sweep, keys, err)
+		}
+	}
 }

@@ -259,7 +259,7 @@ func (f *flusher) handleFlushDone(n flushDone) {
 	if !current {
 		return
 	}
-	f.engine.retention.flushed(n.id, n.sequence)
+	f.engine.retention.flushed(n.id, n.generation, n.sequence) // the partition may have been created again meanwhile
 	if onFlushed := f.engine.onFlushed.Load(); onFlushed != nil {
 		(*onFlushed)(n.id, n.sequence)
 	}

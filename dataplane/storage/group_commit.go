@@ -35,17 +35,17 @@ func (w *logWriter) add(r record) {
 	case addsEntry:
 		w.retention.add(r.partition, r.entry)
 	case discardsEntries:
-		w.retention.forget(r.partition)
+		w.retention.beginGeneration(r.partition, r.generation)
 	}
 }
 
 // addInternal adds storage's own record of a request, if it has one.
 func (w *logWriter) addInternal(r *appendRequest) error {
-	if r.newInterval {
+	if r.newBatch || r.newInterval {
 		if err := w.commit(); err != nil {
 			return err
 		}
-		w.intervalStarted = false
+		w.intervalStarted = w.intervalStarted && !r.newInterval
 	}
 	if r.rewrite {
 		return w.rewriteUnflushed(r.internal.partition)

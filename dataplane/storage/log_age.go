@@ -27,8 +27,12 @@ func (w *logWriter) queueAge() time.Duration {
 	return time.Since(w.oldestAppend)
 }
 
-// idleAfter is how long the log must be idle before an idle record is written.
-const idleAfter = time.Second
+const (
+	// idleAfter is how long the log must be idle before idle records are written.
+	idleAfter = time.Second
+	// diskBlockSize is how many bytes a disk may lose at once. minRecordSize is the least that a record takes.
+	diskBlockSize, minRecordSize = 4096, 8
+)
 
 // idleTimer measures how long the last batch has been the last one.
 type idleTimer struct {
@@ -37,7 +41,7 @@ type idleTimer struct {
 	requested uint64 // the batch after which the last idle record was requested
 }
 
-// writeIdleRecord appends an idle record if nothing was written for idleAfter. The flusher's
+// writeIdleRecord appends idle records if nothing was written for idleAfter. The flusher's
 // goroutine calls it regularly.
 func (w *logWriter) writeIdleRecord(now time.Time) {
 	last := w.durable.Load()
@@ -48,5 +52,10 @@ func (w *logWriter) writeIdleRecord(now time.Time) {
 		return
 	}
 	w.idle.requested = last
-	w.append(appendRequest{internal: &record{kind: idleRecord}})
+	// The second batch begins in another block of the disk than the last write ends in. So one damaged block
+	// cannot hide both.
+	for range diskBlockSize / minRecordSize {
+		w.append(appendRequest{internal: &record{kind: idleRecord}})
+	}
+	w.append(appendRequest{internal: &record{kind: idleRecord}, newBatch: true})
 }

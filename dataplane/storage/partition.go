@@ -140,6 +140,12 @@ func (p *Partition) Lookup(key []byte) (entry.Version, bool, error) {
 	}
 }
 
+// IsInMemory reports whether Lookup and Get answer for the key without the file, and so without a wait.
+func (p *Partition) IsInMemory(key []byte) bool {
+	e, f := p.lookupMemory(key)
+	return e != nil || f == nil
+}
+
 // Get returns a key's value and its version; false if the key has none. The caller must not
 // change the value.
 func (p *Partition) Get(key []byte) ([]byte, entry.Version, bool, error) {
@@ -198,10 +204,10 @@ func (p *Partition) reportError(operation string, err error) error {
 	}
 	err = fmt.Errorf("%s in %s: %w", operation, p.id, err)
 	if isCorruption(err) {
-		if f := p.currentFile(); f != nil {
+		if f := p.currentFile(); f != nil { // otherwise the partition has another replica by now
 			f.corrupt.Store(true)
+			p.onCorruption(p.id, err)
 		}
-		p.onCorruption(p.id, err)
 	}
 	return err
 }

@@ -1,13 +1,11 @@
 package storage
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"time"
 
 	"github.com/holdfast-io/holdfast/partition"
@@ -18,29 +16,15 @@ import (
 // time.
 const QuarantineDir = "quarantine"
 
-// QuarantineReplica marks the partition's replica as corrupt, durably, and links its file to the
-// quarantine. The replica stays in use until the engine is closed. The next Open returns it as
-// lost. The mark does not apply to later replicas of the partition.
-func (e *Engine) QuarantineReplica(id partition.ID, reason string) error {
-	h, p, err := e.lookup(id)
+// Quarantine links the partition's file to the quarantine, and removes an earlier one of the partition.
+// The replica stays in use until a snapshot replaces it.
+func (e *Engine) Quarantine(id partition.ID) error {
+	h, _, err := e.lookup(id)
 	if err != nil {
-		return fmt.Errorf("quarantine: %w", err)
+		return err
 	}
 	h.fileMu.Lock()
 	defer h.fileMu.Unlock()
-	if err := e.linkToQuarantine(h, id); err != nil {
-		e.options.Logger.Warn("file of a corrupt replica not kept in the quarantine; the replica is replaced all the same", "partition", id.String(), "err", err)
-	}
-	mark := strconv.AppendUint(nil, p.generation, 10)
-	if err := writeFileAtomic(e.quarantineMarkPath(id), append(append(mark, '\n'), reason...)); err != nil {
-		return fmt.Errorf("quarantine %s: %w", id, err)
-	}
-	return nil
-}
-
-// linkToQuarantine links the partition's file to the quarantine, and removes an earlier one of
-// the partition. The caller holds the handle's fileMu.
-func (e *Engine) linkToQuarantine(h *partitionHandle, id partition.ID) error {
 	if h.fileGeneration == 0 {
 		return nil
 	}
@@ -129,32 +113,4 @@ func totalBytes(files []QuarantinedFile) (sum int64) {
 		sum += f.Bytes
 	}
 	return sum
-}
-
-// quarantineMarkPath returns the path of the mark for a corrupt replica: its generation in
-// decimal, a newline, and the reason.
-func (e *Engine) quarantineMarkPath(id partition.ID) string {
-	return filepath.Join(e.partitionsDir(), fmt.Sprintf("%05d.quarantined", uint32(id)))
-}
-
-// quarantineReason returns why a replica was marked as corrupt; "" if it was not. It removes the
-// mark of an earlier replica.
-func (e *Engine) quarantineReason(meta replicaMeta) (reason string, err error) {
-	path := e.quarantineMarkPath(meta.partition)
-	text, err := os.ReadFile(path)
-	if errors.Is(err, os.ErrNotExist) {
-		return "", nil
-	}
-	if err != nil {
-		return "", err
-	}
-	markGeneration, markReason, _ := bytes.Cut(text, []byte("\n"))
-	generation, err := strconv.ParseUint(string(markGeneration), 10, 64)
-	if err != nil { // marks are written atomically, so this one was changed later
-		return "the replica was quarantined, and its mark is corrupt", nil
-	}
-	if generation >= meta.generation {
-		return string(markReason), nil
-	}
-	return "", os.Remove(path)
 }

@@ -63,7 +63,7 @@ func (e *Engine) recoverPartition(meta replicaMeta, h *partitionHandle, l *recov
 		files.retain(meta.partition, meta.generation)
 		return nil
 	}
-	e.retention.flushed(meta.partition, p.applied.Sequence)
+	e.retention.flushed(meta.partition, meta.generation, p.applied.Sequence)
 	h.current = p
 	if p.file != nil {
 		h.fileGeneration = meta.generation
@@ -78,13 +78,6 @@ func (e *Engine) recoverPartition(meta replicaMeta, h *partitionHandle, l *recov
 // loadReplica returns a replica in the state of its file. lost says why the replica cannot be
 // used. err ends the start.
 func (e *Engine) loadReplica(meta replicaMeta, l *recoveredLog, files *foundFiles) (p *Partition, lost, err error) {
-	reason, err := e.quarantineReason(meta)
-	if err != nil {
-		return nil, nil, err
-	}
-	if reason != "" {
-		return nil, fmt.Errorf("%w: %s", ErrCorrupt, reason), nil
-	}
 	found, err := files.claim(e.partitionsDir(), meta)
 	if err != nil {
 		return nil, nil, err

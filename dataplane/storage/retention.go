@@ -17,6 +17,8 @@ type retention struct {
 	mu        sync.Mutex
 	intervals []logInterval // oldest first
 	unflushed map[partition.ID]*unflushedLog
+	// generations has the generation that each partition's entries belong to, if it has changed since the start.
+	generations map[partition.ID]uint64
 }
 
 // unflushedLog has the entries of one partition that are not in its file.
@@ -38,7 +40,9 @@ type intervalSpan struct {
 	min, max uint64 // sequences
 }
 
-func newRetention() *retention { return &retention{unflushed: map[partition.ID]*unflushedLog{}} }
+func newRetention() *retention {
+	return &retention{unflushed: map[partition.ID]*unflushedLog{}, generations: map[partition.ID]uint64{}}
+}
 
 // beginInterval begins an interval with the batch of that index.
 func (r *retention) beginInterval(index uint64) {
@@ -101,6 +105,14 @@ func (r *retention) forget(id partition.ID) {
 	r.forgetLocked(id)
 }
 
+// beginGeneration is forget for a partition whose later entries belong to another replica.
+func (r *retention) beginGeneration(id partition.ID, generation uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.forgetLocked(id)
+	r.generations[id] = generation
+}
+
 func (r *retention) forgetLocked(id partition.ID) {
 	if u := r.unflushed[id]; u != nil {
 		r.unflushedBytes.Add(-u.truncate(0))
@@ -108,12 +120,13 @@ func (r *retention) forgetLocked(id partition.ID) {
 	}
 }
 
-// flushed removes a partition's entries up to a sequence: they are in its file.
-func (r *retention) flushed(id partition.ID, sequence uint64) {
+// flushed removes a partition's entries up to a sequence: they are in its file. It ignores the flush of an
+// earlier generation, whose sequences mean other entries.
+func (r *retention) flushed(id partition.ID, generation, sequence uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	u := r.unflushed[id]
-	if u == nil {
+	if u == nil || generation < r.generations[id] {
 		return
 	}
 	for len(u.spans) > 0 && u.spans[0].max <= sequence {

@@ -168,52 +168,27 @@ func TestScrubRate(t *testing.T) {
 	})
 }
 
-// TestQuarantinedReplicaIsLost marks replicas as corrupt. The next start must report them as lost
-// and keep their files in the quarantine. The replicas that replace them must not be affected.
-func TestQuarantinedReplicaIsLost(t *testing.T) {
+// The quarantine keeps the content of a file after its replica is replaced.
+func TestQuarantineKeepsFile(t *testing.T) {
 	t.Parallel()
 	f := open(t, smallOptions(t.TempDir()))
-	for id := range partition.ID(3) {
-		p := f.CreatePartition(id, lineage)
-		f.write(id, p, put(1, "k", "precious"))
-		if id < 2 {
-			if err := f.flush(id, true); err != nil {
+	for i, value := range []string{"precious", "other"} {
+		f.write(1, f.CreatePartition(1, lineage), put(1, "k", value))
+		if err := f.flush(1, true); err != nil {
+			t.Fatal(err)
+		}
+		if i == 0 {
+			if err := f.Quarantine(1); err != nil {
 				t.Fatal(err)
 			}
-		}
-	}
-	for _, id := range []partition.ID{1, 2} { // with a file and without
-		if err := f.QuarantineReplica(id, "it differs from the other replicas"); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if err := f.QuarantineReplica(7, "it differs from the other replicas"); !errors.Is(err, ErrNoReplica) {
-		t.Errorf("quarantine a partition without a replica: %v, want ErrNoReplica", err)
-	}
-	f = open(t, smallOptions(crashImage(t, f.dir)))
-	f.recovered(0)
-	lost := f.LostReplicas()
-	if len(lost) != 2 || lost[0].Partition != 1 || lost[1].Partition != 2 || !errors.Is(lost[0].Reason, ErrCorrupt) {
-		t.Fatalf("lost replicas %v, want partitions 1 and 2", lost)
-	}
-	for id := partition.ID(1); id < 3; id++ {
-		p := f.CreatePartition(id, lineage)
-		f.write(id, p, put(1, "k", "other"))
-		if err := f.flush(id, true); err != nil {
-			t.Fatal(err)
 		}
 	}
 	kept, err := os.ReadFile(partitionPath(filepath.Join(f.dir, QuarantineDir), 1))
 	if err != nil || !bytes.Contains(kept, []byte("precious")) {
 		t.Errorf("read the quarantined file: %v, want the old content", err)
 	}
-	f = open(t, smallOptions(crashImage(t, f.dir)))
-	if lost := f.LostReplicas(); len(lost) != 0 {
-		t.Errorf("lost replicas after they were replaced: %v, want none", lost)
-	}
-	wantValue(t, f.recovered(1).State, "k", "other", 1)
-	if _, err := os.Stat(f.quarantineMarkPath(1)); !errors.Is(err, os.ErrNotExist) {
-		t.Errorf("stat of the earlier replica's mark: %v, want ErrNotExist", err)
+	if err := f.Quarantine(7); !errors.Is(err, ErrNoReplica) {
+		t.Errorf("quarantine a partition without a replica: %v, want ErrNoReplica", err)
 	}
 }
 

@@ -59,6 +59,7 @@ type appendRequest struct {
 	large       bool    // small appends of other partitions may overtake it
 	internal    *record // a record of storage itself
 	rewrite     bool    // instead of internal, write all unflushed entries of its partition again
+	newBatch    bool    // internal begins a batch
 	newInterval bool    // internal begins a log interval
 	done        func()  // called once everything is synced; may be nil
 	queuedAt    time.Time

@@ -1,0 +1,126 @@
+package storage
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// These tests know only that the log is in files. They destroy one block of a file at a time.
+
+// logWithTruncatedPart returns the directory of a crashed engine. The start of its log is not needed any more.
+// Partition 1 has the acknowledged entries up to last, and the value of the last flushed one is marker.
+func logWithTruncatedPart(t *testing.T, o Options) (dir string, last uint64, marker []byte) {
+	t.Helper()
+	f := open(t, o)
+	p := f.CreatePartition(1, lineage)
+	write := func(n int) {
+		for range n {
+			last++
+			f.write(1, p, put(last, "a", fmt.Sprintf("value-%0500d", last)))
+		}
+	}
+	write(40)
+	if err := f.flush(1, false); err != nil {
+		t.Fatal(err)
+	}
+	synctest.Wait()                                    // the flusher truncates the log
+	marker = fmt.Appendf(nil, "value-%0500d", last-12) // more than a log interval before the end
+	write(20)
+	<-time.After(2 * idleAfter)
+	synctest.Wait()
+	return crashImage(t, f.dir), last, marker
+}
+
+// recoverTwice starts an engine, writes, crashes and starts again. It returns the last entry of partition 1.
+func recoverTwice(t *testing.T, o Options) (last uint64, err error) {
+	t.Helper()
+	for id := range partition.ID(2) {
+		e, err := Open(o)
+		if err != nil {
+			return 0, err
+		}
+		f := &fixture{e, t, o.Dir}
+		if r, ok := f.find(1); ok {
+			last = r.Applied.Sequence + uint64(len(r.Log))
+		} else {
+			last = 0
+		}
+		f.write(2+id, f.CreatePartition(2+id, lineage), put(1, "b", "x"))
+		o.Dir = crashImage(t, o.Dir)
+		if err := e.Close(); err != nil {
+			t.Error(err)
+		}
+	}
+	return last, nil
+}
+
+// A damaged block in a part of the log that is not needed changes nothing. Any other one is noticed, or has no
+// acknowledged entry.
+func TestDamagedBlockOfLog(t *testing.T) {
+	t.Parallel()
+	for name, segmentSize := range map[string]int{"in the last file": 1 << 20, "in an earlier file": 28 << 10} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				o := smallOptions(t.TempDir())
+				o.SegmentSize, o.ScrubRate, o.LogRetention = segmentSize, -1, 128<<10 // log intervals of 4 KiB
+				dir, want, marker := logWithTruncatedPart(t, o)
+				ignored, noticed := 0, 0
+				for n, path := range segments(t, dir) {
+					content := readFile(t, path)
+					for at := 0; at < len(bytes.TrimRight(content, "\x00")); at += diskBlockSize {
+						o.Dir = crashImage(t, dir)
+						damaged := bytes.Clone(content)
+						copy(damaged[at:], bytes.Repeat([]byte{byte(at / diskBlockSize % 2 * 0x5a)}, diskBlockSize))
+						if err := os.WriteFile(segments(t, o.Dir)[n], damaged, 0o600); err != nil {
+							t.Fatal(err)
+						}
+						isNeeded := at+diskBlockSize > bytes.Index(content, marker)
+						switch last, err := recoverTwice(t, o); {
+						case errors.Is(err, ErrCorrupt) && isNeeded:
+							noticed++
+						case err != nil || last != want:
+							t.Errorf("block at %d of file %d: the replica ends with entry %d of %d, %v", at, n, last, want, err)
+						case !isNeeded:
+							ignored++
+						}
+					}
+				}
+				if ignored == 0 || noticed == 0 {
+					t.Errorf("%d damaged blocks were not needed and %d were noticed, want some of each", ignored, noticed)
+				}
+			})
+		})
+	}
+}
+
+// The scrub finds a damaged block, and repairs the log. The block must not matter at the next starts.
+func TestRepairedLogSurvivesRestarts(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		o := smallOptions(t.TempDir())
+		o.SegmentSize, o.ScrubRate = 1<<20, -1
+		f := open(t, o)
+		p := f.CreatePartition(1, lineage)
+		for _, e := range puts(1, 10, 500) {
+			f.write(1, p, e)
+		}
+		for at := range 512 {
+			writeByte(t, segments(t, f.dir)[0], at, 0)
+		}
+		f.scrubber().scrubLog()
+		<-time.After(idleAfter / 2) // for the repair
+		f.write(1, p, put(11, "a", "acknowledged"))
+		o.Dir = crashImage(t, f.dir)
+		if last, err := recoverTwice(t, o); err != nil || last != 11 {
+			t.Errorf("the replica ends with entry %d of 11, %v", last, err)
+		}
+	})
+}
