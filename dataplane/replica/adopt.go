@@ -16,7 +16,7 @@ func (r *replica) adopt(c *partition.Configuration) {
 	r.conf = c
 	r.refuseUnlogged()
 	r.follower = follower{}
-	r.change = nil // decided by the higher epoch (C1)
+	r.change, r.attempts = nil, nil // decided by the higher epoch (C1, Q4)
 	if c.InSync(r.self()) || c.IsLearner(r.self()) {
 		r.openState()
 		r.adoptLineage()
@@ -65,6 +65,7 @@ func (r *replica) adoptAsFollower(old *partition.Configuration) {
 		r.role = Secondary
 	case r.conf.IsLearner(r.self()):
 		r.role = Learner
+		r.invalidateCorruptLearner()
 	default:
 		r.role = Idle
 	}
@@ -90,13 +91,13 @@ func (r *replica) openState() {
 	}
 }
 
-// adoptLineage handles an unsafe recovery, which gives the partition a new lineage. The chosen copy
-// keeps its data. All other copies are invalid until a snapshot replaces them. They keep their old
+// adoptLineage handles a new lineage, which an operator or an unsafe recovery gives. In-sync and eligible
+// copies keep their data. All other copies are invalid until a snapshot replaces them. They keep their old
 // lineage, also on disk, so that they are still invalid after a restart.
 func (r *replica) adoptLineage() {
 	switch {
 	case r.lineage == r.conf.Lineage:
-	case r.conf.InSync(r.self()):
+	case r.conf.InSync(r.self()), r.isEligible():
 		r.lineage, r.invalid, r.corruptReason = r.conf.Lineage, false, ""
 	default:
 		r.invalid = true

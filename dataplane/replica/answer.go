@@ -22,8 +22,8 @@ const (
 	// NotPrimary means that this replica is not the partition's primary in the operation's epoch.
 	// Nothing was logged. Answer.Configuration is the newest that the replica knows.
 	NotPrimary
-	// TimedOut means that the deadline passed before the operation was logged. This attempt will
-	// not be logged later.
+	// TimedOut means that the deadline passed, or a later attempt arrived, before the operation was
+	// logged. This attempt will not be logged later.
 	TimedOut
 	// Unknown means that the write was logged, and that this replica cannot tell whether it
 	// commits.

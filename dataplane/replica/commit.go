@@ -14,7 +14,7 @@ func (r *replica) maybeCommit() {
 	}
 	upTo := r.durable
 	for _, pr := range r.progress {
-		if r.mustWaitFor(pr) {
+		if r.mustWaitFor(pr) || pr.finish.until != 0 {
 			upTo = min(upTo, pr.match)
 		}
 	}
@@ -27,12 +27,17 @@ func (r *replica) maybeCommit() {
 	}
 	r.applyTo(upTo)
 	r.unindexUpTo(upTo)
-	if r.role == Committing {
+	begins := r.role == Committing
+	if begins {
 		r.role = Serving
 		r.publish()
 	}
 	r.answerWaiters(upTo)
-	r.retryQueue()
+	if begins {
+		r.retryQueue()
+	} else {
+		r.retryStalled()
+	}
 	if r.mayUpdateCommits() {
 		r.queueSend()
 	}

@@ -201,3 +201,61 @@ func TestReplicaWithDifferentBaseIsCorrupt(t *testing.T) { // T2
 		t.Errorf("got findings %+v, want CorruptReplica; the log ends at %+v", n2.findings, r.log.last())
 	}
 }
+
+// A damaged copy leaves the in-sync set without a write that waits for it, also if it is primary and the
+// coordinators are away at first (C9).
+func TestDamagedCopyIsReplaced(t *testing.T) {
+	t.Parallel()
+	for _, id := range []partition.NodeID{"n1", "n2"} {
+		c := clusterWithGrants(t, 3)
+		c.dropChanges = true
+		c.nodes[id].g.MarkDamaged(c.now, 0, "a bad sector")
+		c.advance(3 * time.Second)
+		c.put("without coordinators")
+		c.dropChanges = false
+		c.advance(3 * time.Second)
+		if conf := c.m.Partitions[0]; conf.InSync(id) || len(conf.Replicas) != 2 || !c.status(conf.Primary).Serving {
+			t.Fatalf("%s is damaged: got %+v, want the two others to serve", id, conf)
+		}
+		if len(c.snapshotRequests) == 0 || !c.nodes[id].g.WantsSnapshot(SnapshotMeta{Lineage: 7}) {
+			t.Errorf("%s is damaged: got snapshot requests %+v, want one that it accepts", id, c.snapshotRequests)
+		}
+	}
+}
+
+// With two damaged copies of three, both stay, and the intact one is primary.
+func TestDamagedCopiesStayWithoutEnoughOthers(t *testing.T) {
+	t.Parallel()
+	c := clusterWithGrants(t, 3)
+	c.nodes["n1"].g.MarkDamaged(c.now, 0, "a bad sector")
+	c.nodes["n2"].g.MarkDamaged(c.now, 0, "a bad sector")
+	c.advance(10 * time.Second)
+	if conf := c.m.Partitions[0]; conf.Primary != "n3" || len(conf.Replicas) != 3 {
+		t.Fatalf("got %+v, want three replicas and primary n3", conf)
+	}
+	c.do("n3", c.operation("put", Put, "k", "v"))
+	c.want("put", Done)
+}
+
+// The coordinators are away when a hash differs, and the replica forgets that with a restart.
+func TestCopyThatDiffersServesNothingAfterRestart(t *testing.T) {
+	t.Parallel()
+	c := clusterWithGrants(t, 3)
+	c.dropChanges = true
+	n3 := c.nodes["n3"]
+	n3.state.hash = 1
+	for !c.status("n3").Invalid {
+		c.advance(25 * time.Millisecond)
+	}
+	c.dropChanges = false
+	c.restart("n3")
+	n3.state.hash = 1
+	for range 200 {
+		if c.advance(25 * time.Millisecond); c.mayRead("n3") {
+			t.Fatal("n3 has a grant")
+		}
+	}
+	if c.m.Partitions[0].InSync("n3") {
+		t.Error("n3 is in sync after 5 s")
+	}
+}

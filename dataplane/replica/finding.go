@@ -15,8 +15,8 @@ const (
 	// HashesDiffer means that they do not. If CorruptNode is empty, there is no majority, or too
 	// few replicas would be left: an operator must compare them.
 	HashesDiffer
-	// CorruptReplica means that this node's copy is corrupt. The driver replaces it. A secondary
-	// stops using the copy at once. A primary continues until another one takes over.
+	// CorruptReplica means that this node's copy is corrupt. A snapshot replaces it, if enough
+	// other replicas are in sync (C9).
 	CorruptReplica
 	// InvalidEntries means that Sender sent entries with a gap or out of order. None was written.
 	InvalidEntries
@@ -26,7 +26,7 @@ const (
 	SlowNode
 )
 
-// Finding is an observation that the driver counts and logs. CorruptReplica also needs action.
+// Finding is an observation that the driver counts and logs.
 type Finding struct {
 	Kind        FindingKind
 	Partition   partition.ID
@@ -42,17 +42,6 @@ type Finding struct {
 }
 
 func (r *replica) report(f Finding) { r.g.out.Findings = append(r.g.out.Findings, f) }
-
-// markCorrupt stops using this copy: the replica reads and acknowledges nothing until a snapshot
-// has replaced it.
-func (r *replica) markCorrupt(sequence uint64, reason string) {
-	if r.invalid {
-		return
-	}
-	r.invalid, r.corruptReason, r.grantUntil = true, reason, 0
-	r.publish()
-	r.report(Finding{Kind: CorruptReplica, Partition: r.id, Sequence: sequence, Reason: reason})
-}
 
 func (r *replica) reportInvalidEntries(from Peer, m *Message) {
 	r.report(Finding{Kind: InvalidEntries, Partition: r.id, Sequence: m.Previous.Sequence, Sender: from.Node})

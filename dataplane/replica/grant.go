@@ -15,6 +15,11 @@ type issuedGrant struct {
 	until    Time                  // when all of them have ended, on this node's clock
 }
 
+// A grant counts from the holder's answer to the beacon before, so it must last two beacon intervals until
+// the next one arrives. grantMargin allows for late beacons. Writes would wait for a longer grant when its
+// holder fails (C3).
+const grantMargin = 100 * time.Millisecond
+
 // issueGrant returns the duration of the read grant in a beacon; zero: no grant. It lasts no longer
 // than this primary's lease (L6).
 func (r *replica) issueGrant(pr *progress, beacon uint64) time.Duration {
@@ -33,7 +38,7 @@ func (r *replica) issueGrant(pr *progress, beacon uint64) time.Duration {
 	if until <= now {
 		return 0
 	}
-	length := until.Sub(now)
+	length := min(until.Sub(now), 2*r.g.cfg.Timings.BeaconInterval+grantMargin)
 	outstandingUntil := now.Add(r.g.promiseDuration(length))
 	for _, l := range r.progress {
 		if !r.mustWaitFor(l) && l.lease.until < until {
@@ -50,13 +55,13 @@ func (r *replica) issueGrant(pr *progress, beacon uint64) time.Duration {
 // mayGrant reports whether the replica may get a read grant now.
 func (r *replica) mayGrant(pr *progress) bool {
 	switch {
-	case r.role != Serving, !pr.inSync, !r.g.connections[pr.node].up:
+	case r.role != Serving, !pr.isIntact(), !r.g.connections[pr.node].up:
 		return false
 	case pr.state != stateReplicate, pr.match < max(r.noopSequence, r.committed), pr.incarnation != r.g.peers[pr.node].Incarnation:
 		return false // the keys of entries that it lacks would look clean (R1)
 	case r.g.shuttingDown, r.g.beacons.lastReplies[pr.node].shuttingDown:
 		return false
-	case r.recallingGrants, r.move.successor != "", r.move.outgoing == pr.node, r.g.delays.disk.slow, r.mayRemoveSlow(pr):
+	case r.recallingGrants, r.move.successor != "", r.move.outgoing == pr.node, r.g.delays.disk.slow, r.mayRemoveSlow(pr), r.intactSuccessor() != nil:
 		return false // the change that is planned would wait for the grant
 	}
 	// The grants of an earlier incarnation, at another address, must end first.
@@ -78,7 +83,7 @@ func (r *replica) receiveGrant(from Peer, c *Claim, since Time, known bool) {
 		return
 	}
 	r.grantUntil = 0
-	if known && c.Grant > 0 && c.Epoch == r.conf.Epoch && !r.invalid {
+	if known && c.Grant > 0 && c.Epoch == r.conf.Epoch && !r.invalid && r.corruptReason == "" {
 		r.grantUntil = since.Add(min(c.Grant, r.g.cfg.Timings.Lease))
 	}
 	r.publish()

@@ -169,7 +169,7 @@ func TestUnknownGrantsBindNextPrimary(t *testing.T) { // L4, L6
 	c.cut[[2]partition.NodeID{"n4", "n1"}], c.cut[[2]partition.NodeID{"n1", "n4"}] = true, true
 	set("n1", ids{"n1", "n3"}, ids{"n2", "n4"})
 	c.advance(1500 * time.Millisecond)
-	for c.nodes["n3"].view.GrantUntil.Sub(c.now) < 500*time.Millisecond {
+	for was := c.nodes["n3"].view.GrantUntil; c.nodes["n3"].view.GrantUntil == was; {
 		c.advance(25 * time.Millisecond)
 	}
 	c.kill("n1")

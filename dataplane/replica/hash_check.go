@@ -16,10 +16,10 @@ const hashCheckTimeout = 5 * time.Second
 // in-sync replicas at one sequence. They differ only if a replica applied other entries than the
 // rest, because of a hardware fault or a defect.
 type hashCheck struct {
-	nextAt   Time   // when the next check starts; zero: not scheduled
-	sequence uint64 // of the check under way; zero: none
-	deadline Time
-	hashes   map[partition.NodeID]uint64
+	nextAt    Time   // when the next check starts; zero: not scheduled
+	sequence  uint64 // of the check under way; zero: none
+	startedAt Time   // of the latest check
+	hashes    map[partition.NodeID]uint64
 }
 
 // checkHashes starts a check, or ends the one under way.
@@ -29,12 +29,12 @@ func (r *replica) checkHashes() {
 	case c.nextAt == 0: // the partitions of a node start at different times
 		c.nextAt = now.Add(interval / 64 * time.Duration(1+r.id%64))
 	case c.sequence != 0:
-		if now >= c.deadline || r.hasAllHashes() {
+		if now.Sub(c.startedAt) >= hashCheckTimeout || r.hasAllHashes() {
 			r.compareHashes()
 		}
-	case now >= c.nextAt && r.log.last().Sequence > 0 && len(r.conf.Replicas) > 1:
+	case (now >= c.nextAt || r.isSuspectDue()) && r.log.last().Sequence > 0 && len(r.conf.Replicas) > 1:
 		*c = hashCheck{
-			nextAt: now.Add(interval), sequence: r.log.last().Sequence, deadline: now.Add(hashCheckTimeout),
+			nextAt: now.Add(interval), startedAt: now, sequence: r.log.last().Sequence,
 			hashes: map[partition.NodeID]uint64{},
 		}
 		for _, pr := range r.progress {
@@ -44,6 +44,14 @@ func (r *replica) checkHashes() {
 		}
 		r.maybeReportHash()
 	}
+}
+
+// suspectCheckInterval replaces Timings.HashCheckInterval while a suspect replica is in sync.
+const suspectCheckInterval = time.Second
+
+func (r *replica) isSuspectDue() bool {
+	return r.g.now.Sub(r.hashCheck.startedAt) >= suspectCheckInterval && r.mayLoseReplica() &&
+		slices.ContainsFunc(r.progress, func(pr *progress) bool { return pr.inSync && pr.suspect && !pr.corrupt })
 }
 
 // hashSequence returns the sequence whose hash is requested from this replica; zero: none.
@@ -122,6 +130,10 @@ func (r *replica) compareHashes() {
 	case len(c.hashes) < 2:
 		return
 	case len(counts) == 1:
+		for _, pr := range r.progress {
+			_, isEqual := c.hashes[pr.node]
+			pr.suspect = pr.suspect && !isEqual
+		}
 		finding.Kind = HashesEqual
 		r.report(finding)
 		return
@@ -135,9 +147,9 @@ func (r *replica) compareHashes() {
 	case "":
 	case r.self():
 		// The primary continues until another replica takes over.
-		r.corruptReason = corruptHashReason(c.sequence)
-		r.report(Finding{Kind: CorruptReplica, Partition: r.id, Sequence: c.sequence, Reason: r.corruptReason})
+		r.noteCorrupt(c.sequence, corruptHashReason(c.sequence))
 	default:
+		r.progressOf(finding.CorruptNode).suspect = true
 		r.send(finding.CorruptNode, Message{Kind: MarkCorrupt, Last: entry.Position{Sequence: c.sequence, Epoch: r.conf.Epoch}})
 	}
 }

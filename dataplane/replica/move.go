@@ -43,7 +43,7 @@ func (r *replica) targetsOfMove(m *partition.Map) (t moveTargets) {
 // handOver proposes another primary if these conditions hold:
 //
 //   - All read grants have ended, so the successor does not wait for them (L4).
-//   - The successor has everything committed, and has answered in this epoch. If it missed the
+//   - The successor is intact, has everything committed, and has answered in this epoch. If it missed the
 //     epoch, it could not tell which grants were given in it, and would block commits (L6).
 //   - The successor may take partitions over. A node that started recently may not (L5).
 func (r *replica) handOver(successor partition.NodeID, reason string) {
@@ -51,7 +51,7 @@ func (r *replica) handOver(successor partition.NodeID, reason string) {
 	if reply.from != r.g.peers[successor] || reply.starting {
 		return
 	}
-	if pr == nil || !pr.inSync || !pr.knowsEpoch || pr.state != stateReplicate || pr.match < r.committed || r.g.now < max(r.lastGrantEnd(), r.unknownGrantsUntil) {
+	if pr == nil || !pr.isIntact() || !pr.knowsEpoch || pr.state != stateReplicate || pr.match < r.committed || r.g.now < max(r.lastGrantEnd(), r.unknownGrantsUntil) {
 		return
 	}
 	r.proposeChange(r.conf.Replicas, successor, reason, false)

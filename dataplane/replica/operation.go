@@ -71,6 +71,9 @@ type Operation struct {
 	Request      entry.RequestID    // writes only (Q3)
 	Idempotency  *entry.Idempotency // from a client's Idempotency-Key; writes only; nil: none (Q2)
 	LowestOpen   uint64             // the lowest open counter of Request's origin and incarnation (Q3)
-	Deadline     Time               // on this node's clock; an operation not logged by then never is
-	Tag          any                // for the driver: returned in the Answer
+	// Attempt counts the attempts of Request, if an earlier one in Epoch got no answer; otherwise it is
+	// zero. The primary refuses all earlier attempts from then on (Q4).
+	Attempt  int
+	Deadline Time // on this node's clock; an operation not logged by then never is
+	Tag      any  // for the driver: returned in the Answer
 }

@@ -13,13 +13,17 @@ type progress struct {
 	store       partition.StoreID
 	incarnation partition.Incarnation // the fields below are about this one; zero: none has answered since the takeover
 	inSync      bool
-	invalid     bool // in sync, but it reported in this epoch that its copy is invalid
-	knowsEpoch  bool // it has answered in this epoch, so messages need no configuration
+	corrupt     bool // in sync, but it reported in this epoch that its copy is corrupt
+	// suspect is true from a hash check in which its copy differed until one in which it is equal. It
+	// outlives the replica's process, which forgets that its copy is corrupt (C9).
+	suspect    bool
+	knowsEpoch bool // it has answered in this epoch, so messages need no configuration
 
 	replication
 	lease    peerLease
 	snapshot snapshotSend
 	pace     pace
+	finish   finish
 	ackTimer stopwatch
 }
 
@@ -105,14 +109,14 @@ func (r *replica) nextProgress(c partition.Replica, inSync bool) *progress {
 	if pr == nil || pr.store != c.Store || pr.incarnation != current && (!inSync || !pr.incarnation.IsZero()) {
 		fresh := &progress{node: c.Node, store: c.Store}
 		if pr != nil && pr.store == c.Store {
-			fresh.lease.unpromisedUntil = pr.lease.unpromisedUntil
+			fresh.suspect, fresh.lease.unpromisedUntil = pr.suspect, pr.lease.unpromisedUntil
 			if inSync { // it restarted at the same address, and still keeps its promises (L5)
 				fresh.lease.until = pr.lease.until
 			}
 		}
 		pr = fresh
 	}
-	pr.inSync, pr.knowsEpoch, pr.invalid = inSync, false, false
+	pr.inSync, pr.knowsEpoch, pr.corrupt = inSync, false, false
 	if inSync {
 		pr.pace = pace{}
 	}
@@ -130,7 +134,7 @@ func (r *replica) recordReply(from Peer) *progress {
 	}
 	if !pr.incarnation.IsZero() && from.Incarnation != pr.incarnation {
 		// A newer incarnation may have lost unsynced entries, so the logs are compared again.
-		pr.state, pr.match, pr.probe.answered, pr.invalid = stateProbe, 0, false, false
+		pr.state, pr.match, pr.probe.answered, pr.corrupt = stateProbe, 0, false, false
 	}
 	pr.incarnation = from.Incarnation
 	if !pr.knowsEpoch {

@@ -20,7 +20,48 @@ func (r *replica) promotableLearners() []*progress {
 
 // isPromotable reports whether a learner may be added as soon as no read grant prevents it.
 func (r *replica) isPromotable(pr *progress) bool {
-	return !pr.inSync && r.isCaughtUp(pr) && r.g.now < pr.lease.until && r.mayReturn(pr.node) && r.mayReadmit(pr.node) && r.isSteady(pr)
+	return r.isCaughtUp(pr) && r.isWelcome(pr)
+}
+
+// isWelcome reports whether a learner may be added once it has caught up.
+func (r *replica) isWelcome(pr *progress) bool {
+	return !pr.inSync && r.g.now < pr.lease.until && r.mayReturn(pr.node) && r.mayReadmit(pr.node) && r.isSteady(pr)
+}
+
+// finish is the last stretch of a learner. In a busy partition it may always be one entry behind, so
+// commits wait for a learner that is close (K2).
+type finish struct {
+	mark     uint64 // the committed sequence at markedAt; zero: none
+	markedAt Time
+	until    Time // commits wait for the learner until then; zero: they do not
+}
+
+const (
+	// closeLearnerLag is how soon a learner must have what was committed, to count as close.
+	closeLearnerLag = 200 * time.Millisecond
+	// learnerWait is how long commits wait for a close learner. So its failure delays them no longer.
+	learnerWait = 2 * closeLearnerLag
+)
+
+// awaitLearners begins and ends the waits of commits for close learners.
+func (r *replica) awaitLearners() {
+	now := r.g.now
+	mayAdd := r.role == Serving && r.change == nil && now >= r.nextChangeAt
+	for _, pr := range r.progress {
+		switch f := &pr.finish; {
+		case !mayAdd, pr.state != stateReplicate, !pr.knowsEpoch, !r.isWelcome(pr), r.g.beacons.lastReplies[pr.node].shuttingDown,
+			f.until != 0 && now >= f.until:
+			waited := f.until != 0
+			if *f = (finish{}); waited {
+				r.maybeCommit()
+			}
+		case f.until != 0, pr.match < f.mark:
+		case f.mark != 0 && now.Sub(f.markedAt) <= closeLearnerLag:
+			f.until = now.Add(learnerWait)
+		default:
+			f.mark, f.markedAt = r.committed, now
+		}
+	}
 }
 
 // isCaughtUp reports whether a learner has every committed entry and the no-op entry on disk, as it

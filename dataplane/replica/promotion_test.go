@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -83,4 +84,32 @@ func TestNoBackoffBelowMinInSync(t *testing.T) { // K3
 	c.do("n1", c.operation("put", Put, "k", "v"))
 	c.advance(time.Second)
 	c.want("put", Done)
+}
+
+// Each acknowledgement of the learner arrives after the next commit. The wait for it ends if it fails (K2).
+func TestLearnerThatIsOneEntryBehindIsAdded(t *testing.T) {
+	t.Parallel()
+	for _, fails := range []bool{false, true} {
+		c := newCluster(t, 4)
+		c.waitUntilServing("n1")
+		c.hold = func(from partition.NodeID, e Envelope) bool { return from == "n4" && e.Message.Kind == Ack }
+		c.addLearner("n4")
+		for i := 0; i < 40 && !c.m.Partitions[0].InSync("n4"); i++ {
+			late := c.held
+			c.held = nil
+			c.do("n1", c.operation(fmt.Sprint(i), Put, "k", "v"))
+			if _, isAnswered := c.answers[fmt.Sprint(i)]; fails && !isAnswered {
+				c.advance(learnerWait + 25*time.Millisecond)
+				c.want(fmt.Sprint(i), Done)
+				break
+			}
+			for _, d := range late {
+				c.deliver(d)
+			}
+			c.advance(25 * time.Millisecond)
+		}
+		if got := c.m.Partitions[0].InSync("n4"); got == fails {
+			t.Errorf("learner fails: %t; in sync after 1 s: %t", fails, got)
+		}
+	}
 }

@@ -19,6 +19,8 @@ func (r *replica) propose(op Operation) {
 		r.answer(Answer{Tag: op.Tag, Outcome: NotPrimary, Configuration: r.conf})
 	case op.Action == Get:
 		r.read(op)
+	case r.isEndedAttempt(&op):
+		r.answer(Answer{Tag: op.Tag, Outcome: TimedOut})
 	case op.Action == Transact:
 		r.transact(op)
 	default:
@@ -34,6 +36,16 @@ func (r *replica) retryQueue() {
 	queue := r.queue
 	r.queue = nil
 	for _, op := range queue {
+		r.propose(op)
+	}
+}
+
+// retryStalled proposes queued operations from the front, while their entries would commit soon. So a
+// commit takes no time for the operations that still have to wait.
+func (r *replica) retryStalled() {
+	for left := len(r.queue); left > 0 && !r.isCommitStalled(); left-- {
+		op := r.queue[0]
+		r.queue[0], r.queue = Operation{}, r.queue[1:]
 		r.propose(op)
 	}
 }

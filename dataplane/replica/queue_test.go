@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
@@ -41,4 +42,24 @@ func TestStalledWritesAreNotProposedAgain(t *testing.T) {
 	c.advance(3 * time.Second)
 	c.want("logged", Done)
 	c.want("waits", NotPrimary) // its sender tries again in the new epoch
+}
+
+// One entry fits at a time. Each commit evaluates the next write, and not all that wait.
+func TestCommitEvaluatesOnlyWritesThatFit(t *testing.T) {
+	t.Parallel()
+	const writes = 200
+	c := newCluster(t, 3)
+	c.waitUntilServing("n1")
+	g := c.nodes["n1"].g
+	g.cfg.MaxInflightBytes = 1
+	state := &lookupCounter{State: g.replicas[0].state}
+	g.replicas[0].state = state
+	for i := range writes {
+		g.Propose(c.now, c.operation(fmt.Sprint(i), Put, fmt.Sprint(i), "v"))
+	}
+	c.settle()
+	c.want(fmt.Sprint(writes-1), Done)
+	if state.lookups > 2*writes {
+		t.Errorf("%d writes were evaluated %d times, want at most twice each", writes, state.lookups)
+	}
 }

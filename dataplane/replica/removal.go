@@ -40,7 +40,7 @@ func (r *replica) ackTimeout(pr *progress) time.Duration {
 
 func (r *replica) removalReason(accused []partition.NodeID) string {
 	reason := "does not respond to its primary: " + joinNodes(accused)
-	if corrupt := slices.DeleteFunc(slices.Clone(accused), func(n partition.NodeID) bool { return !r.progressOf(n).invalid }); len(corrupt) > 0 {
+	if corrupt := slices.DeleteFunc(slices.Clone(accused), func(n partition.NodeID) bool { return !r.progressOf(n).corrupt }); len(corrupt) > 0 {
 		reason += "; has a corrupt copy: " + joinNodes(corrupt)
 	}
 	return reason

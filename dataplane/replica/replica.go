@@ -90,6 +90,7 @@ type follower struct {
 	ackDueSince     Time
 	ackedSinceProbe bool           // it has sent an acknowledgement since the last Probe or Reject
 	hashRequest     entry.Position // the primary wants the hash of the state there; zero: no request
+	tellCorruptAt   Time           // when a corrupt secondary tells its primary next (C9)
 	grantUntil      Time           // the end of the read grant of this epoch's primary (L6); zero: none
 }
 
@@ -110,6 +111,8 @@ type primary struct {
 	recallingGrants     bool // grants are recalled, so that a learner can be added (L7)
 	throttled           bool // a learner waits for Group.AllowCatchUp
 
+	attempts map[entry.RequestID]int // the latest attempt of each request that is in doubt in this epoch (Q4)
+
 	queue        []Operation // wait until this replica can handle them
 	waiters      []waiter    // wait for an entry to commit, sorted by sequence
 	leaseWaiters []waiter    // wait for the lease; their entries are committed (W5)
@@ -120,6 +123,12 @@ func (r *replica) self() partition.NodeID { return r.g.cfg.Self.Node }
 // isPrimary reports whether this replica acts as primary: it has waited for the end of its
 // promises. A Waiting replica does not act as primary yet.
 func (r *replica) isPrimary() bool { return r.role >= Comparing }
+
+// isEligible reports whether the map relies on this copy although it is not in sync (C5).
+func (r *replica) isEligible() bool {
+	_, ok := partition.FindReplica(r.conf.Eligible, r.self())
+	return ok
+}
 
 // resetPrimary forgets the state of a primary, except for queued operations and recent removals.
 func (r *replica) resetPrimary() { r.primary = primary{queue: r.queue, removals: r.removals} }

@@ -205,7 +205,7 @@ func (r *replica) onReject(from Peer, m *Message) {
 	}
 	pr.lastSent = 0
 	if m.Mismatch {
-		pr.invalid = pr.inSync
+		pr.corrupt = pr.inSync
 		r.requestSnapshot(pr)
 		return
 	}

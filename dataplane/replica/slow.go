@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -62,7 +63,8 @@ func (r *replica) measureAck(pr *progress) {
 }
 
 // compareDelays finds the slow nodes, once in each slowCheckInterval. It compares each other node
-// with the median of the rest, and this node's disk with the quickest node.
+// with the median of the rest, and this node's disk with the quickest node. It forgets nodes without a
+// connection: the last time of a node that has left would make the others look slow for ever.
 func (g *Group) compareDelays() {
 	t := &g.cfg.Timings
 	if t.SlowReplicaAfter < 0 || g.now.Sub(g.delays.comparedAt) < slowCheckInterval {
@@ -71,6 +73,7 @@ func (g *Group) compareDelays() {
 	g.delays.comparedAt = g.now
 	disk := &g.delays.disk
 	disk.endInterval()
+	maps.DeleteFunc(g.delays.nodes, func(id partition.NodeID, d *delay) bool { return !d.slow && !g.connections[id].up })
 	quickest := time.Duration(0)
 	for _, d := range g.delays.nodes {
 		if d.endInterval(); d.ackTime > 0 && (quickest == 0 || d.ackTime < quickest) {

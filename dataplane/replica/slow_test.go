@@ -184,3 +184,16 @@ func TestPrimaryWithSlowDiskHandsOver(t *testing.T) { // C8
 		}
 	}
 }
+
+// The quick node has left. All disks that remain are slow, so no other primary would help.
+func TestNodeThatLeftMakesNoOtherSlow(t *testing.T) {
+	t.Parallel()
+	s := newSlowDisks(t, 3)
+	s.ackDelay["n1"], s.ackDelay["n2"] = 200*time.Millisecond, 200*time.Millisecond
+	s.write(3 * time.Second)
+	s.kill("n3")
+	s.write(30 * time.Second)
+	if got := s.slowNodes(); len(got) > 0 {
+		t.Errorf("got slow nodes %v, want none", got)
+	}
+}

@@ -26,7 +26,7 @@ func (g *Group) WantsSnapshot(meta SnapshotMeta) bool {
 	if r == nil || r.conf == nil || r.role != Learner || r.installingSnapshot || meta.Lineage != r.conf.Lineage {
 		return false
 	}
-	if _, ok := partition.FindReplica(r.conf.Eligible, r.self()); ok && !r.invalid {
+	if r.isEligible() && !r.invalid {
 		return false
 	}
 	return r.invalid || meta.Applied.Sequence > max(r.applied, r.accepted)

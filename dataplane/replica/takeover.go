@@ -86,7 +86,7 @@ func (r *replica) onProbeReply(from Peer, m *Message) {
 	}
 	if r.role == Comparing {
 		if m.Mismatch {
-			pr.invalid = true // the takeover waits until this replica is removed from the in-sync set
+			pr.corrupt = true // the takeover waits until this replica is removed from the in-sync set
 			return
 		}
 		pr.probe.logEnd, pr.probe.answered = m.Last, true
@@ -98,7 +98,7 @@ func (r *replica) onProbeReply(from Peer, m *Message) {
 		return
 	}
 	if m.Mismatch {
-		pr.invalid = pr.inSync
+		pr.corrupt = pr.inSync
 		r.requestSnapshot(pr)
 		return
 	}

@@ -13,6 +13,7 @@ func (r *replica) tick() {
 	case Committing, Serving:
 		r.unblockCommits()
 		r.checkProgress()
+		r.awaitLearners()
 		r.recallGrants()
 		r.maybeProposeChange()
 		if r.role == Serving {
@@ -24,6 +25,7 @@ func (r *replica) tick() {
 	case Secondary, Learner:
 		r.tryRelease()
 		r.tickAck()
+		r.tellCorrupt()
 	}
 	r.trim(r.flushed) // a learner may no longer need the entries that were kept for it
 	r.timeOutOperations()

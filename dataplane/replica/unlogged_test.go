@@ -300,3 +300,29 @@ func TestFencedReplicaGivesNoUnloggedAnswer(t *testing.T) { // W5
 	c.want("evaluated", NotPrimary)
 	c.want("logged", Unknown)
 }
+
+// The first attempt arrives after the second one has failed its condition, which holds again by then (Q4).
+func TestLaterAttemptEndsEarlierOnes(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.waitUntilServing("n1")
+	c.do("n1", c.operation("put", Put, "k", "v"))
+	first := c.createIfAbsent("first")
+	first.Request = entry.RequestID{Origin: 1, Incarnation: 1, Counter: 1}
+	second := first
+	second.Tag, second.Attempt = "second", 2
+	c.do("n1", second)
+	c.want("second", PreconditionFailed)
+	c.do("n1", c.operation("delete", Delete, "k", ""))
+	c.do("n1", first)
+	c.want("first", TimedOut)
+
+	for i := range uint64(maxAttempts) {
+		second.Tag, second.Request.Counter, second.Action = fmt.Sprint(i), 2+i, Touch
+		c.nodes["n1"].g.Propose(c.now, second)
+	}
+	c.advance(50 * time.Millisecond)
+	if got := len(c.nodes["n1"].g.replicas[0].attempts); got != 0 {
+		t.Errorf("the primary remembers %d attempts, want a higher epoch and none", got)
+	}
+}

@@ -91,12 +91,12 @@ func (r *Request) Abandon(now replica.Time) Decision {
 }
 
 // handleUnlogged takes an answer which says that the request is not in the log. The primary
-// looked up the request ID first. Its answer is final only if its epoch is higher than that
-// of every attempt in doubt: a primary refuses attempts of lower epochs (rule Q4). In the
-// same epoch, an earlier attempt may still arrive and be logged.
+// looked up the request ID first. Its answer is final, because it refuses all earlier
+// attempts from then on: by their epoch, or by their number (rule Q4). An answer without an
+// epoch has not come from the primary, and proves nothing.
 func (r *Request) handleUnlogged(now replica.Time, a replica.Answer) {
 	if r.isWrite() && r.inDoubt != 0 {
-		if a.Epoch <= r.inDoubt {
+		if a.Epoch < r.inDoubt {
 			r.retryLater(now, NoAnswer)
 			return
 		}

@@ -10,6 +10,7 @@ type Decision struct {
 	Step       Step
 	To         partition.NodeID // Send
 	Epoch      partition.Epoch  // Send
+	Attempt    int              // Send: for replica.Operation.Attempt
 	MapVersion uint64           // WaitForMap: the version of the map that the decision is based on
 	Until      replica.Time     // Send, WaitForMap, WaitForAnswer: call Next at this time at the latest
 	Verdict    Verdict          // Finish

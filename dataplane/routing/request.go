@@ -135,7 +135,11 @@ func (r *Request) send(now replica.Time, c *partition.Configuration) Decision {
 	r.attempts++
 	r.last = attempt{inFlight: true, epoch: c.Epoch, to: c.Primary, nextMapCheck: now.Add(mapCheckInterval)}
 	r.retryAt = 0
-	return Decision{Step: Send, To: c.Primary, Epoch: c.Epoch, Until: min(r.last.nextMapCheck, r.deadline.Add(DeadlineGrace))}
+	d := Decision{Step: Send, To: c.Primary, Epoch: c.Epoch, Until: min(r.last.nextMapCheck, r.deadline.Add(DeadlineGrace))}
+	if r.inDoubt == c.Epoch {
+		d.Attempt = r.attempts
+	}
+	return d
 }
 
 func (r *Request) waitForMap(m *partition.Map, until replica.Time) Decision {

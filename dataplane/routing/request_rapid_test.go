@@ -103,9 +103,9 @@ func checkVerdict(t *rapid.T, action replica.Action, d Decision, inDoubt partiti
 		t.Fatal("unavailable without proof: " + text)
 	case d.Verdict == OutcomeUnknown && inDoubt == 0:
 		t.Fatal("unknown outcome without an attempt in doubt: " + text)
-	case d.Verdict == Answered && d.Answer.Result.Sequence == 0 && inDoubt != 0 && d.Answer.Epoch <= inDoubt:
+	case d.Verdict == Answered && d.Answer.Result.Sequence == 0 && inDoubt != 0 && d.Answer.Epoch < inDoubt:
 		t.Fatal("result without an entry, without proof: " + text)
-	case d.Verdict == Answered && d.Answer.Outcome == replica.PreconditionFailed && inDoubt != 0 && d.Answer.Epoch <= inDoubt:
+	case d.Verdict == Answered && d.Answer.Outcome == replica.PreconditionFailed && inDoubt != 0 && d.Answer.Epoch < inDoubt:
 		t.Fatal("failed condition without proof: " + text)
 	}
 }

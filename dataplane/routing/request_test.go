@@ -53,6 +53,16 @@ func sends(to partition.NodeID, epoch partition.Epoch) event {
 	}
 }
 
+// sendsAttempt expects an attempt with that number for the primary.
+func sendsAttempt(number int) event {
+	return func(d *driver) {
+		d.t.Helper()
+		if got := d.next(); got.Step != Send || got.Attempt != number {
+			d.t.Fatalf("at %v: got %+v, want Send with attempt %d", d.now, got, number)
+		}
+	}
+}
+
 func waitsForMap(until replica.Time) event {
 	return func(d *driver) {
 		d.t.Helper()
@@ -200,17 +210,17 @@ func TestRequest(t *testing.T) {
 			finishes(OutcomeUnknown, NotReady)}},
 		{"maybe sent, then done: done", put, []event{
 			sends("n1", 5), maybeSent, at(5 * ms), sends("n1", 5), answered(replica.Done, 5), finishesWith(replica.Done)}},
-		{"maybe sent, then 412 in the same epoch: unknown", put, []event{
-			sends("n1", 5), maybeSent, at(5 * ms), sends("n1", 5), answered(replica.PreconditionFailed, 5),
-			atDeadline, finishes(OutcomeUnknown, NoAnswer)}},
+		{"maybe sent, then 412 in the same epoch: 412", put, []event{
+			sends("n1", 5), maybeSent, at(5 * ms), sendsAttempt(2), answered(replica.PreconditionFailed, 5),
+			finishesWith(replica.PreconditionFailed)}},
 		{"maybe sent, then 412 in a later epoch: 412", put, []event{
 			sends("n1", 5), maybeSent, mapIs(11, 6, "n2"), sends("n2", 6), answered(replica.PreconditionFailed, 6),
 			finishesWith(replica.PreconditionFailed)}},
-		{"maybe sent twice, then 412 in the second epoch: unknown", put, []event{
-			sends("n1", 5), maybeSent, mapIs(11, 6, "n2"), sends("n2", 6), maybeSent, at(5 * ms), sends("n2", 6),
-			answered(replica.PreconditionFailed, 6), atDeadline, finishes(OutcomeUnknown, NoAnswer)}},
-		{"maybe sent, then nothing to delete in the same epoch: unknown", del, []event{
-			sends("n1", 5), maybeSent, at(5 * ms), sends("n1", 5), nothingToDelete(5), atDeadline, finishes(OutcomeUnknown, NoAnswer)}},
+		{"maybe sent twice, then 412 in the second epoch: 412", put, []event{
+			sendsAttempt(0), maybeSent, mapIs(11, 6, "n2"), sendsAttempt(0), maybeSent, at(5 * ms), sendsAttempt(3),
+			answered(replica.PreconditionFailed, 6), finishesWith(replica.PreconditionFailed)}},
+		{"maybe sent, then refused before it reaches the replica: unknown", put, []event{
+			sends("n1", 5), maybeSent, at(5 * ms), sends("n1", 5), answered(replica.Overloaded, 0), atDeadline, finishes(OutcomeUnknown, NoAnswer)}},
 		{"maybe sent, then nothing to delete in a later epoch: done", del, []event{
 			sends("n1", 5), maybeSent, mapIs(11, 6, "n2"), sends("n2", 6), nothingToDelete(6), finishesWith(replica.Done)}},
 		{"there is nothing to delete", del, []event{sends("n1", 5), nothingToDelete(5), finishesWith(replica.Done)}},

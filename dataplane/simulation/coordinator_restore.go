@@ -221,7 +221,7 @@ func (c *coordinator) compareMap(node partition.NodeID, have partition.Stamp) {
 // maps of all nodes, it may not change the map.
 func (c *coordinator) mayPropose(command state.Command) bool {
 	switch command.(type) {
-	case state.CreateCluster, state.ReportForeignMap, state.ReportRestore, state.RecoverMap, state.SetVoter:
+	case state.CreateCluster, state.ReportForeignMap, state.ReportRestore, state.RecoverMap:
 		return true
 	}
 	return c.machine.FrozenMap().Since != 0 || c.isLeading && c.detector.AllMapsCompared(c.now(), c.machine.Map())

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/state"
-	"github.com/holdfast-io/holdfast/partition"
 )
 
 // runCoordinatorScenario runs a scenario about the coordinators in a cluster without other faults.
@@ -172,7 +171,7 @@ func TestDifferentStateMachinesAreDetected(t *testing.T) {
 	r := run(Options{Seed: 1}, func(w *world) {
 		withoutFaults(w, func() {
 			follower := w.coordinators[(w.raft.leader().position()+1)%coordinatorCount]
-			raw, err := state.Encode(state.SetVoter{Coordinator: "c9", Store: partition.StoreID(1)})
+			raw, err := state.Encode(state.AdminCommand{ID: "unknown to the others"})
 			if err != nil {
 				t.Fatal(err)
 			}

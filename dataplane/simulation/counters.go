@@ -16,6 +16,8 @@ const (
 	faultDamagedCopy
 	faultAllInSyncLost
 	faultHashCorruption
+	faultDamagedFile
+	faultNewLineage
 	faultSlowDisk
 	faultSlowNode
 	faultBackpressure
@@ -143,7 +145,7 @@ const (
 	slowDisksFound
 	hashesEqual
 	hashesDiffer
-	copiesExpelled
+	copiesReplaced
 	copiesDropped
 	gracefulShutdowns
 	schedulesFullyReplicated

@@ -39,12 +39,12 @@ type diskCopy struct {
 	lineage uint32
 	adopted partition.Epoch
 	// configuration is that of the adopted epoch.
-	configuration     *partition.Configuration
-	file              *replicaState  // never changes
-	log               []*entry.Entry // without gaps; may begin before the end of file
-	matched           uint64         // this copy is known to equal the committed log up to here
-	quarantineAtStart bool           // the node quarantines the copy at its next start
-	hashCorruption    uint64         // changes the rolling hash by XOR; 0: the hash is right
+	configuration  *partition.Configuration
+	file           *replicaState  // never changes
+	log            []*entry.Entry // without gaps; may begin before the end of file
+	matched        uint64         // this copy is known to equal the committed log up to here
+	unreadable     bool           // a part of the file is damaged: see damageFile
+	hashCorruption uint64         // changes the rolling hash by XOR; 0: the hash is right
 }
 
 func (w *world) newDisk() *disk {

@@ -23,8 +23,8 @@ func (w *world) canMove(n *node) bool {
 }
 
 // hasOtherCopies reports whether every partition has a copy with all acknowledged writes
-// outside n, except the partitions for which excused returns true. A copy with a wrong hash
-// does not count, because its node quarantines it when the difference is found.
+// outside n, except the partitions for which excused returns true. A corrupt copy does not
+// count, because it is replaced when it is found.
 func (w *world) hasOtherCopies(n *node, excused func(c *partition.Configuration) bool) bool {
 	m := w.raft.machine.Map()
 	if !m.Placed() || w.hasDisputedDisk() {
@@ -37,7 +37,7 @@ func (w *world) hasOtherCopies(n *node, excused func(c *partition.Configuration)
 			for _, r := range list {
 				other := w.machineOf(r.Node)
 				d := &other.disk.copies[i]
-				if other.disk.store != r.Store || d.damaged || d.quarantineAtStart || d.hashCorruption != 0 && other != n || !other.isAtMappedAddress() || other.isReplaced() {
+				if other.disk.store != r.Store || d.damaged || d.isCorrupt() && other != n || !other.isAtMappedAddress() || other.isReplaced() {
 					return false
 				}
 				if other != n && d.exists {

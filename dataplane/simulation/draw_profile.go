@@ -110,7 +110,7 @@ func (w *world) drawFaults(p *profile) {
 	} {
 		p.faultWeights[kind] *= factor
 	}
-	p.unsafeRecovery = w.chance(0.1)
+	p.unsafeRecovery, p.newLineages = w.chance(0.1), w.chance(0.1)
 	p.replaceAfter = time.Duration(w.oneOf(1, 3, 8) * float64(time.Second))
 	p.unreliableAdmin = w.oneOf(0, 0.1, 0.4)
 	p.rebalancing = w.chance(0.6)

@@ -28,6 +28,8 @@ const (
 	kindAllInSyncLost
 	kindBackpressure
 	kindHashCorruption
+	kindDamagedFile
+	kindNewLineage
 	kindDrain
 	kindRemove
 	kindPauseMoves
@@ -74,6 +76,8 @@ var faultTable = [faultKinds]faultKind{
 	kindDamagedCopy:    {name: "damaged copy of a partition", atNode: (*world).damageCopy},
 	kindAllInSyncLost:  {name: "loss of all in-sync copies of a partition", anywhere: (*world).loseAllInSync},
 	kindHashCorruption: {name: "wrong rolling hash", atNode: (*world).corruptHash},
+	kindDamagedFile:    {name: "file damaged while in use", atNode: (*world).damageFile},
+	kindNewLineage:     {name: "new lineage of all partitions", anywhere: (*world).newLineage},
 	kindSlowDisk:       {name: "slow disk", atNode: (*world).injectSlowDisk},
 	kindSlowNode:       {name: "slow node", atNode: func(w *world, n *node) { w.slowNode(n, w.between(4*time.Second, 15*time.Second)) }},
 	kindBackpressure:   {name: "backpressure", atNode: (*world).applyBackpressure},

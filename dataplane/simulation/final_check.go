@@ -32,6 +32,7 @@ func (w *world) checkFinalState() {
 		}
 	}
 	w.checkFullyReplicated()
+	w.checkCorruptRemoved()
 	w.checkOwned()
 	w.checkCoordinatorsEqual()
 	w.checkRestoreReported()
@@ -53,9 +54,12 @@ func (w *world) isRestoredBeforeData() bool {
 // With a min-in-sync of 1, the only in-sync replica's disk may be wiped before the
 // coordinators notice. A recovered map leaves a partition to unsafe-recover if its last
 // in-sync replica had not adopted the epoch that added it: its report looks like that of a
-// new copy.
+// new copy. The only in-sync replica may have a damaged file.
 func (w *world) dataLossExpected(id partition.ID) bool {
 	c := &w.raft.machine.Map().Partitions[id]
+	if len(c.Replicas) > 0 && !slices.ContainsFunc(c.Replicas, func(r partition.Replica) bool { return !w.machineOf(r.Node).disk.copies[id].unreadable }) {
+		return true // no snapshot can be made
+	}
 	if len(c.Replicas) > 0 || len(c.Eligible) > 0 {
 		return false
 	}
@@ -88,14 +92,6 @@ func (w *world) isReadmissionDelayed(c *partition.Configuration) bool {
 	return len(c.Replicas)+len(waiting) >= min(w.settings.ReplicationFactor, len(c.Replicas)+len(c.Learners)) && len(waiting) > 0
 }
 
-// hasRestartedLearner reports whether a learner's node has just started. A node restarts
-// when it has quarantined a copy, which can happen shortly before the end.
-func (w *world) hasRestartedLearner(c *partition.Configuration) bool {
-	return slices.ContainsFunc(c.Learners, func(r partition.Replica) bool {
-		return w.now < w.machineOf(r.Node).startedAt.add(recoveryTime)
-	})
-}
-
 // checkFullyReplicated checks that every partition has all its replicas in sync, if there
 // are enough nodes.
 func (w *world) checkFullyReplicated() {
@@ -112,7 +108,7 @@ func (w *world) checkFullyReplicated() {
 	want := min(w.settings.ReplicationFactor, active)
 	for i := range m.Partitions {
 		c := &m.Partitions[i]
-		if len(c.Replicas) < want && !w.dataLossExpected(c.ID) && !w.isReadmissionDelayed(c) && !w.hasDelayedLearner(c) && !w.hasRestartedLearner(c) {
+		if len(c.Replicas) < want && !w.dataLossExpected(c.ID) && !w.isReadmissionDelayed(c) && !w.hasDelayedLearner(c) && w.now > w.corruptAt[c.ID].add(recoveryTime) {
 			w.fail("NOT FULLY REPLICATED: %v after the last fault, %d replicas are in sync, want %d: %s", w.recoveryPeriod, len(c.Replicas), want, w.describePartition(c.ID))
 			return
 		}

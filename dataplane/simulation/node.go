@@ -24,8 +24,6 @@ type node struct {
 	deferred  []func() // events that wait for the end of the pause
 	startedAt instant  // of process
 	pid       uint64   // counts the processes, over all disks
-	// corruptionFoundAt is when the node last found that a copy of its own is corrupt.
-	corruptionFoundAt instant
 
 	replacedPID  uint64 // the process whose node ID was given to a second process
 	pendingCrash func() // runs soon after the next write, mostly before its sync
@@ -85,6 +83,7 @@ func (n *node) start() {
 	p.later(w.between(0, w.profile.flushInterval), p.flushOne)
 	p.later(w.between(0, heartbeatInterval), p.heartbeat)
 	p.later(0, p.feedWatches)
+	p.later(scrubInterval, p.scrub)
 	if w.profile.owners {
 		p.later(w.between(0, ownershipInterval), p.manageOwnerships)
 	}
@@ -103,7 +102,6 @@ func (n *node) crash(powerLoss bool) {
 		q.loseConnection()
 	}
 	n.process.loseWatchers()
-	n.quarantineCopies()
 	w.disconnectPeers(n, powerLoss)
 	w.checkDisks(n)
 }

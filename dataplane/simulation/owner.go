@@ -143,8 +143,7 @@ func (w *world) checkOwners(id partition.ID) (owner *process) {
 	return owner
 }
 
-// checkOwned checks at the end that each partition's primary owns it, unless it has just become primary, or
-// has just found a corrupt copy, and restarts.
+// checkOwned checks at the end that each partition's primary owns it, unless it has just become primary.
 func (w *world) checkOwned() {
 	if !w.profile.owners || w.mapNamesMissingProcess {
 		return
@@ -154,7 +153,7 @@ func (w *world) checkOwned() {
 		if c.Primary == "" || p != nil && p.n.id == c.Primary {
 			continue
 		}
-		if found := w.machineOf(c.Primary).corruptionFoundAt; w.now > max(found, w.primarySince[c.ID]).add(2*ownership.Expiry) {
+		if w.now > w.primarySince[c.ID].add(2*ownership.Expiry) {
 			w.fail("NOT OWNED: %v after the last fault, %s does not own %s", w.recoveryPeriod, c.Primary, c.ID)
 		}
 	}

@@ -74,6 +74,7 @@ type operatorProfile struct {
 	restoredCoordinators bool
 	// unsafeRecovery: all in-sync copies of a partition may be lost, and the operator then
 	// recovers another copy.
+	newLineages    bool // the operator gives new lineages, so clients use no ETags
 	unsafeRecovery bool
 }
 

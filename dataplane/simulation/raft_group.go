@@ -148,12 +148,15 @@ func (w *world) checkPartitionChange(old, now *partition.Configuration, recovers
 			w.coverage[partitionsStartedEmpty]++
 		}
 		return
+	case now.Lineage != old.Lineage && w.profile.faultWeights[kindNewLineage] > 0: // nothing may be lost
+		w.coverage[faultNewLineage]++
 	case now.Lineage != old.Lineage && !w.profile.unsafeRecovery && !recovers:
 		w.fail("%s has a new lineage without an unsafe recovery", now.ID)
 	case now.Lineage != old.Lineage:
 		w.coverage[unsafeRecoveries]++
 		w.truth[now.ID].startLineage(old, now)
 	}
+	w.configuredAt[now.ID] = w.now
 	switch {
 	case now.Primary != old.Primary:
 		w.coverage[primariesMoved]++

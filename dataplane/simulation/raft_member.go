@@ -125,7 +125,6 @@ func (w *world) removeCoordinator(c *coordinator) {
 	c.voter = false
 	w.coverage[coordinatorRemoved]++
 	w.logf("%s is removed", c.name())
-	w.raft.propose(state.NewSetVoter(leader.machine.Voters(), c.name(), 0))
 	w.after(w.between(100*time.Millisecond, 2*time.Second), func() { w.addCoordinator(c) })
 }
 
@@ -139,7 +138,6 @@ func (w *world) addCoordinator(c *coordinator) {
 	}
 	w.coverage[coordinatorAdded]++
 	w.logf("%s is added", c.name())
-	w.raft.propose(state.NewSetVoter(leader.machine.Voters(), c.name(), partition.StoreID(w.random.Uint64()|1)))
 	c.voter, c.isDiskLost = true, false
 	c.start()
 }

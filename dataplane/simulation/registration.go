@@ -224,9 +224,9 @@ func (p *process) healthReport() liveness.Report {
 	}
 	now := p.now()
 	p.statuses(func(s replica.Status) {
-		// Only a wrong hash or an unsafe recovery makes a copy invalid. During the installation
+		// Only corruption or a new lineage makes a copy invalid. During the installation
 		// of a snapshot the replica has no state.
-		if s.Invalid && !p.n.w.profile.unsafeRecovery && p.n.disk.copies[s.Partition].hashCorruption == 0 && p.states[s.Partition] != nil {
+		if s.Invalid && !p.n.w.profile.unsafeRecovery && !p.n.w.profile.newLineages && !p.n.disk.copies[s.Partition].isCorrupt() && p.states[s.Partition] != nil {
 			w := p.n.w
 			w.fail("%s reports an invalid copy, but it is not corrupt: %s", p.n.id, w.describePartition(s.Partition))
 		}

@@ -84,6 +84,9 @@ func (s *replicaState) find(key []byte) *storedValue {
 
 // Lookup implements replica.State.
 func (s *replicaState) Lookup(key []byte) (entry.Version, bool, error) {
+	if err := s.readFile(key); err != nil {
+		return entry.Version{}, false, err
+	}
 	if v := s.find(key); v != nil {
 		return v.version, true, nil
 	}
@@ -92,6 +95,9 @@ func (s *replicaState) Lookup(key []byte) (entry.Version, bool, error) {
 
 // Get implements replica.State.
 func (s *replicaState) Get(key []byte) ([]byte, entry.Version, bool, error) {
+	if err := s.readFile(key); err != nil {
+		return nil, entry.Version{}, false, err
+	}
 	if v := s.find(key); v != nil {
 		return v.value, v.version, true, nil
 	}

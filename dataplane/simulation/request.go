@@ -75,9 +75,9 @@ func (p *process) readLocally(q *request) {
 	}
 	t := p.states[id]
 	p.maybePauseBefore(func() {
-		value, version, found, _ := t.Get(q.op.Key)
-		if found && version.Expires != 0 {
-			q.advance() // only the primary decides whether it has expired
+		value, version, found, err := t.Get(q.op.Key)
+		if err != nil || found && version.Expires != 0 {
+			q.advance() // only the primary decides whether a value has expired
 			return
 		}
 		a := replica.Answer{Outcome: replica.NotFound, Partition: id, Epoch: before.Epoch, Lineage: before.Lineage}
@@ -158,7 +158,7 @@ func (q *request) send(d routing.Decision) {
 	a := &attempt{q: q, to: p.machineOf(d.To)}
 	q.attempt = a
 	op := q.op
-	op.Epoch, op.LowestOpen, op.Tag = d.Epoch, p.lowestOpen(), a
+	op.Epoch, op.Attempt, op.LowestOpen, op.Tag = d.Epoch, d.Attempt, p.lowestOpen(), a
 	w.logf("%s sends %s to %s in epoch %d", p.n.id, q.call, d.To, d.Epoch)
 	if d.To == p.n.id {
 		p.later(0, func() { p.execute(op) })

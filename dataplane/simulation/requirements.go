@@ -17,10 +17,11 @@ var requirements = []requirement{
 	{[]int{kindClockRate}, func(p *profile) bool { return p.clockSkew }, "clocks with different rates"},
 	{[]int{kindAllInSyncLost}, func(p *profile) bool { return p.unsafeRecovery }, "unsafe recoveries"},
 	{[]int{kindRestoredDirectory, kindClonedDirectory, kindDuplicateNode}, func(p *profile) bool { return !p.unsafeRecovery }, "no unsafe recoveries"},
+	{[]int{kindNewLineage}, func(p *profile) bool { return p.newLineages && !p.unsafeRecovery && !p.restoredCoordinators }, "new lineages, and no recoveries"},
 	{[]int{kindCoordinatorsRestored}, func(p *profile) bool { return p.restoredCoordinators }, "restored coordinators"},
 	{
 		// These need a map that is up to date, or an operator who knows the true one.
-		[]int{kindRestoredDirectory, kindMovedDirectory, kindClonedDirectory, kindDuplicateNode, kindHashCorruption, kindCoordinatorDiskLost, kindRemove},
+		[]int{kindRestoredDirectory, kindMovedDirectory, kindClonedDirectory, kindDuplicateNode, kindHashCorruption, kindDamagedFile, kindCoordinatorDiskLost, kindRemove},
 		func(p *profile) bool { return !p.restoredCoordinators }, "no restored coordinators",
 	},
 }

@@ -110,13 +110,17 @@ func (p *process) installSnapshot(meta replica.SnapshotMeta, image *replicaState
 	w.truth[meta.Partition].checkSnapshot(p, image)
 	p.n.disk.discardEntries(meta.Partition)
 	c := &p.n.disk.copies[meta.Partition]
+	if c.isCorrupt() {
+		w.coverage[copiesReplaced]++
+		w.droppedCorrupt[meta.Partition] = true
+	}
 	if !c.exists || c.lineage != meta.Lineage {
 		*c = diskCopy{exists: true, lineage: meta.Lineage}
 	}
 	p.n.disk.neutralizeRecords(meta.Partition, meta.Lineage)
 	c.file = image
 	c.log = nil
-	c.hashCorruption = 0
+	c.hashCorruption, c.unreadable = 0, false
 	c.matched = min(c.matched, meta.Applied.Sequence)
 	w.coverage[snapshotsInstalled]++
 	w.logf("%s installs a snapshot of %s at sequence %d epoch %d", p.n.id, meta.Partition, meta.Applied.Sequence, meta.Applied.Epoch)

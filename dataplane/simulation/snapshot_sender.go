@@ -35,7 +35,7 @@ func (p *process) sendSnapshot(o replica.SnapshotRequest) {
 			return
 		}
 		t := p.states[o.Partition]
-		if t == nil || !p.links[s.to].up {
+		if t == nil || !p.links[s.to].up || t.readFile(nil) != nil {
 			s.finish(errSnapshotBroken)
 			return
 		}

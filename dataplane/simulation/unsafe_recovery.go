@@ -41,6 +41,10 @@ func (w *world) recoverUnsafely(c *partition.Configuration) {
 	}
 }
 
+// newLineage does what an operator does after a restore. Here nothing was restored, so the checks notice
+// anything that the command loses.
+func (w *world) newLineage() { w.runAdminCommand(state.NewLineage{Mask: w.random.Uint32()}) }
+
 // startLineage makes the state of the recovered copy the true one.
 func (t *groundTruth) startLineage(old, c *partition.Configuration) {
 	w := t.w

@@ -72,7 +72,9 @@ type recovery struct {
 type checkState struct {
 	truth          []*groundTruth        // by partition
 	lostDisks      []*disk               // as they were when they were lost
-	droppedCorrupt map[partition.ID]bool // a copy with a wrong hash was deleted
+	droppedCorrupt map[partition.ID]bool // a corrupt copy was deleted or replaced
+	corruptAt      []instant             // when a copy was last found corrupt, by partition
+	configuredAt   []instant             // when the epoch changed last, by partition
 	removals       map[removal]int       // how often each replica was removed from an in-sync set
 	ownerTokens    []uint64              // the last owner's, by partition
 	primarySince   []instant             // when the primary changed last, by partition
@@ -90,13 +92,14 @@ func newWorld(o Options, adjust func(w *world)) *world {
 	w.trace.text = o.Trace
 	w.drawProfile()
 	w.startFaults, w.recoveryPeriod = w.scheduleFaults, recoveryTime
-	if w.profile.faultWeights[kindHashCorruption] > 0 {
-		w.recoveryPeriod += expulsionTime
+	if w.profile.faultWeights[kindHashCorruption]+w.profile.faultWeights[kindDamagedFile] > 0 {
+		w.recoveryPeriod += replacementTime
 	}
 	if adjust != nil {
 		adjust(w)
 	}
 	w.checkRequirements()
+	w.corruptAt, w.configuredAt = make([]instant, w.settings.Partitions), make([]instant, w.settings.Partitions)
 	w.ownerTokens, w.primarySince = make([]uint64, w.settings.Partitions), make([]instant, w.settings.Partitions)
 	w.profile.shards = max(1, w.profile.shards)
 	w.net = newNetwork(w, w.profile.nodes+1+coordinatorCount)

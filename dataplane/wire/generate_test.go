@@ -170,7 +170,7 @@ func drawOperation(t *rapid.T) replica.Operation {
 	}
 	op.Request, op.LowestOpen = drawRequest(t)
 	op.Idempotency, op.TTL = drawOptionalIdempotency(t), drawDuration(t)
-	op.MaxValueSize, op.Format = drawSize(t), drawFormat(t)
+	op.MaxValueSize, op.Format, op.Attempt = drawSize(t), drawFormat(t), drawSize(t)
 	if rapid.IntRange(0, 3).Draw(t, "transaction") == 0 {
 		key := append(drawBytes(t, 5), 'k')
 		encoded := (&transaction.Transaction{

@@ -24,6 +24,7 @@ const (
 	hasIfMatchAny
 	hasIfNoneMatchAny
 	hasFormat
+	hasAttempt
 
 	operationFlags = 1<<iota - 1
 )
@@ -57,7 +58,8 @@ func appendOperationHead(dst []byte, op *replica.Operation, remaining time.Durat
 	flags := flag(!op.Request.IsZero() || op.LowestOpen != 0, hasRequest) |
 		flag(op.Idempotency != nil, hasIdempotency) | flag(op.TTL > 0, hasTTL) | flag(op.MaxValueSize > 0, hasMaxValueSize) |
 		flag(len(c.IfMatch) > 0, hasIfMatch) | flag(len(c.IfNoneMatch) > 0, hasIfNoneMatch) |
-		flag(c.IfMatchAny, hasIfMatchAny) | flag(c.IfNoneMatchAny, hasIfNoneMatchAny) | flag(op.Format != "", hasFormat)
+		flag(c.IfMatchAny, hasIfMatchAny) | flag(c.IfNoneMatchAny, hasIfNoneMatchAny) | flag(op.Format != "", hasFormat) |
+		flag(op.Attempt > 0, hasAttempt)
 	dst = binary.AppendUvarint(append(dst, byte(op.Action)), flags)
 	dst = binary.AppendUvarint(dst, uint64(op.Partition))
 	dst = binary.AppendUvarint(dst, uint64(op.Epoch))
@@ -86,6 +88,9 @@ func appendOperationHead(dst []byte, op *replica.Operation, remaining time.Durat
 	}
 	if op.Format != "" {
 		dst = appendFormat(dst, op.Format)
+	}
+	if op.Attempt > 0 {
+		dst = binary.AppendUvarint(dst, uint64(op.Attempt))
 	}
 	dst = binary.AppendUvarint(dst, uint64(len(op.Key)))
 	dst = binary.AppendUvarint(dst, uint64(len(op.Value)))
@@ -152,6 +157,9 @@ func (d *decoder) operation(now replica.Time) (replica.Operation, error) {
 	}
 	if flags&hasFormat != 0 {
 		op.Format = d.format()
+	}
+	if flags&hasAttempt != 0 {
+		op.Attempt = d.size("attempt")
 	}
 	keySize, valueSize := d.Uvarint("key length"), d.Uvarint("value length")
 	key, value := d.Bytes(keySize, "key"), d.Bytes(valueSize, "value")

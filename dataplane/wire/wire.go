@@ -8,7 +8,7 @@ import "errors"
 
 // Version is the version of all encodings in this package. Nodes send it in their handshake
 // and connect only to nodes with the same version. Raise it whenever an encoding changes.
-const Version = 12
+const Version = 13
 
 // ErrMalformed is wrapped by all errors of the decoders. The bytes are truncated, changed,
 // or of another version.

@@ -1,0 +1,137 @@
+package simulation
+
+import (
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/replica"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// replacementTime is added to the recovery time of schedules with corrupt copies. It is also how long
+// such a copy may stay in sync when nothing else happens.
+const replacementTime = 8 * time.Second
+
+// scrubInterval is how often a process reads all its files.
+const scrubInterval = 2 * time.Second
+
+var errDamagedFile = errors.New("the file is damaged")
+
+func (c *diskCopy) isCorrupt() bool { return c.hashCorruption != 0 || c.unreadable }
+
+// pickIntactCopy returns a copy of the node that may become corrupt; nil if none may. One copy at a time is
+// corrupt, and only while another disk has everything.
+func (w *world) pickIntactCopy(n *node, fault string) *diskCopy {
+	id := partition.ID(w.pick(w.settings.Partitions))
+	if !n.up || !n.disk.copies[id].exists || !w.canWipe(n) {
+		return nil
+	}
+	for id := range w.settings.Partitions {
+		if w.hasCorruptCopy(partition.ID(id)) {
+			return nil
+		}
+	}
+	w.logf("the copy of %s at %s has %s from now on", id, n.id, fault)
+	return &n.disk.copies[id]
+}
+
+// corruptHash gives a copy a wrong rolling hash, as if it had applied something else. Its values stay
+// right, so the checks notice if its removal loses anything.
+func (w *world) corruptHash(n *node) {
+	if c := w.pickIntactCopy(n, "a wrong hash"); c != nil {
+		w.coverage[faultHashCorruption]++
+		c.hashCorruption = w.random.Uint64() | 1
+	}
+}
+
+// damageFile damages a part of a copy's file. Half of its keys cannot be read, and no snapshot can be
+// made. A start does not notice it.
+func (w *world) damageFile(n *node) {
+	if c := w.pickIntactCopy(n, "a damaged file"); c != nil {
+		w.coverage[faultDamagedFile]++
+		c.unreadable = true
+	}
+}
+
+// readFile fails if the key is in a damaged part of the file. A nil key stands for the whole file. As in a
+// node, the replica learns of the damage a moment later.
+func (s *replicaState) readFile(key []byte) error {
+	p := s.owner
+	if !p.n.disk.copies[s.id].unreadable || len(key) > 0 && key[len(key)-1]%2 == 0 {
+		return nil
+	}
+	p.later(0, func() {
+		if p.states[s.id] == s {
+			p.shard(s.id).input(func(g *replica.Group, now replica.Time) { g.MarkDamaged(now, s.id, errDamagedFile.Error()) })
+		}
+	})
+	return errDamagedFile
+}
+
+// scrub reads all files, again and again.
+func (p *process) scrub() {
+	p.later(scrubInterval, p.scrub)
+	for _, s := range p.states {
+		if s != nil {
+			_ = s.readFile(nil) // it reports the damage
+		}
+	}
+}
+
+// checkCorruptRemoved checks at the end that no corrupt copy has stayed in sync without need (rule C9). A
+// wrong hash needs a majority against it.
+func (w *world) checkCorruptRemoved() {
+	for _, c := range w.raft.machine.Map().Partitions {
+		if len(c.Replicas) <= w.settings.MinInSync || w.mapNamesMissingProcess || w.now < w.configuredAt[c.ID].add(replacementTime) {
+			continue
+		}
+		for _, r := range c.Replicas {
+			if d := &w.machineOf(r.Node).disk.copies[c.ID]; d.unreadable || d.hashCorruption != 0 && len(c.Replicas) > 2 {
+				w.fail("CORRUPT COPY IN SYNC: %v after the last fault, at %s: %s", w.recoveryPeriod, r.Node, w.describePartition(c.ID))
+			}
+		}
+	}
+}
+
+// handleFinding checks and counts a finding.
+func (p *process) handleFinding(f replica.Finding) {
+	w, n := p.n.w, p.n
+	w.logf("%s finding %d: %s at sequence %d, %d hashes compared, corrupt node %q, slow node %q", n.id, f.Kind, f.Partition, f.Sequence, f.HashCount, f.CorruptNode, f.Slow)
+	switch f.Kind {
+	case replica.HashesEqual:
+		w.coverage[hashesEqual]++
+	case replica.HashesDiffer:
+		w.coverage[hashesDiffer]++
+		if !w.hadCorruptHash(f.Partition) {
+			w.fail("%s finds that copies of %s differ, but all are equal", n.id, f.Partition)
+		}
+	case replica.LearnerPaused:
+		w.coverage[learnersGivenUp]++
+	case replica.SlowNode:
+		if f.Slow == n.id {
+			w.coverage[slowDisksFound]++
+		} else {
+			w.coverage[slowNodesFound]++
+		}
+	case replica.CorruptReplica:
+		if w.corruptAt[f.Partition] = w.now; !n.disk.copies[f.Partition].isCorrupt() {
+			w.fail("%s gives up its copy of %s, which is not corrupt: %s", n.id, f.Partition, f.Reason)
+		}
+	case replica.InvalidEntries:
+		w.fail("%s sends %s entries of %s with a gap after sequence %d", f.Sender, n.id, f.Partition, f.Sequence)
+	}
+}
+
+// hasCorruptCopy reports whether some copy of the partition is corrupt.
+func (w *world) hasCorruptCopy(id partition.ID) bool {
+	return slices.ContainsFunc(w.nodes, func(n *node) bool {
+		return n.disk.copies[id].isCorrupt() || n.originalDisk != nil && n.originalDisk.copies[id].isCorrupt()
+	})
+}
+
+// hadCorruptHash reports whether some copy of the partition has, or had, a wrong hash. A
+// primary that was paused may report the difference after the copy is gone.
+func (w *world) hadCorruptHash(id partition.ID) bool {
+	return w.hasCorruptCopy(id) || w.droppedCorrupt[id] || slices.ContainsFunc(w.lostDisks, func(d *disk) bool { return d.copies[id].hashCorruption != 0 })
+}
