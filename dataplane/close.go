@@ -53,7 +53,6 @@ func (n *Node) close() error {
 		n.links.Close()
 	}
 	if n.storage != nil {
-		n.quarantineReplicas()
 		note("storage", n.storage.Close())
 	}
 	n.background.Wait()

@@ -1,7 +1,7 @@
 // Package dataplane assembles a data node from its parts: storage, replicas, connections to other
-// nodes, the client of the coordinators, and the HTTP gateway. Package supervisor creates a node
-// with Start and ends it with Close. One process can run several nodes, because the package has no
-// global state.
+// nodes, the client of the coordinators, and the HTTP gateway. A program creates a node with Start
+// and ends it with Close. One process can run several nodes, because the package has no global
+// state.
 //
 // The package decides nothing about the replication protocol: that is the work of package replica.
 // DESIGN.md describes the parts, and follows a write, a read and a snapshot through them. Names
@@ -45,6 +45,7 @@ const (
 	DefaultExpiryRate      = 4000
 	DefaultScrubRate       = 2 << 20
 	DefaultCompactRate     = 16 << 20
+	DefaultDiskHeadroom    = 15
 	DefaultQuarantineLimit = 1 << 30
 )
 
@@ -86,6 +87,9 @@ type Config struct {
 	// DiskReserve is the disk space to keep free, in bytes. Below it the node refuses PUTs, until more
 	// than DiskResume is free. Default of DiskResume: 5/4 of DiskReserve.
 	DiskReserve, DiskResume int64
+	// DiskHeadroom is the share of the node's disk space, in percent, that new replicas must leave free for
+	// writes. That space is what its partitions take, and what is free above DiskReserve.
+	DiskHeadroom int
 	// ExpiryRate limits how many expired values the node deletes per second in the background. A read
 	// deletes an expired value at once.
 	ExpiryRate int
@@ -156,6 +160,7 @@ func (c Config) WithDefaults() Config {
 	setDefault(&c.ExpiryRate, DefaultExpiryRate)
 	setDefault(&c.ScrubRate, DefaultScrubRate)
 	setDefault(&c.CompactRate, DefaultCompactRate)
+	setDefault(&c.DiskHeadroom, DefaultDiskHeadroom)
 	setDefault(&c.QuarantineLimit, DefaultQuarantineLimit)
 	c.Limits = c.Limits.WithDefaults()
 	// Fewer executors handle larger batches. The rest of the node needs several times the processor
@@ -213,6 +218,7 @@ func (c Config) Validate() error {
 	fault(c.MemtableSize < 0, "memtable-size: %d is negative", c.MemtableSize)
 	fault(c.LogRetention < 0, "log-retention: %d is negative", c.LogRetention)
 	fault(c.ExpiryRate < 0, "expiry-rate: %d is negative", c.ExpiryRate)
+	fault(c.DiskHeadroom < 1 || c.DiskHeadroom > 90, "disk-headroom: got %d, want 1 to 90", c.DiskHeadroom)
 	fault(c.QuarantineLimit < 0, "quarantine-limit: %d is negative", c.QuarantineLimit)
 	fault(c.WatchHistory < MinWatchHistory, "watch-history: got %d, want at least %d", c.WatchHistory, MinWatchHistory)
 	fault(c.DiskReserve < 0, "disk-reserve: %d is negative", c.DiskReserve)

@@ -6,8 +6,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 )
 
-// onFinding counts and logs an observation of a replica, and reports corrupt replicas. The
-// executors call it on their goroutines.
+// onFinding counts and logs an observation of a replica. The executors call it on their goroutines.
 func (n *Node) onFinding(f replica.Finding) {
 	attrs := []any{slog.String("partition", f.Partition.String()), slog.Uint64("sequence", f.Sequence)}
 	switch f.Kind {
@@ -22,7 +21,7 @@ func (n *Node) onFinding(f replica.Finding) {
 		n.cfg.Logger.Error("replicas differ; replacing the one that differs from the majority", append(attrs, slog.String("node", string(f.CorruptNode)))...)
 	case replica.CorruptReplica:
 		n.cfg.Logger.Error("corrupt replica; replacing it if enough others are in sync", append(attrs, slog.String("reason", f.Reason))...)
-		n.quarantine.report(corruptReplica{f.Partition, f.Reason})
+		n.workers.Go(func() { n.quarantine(f.Partition) })
 	case replica.LearnerPaused:
 		n.metrics.LearnersGivenUp.Inc()
 		n.cfg.Logger.Warn("learner given up; retrying after a pause",

@@ -17,6 +17,10 @@ const unreachableAfter = 3 * time.Second
 func (n *Node) heartbeat() cluster.Report {
 	r := cluster.Report{OldestFsync: n.storage.LogStall(), OldestUnsynced: n.storage.LogQueueAge()}
 	r.Load.FreeBytes, r.Load.DiskFull = uint64(max(0, n.storage.DiskFree())), n.storage.DiskFull()
+	// The headroom is a share of the space that this node can use, not of the disk, which others may fill.
+	stored := n.storage.FileBytes()
+	usable := max(0, stored+n.storage.DiskFree()-n.cfg.DiskReserve)
+	r.Load.StoredBytes, r.Load.HeadroomBytes = uint64(stored), uint64(max(0, n.cfg.DiskReserve)+usable/100*int64(n.cfg.DiskHeadroom))
 	// A node that failed may still send heartbeats for a while. It must not count as alive: the
 	// coordinators would believe its heartbeats, and not the nodes that accuse it (C4).
 	r.Leaving = n.leaving.grantsSettled.Load() || n.Err() != nil

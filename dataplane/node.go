@@ -46,15 +46,14 @@ type Node struct {
 	executors executor.Set
 	watches   *watches
 
-	lists      chan struct{} // has an element for each page that is being made
-	ready      atomic.Bool   // the replicas run
-	started    chan struct{} // closed when ready is set for the first time
-	seal       seal
-	catchUp    catchUp
-	quarantine *quarantine
-	leaving    leaving
-	fence      fence
-	failure    failure
+	lists   chan struct{} // has an element for each page that is being made
+	ready   atomic.Bool   // the replicas run
+	started chan struct{} // closed when ready is set for the first time
+	seal    seal
+	catchUp catchUp
+	leaving leaving
+	fence   fence
+	failure failure
 
 	// joinWait ends when requests no longer wait for the node to join.
 	joinWait    context.Context

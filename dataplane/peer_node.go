@@ -19,21 +19,27 @@ func (n peerNode) Deliver(executor int, c peer.Class, messages []peer.Message, b
 	return n.executors[executor].Deliver(c, messages, bytes)
 }
 
-// Operation implements peer.Node. It answers a read without the executor if possible, as for the
-// clients of this node.
+// Operation implements peer.Node. The connection's next frames do not wait for a read from the disk.
 func (n peerNode) Operation(op replica.Operation, reply func(body []byte)) {
+	if !n.published.IsCold(&op) {
+		n.serveForwarded(op, reply)
+		return
+	}
+	n.workers.Go(func() {
+		if op.Action != replica.Get { // serveForwarded reads that
+			n.published.Warm(&op)
+		}
+		n.serveForwarded(op, reply)
+	})
+}
+
+// serveForwarded answers a read without the executor if possible, as for the clients of this node.
+func (n peerNode) serveForwarded(op replica.Operation, reply func(body []byte)) {
 	if op.Action == replica.Get {
 		if a, read := n.published.Read(&op, n.cfg.Clock); read == metrics.ReadLocal && n.Fenced() == nil {
 			peer.Reply(reply, &a)
 			return
 		}
-	}
-	if op.Action == replica.Transact {
-		n.workers.Go(func() {
-			n.published.Warm(&op)
-			n.executors.Of(op.Partition).SubmitForwarded(op, reply)
-		})
-		return
 	}
 	n.executors.Of(op.Partition).SubmitForwarded(op, reply)
 }

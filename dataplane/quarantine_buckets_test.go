@@ -39,23 +39,18 @@ func TestReplicaWithDamagedIndexIsReplaced(t *testing.T) {
 				var end atomic.Bool
 				load.Go(func() {
 					for i := 0; !end.Load(); i++ {
-						c.tryPut(fmt.Sprintf("hot-%d", i%16), "", value(i)) // some fail while n2 restarts
-						time.Sleep(10 * time.Millisecond)                   //nolint:forbidigo // virtual time
+						c.tryPut(fmt.Sprintf("hot-%d", i%16), "", value(i))
+						time.Sleep(10 * time.Millisecond) //nolint:forbidigo // virtual time
 					}
 				})
 				defer load.Wait()
 				defer end.Store(true)
-				damaged := c.node("n2")
 				eventually(t, "the damage found by n2", func() bool {
 					c.corruptItem("n2", bucket) // again, in case a flush has just moved the item
-					select {
-					case <-damaged.RestartRequested():
-						return true
-					case <-time.After(time.Second):
-						return false
-					}
+					<-time.After(time.Second)
+					return c.isQuarantined("n2")
 				})
-				c.waitRestart("n2")
+				c.waitReplaced("n2")
 				for i := range 100 {
 					if status, body := c.do("n2", http.MethodGet, fmt.Sprintf("kept-%d", i), nil); status != http.StatusOK || body != string(value(i)) {
 						t.Fatalf("get kept-%d: got %d and %d bytes, want 200 and %d", i, status, len(body), len(value(i)))

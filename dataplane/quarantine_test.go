@@ -2,7 +2,6 @@ package dataplane
 
 import (
 	"bytes"
-	"context"
 	"fmt"
 	"net/http"
 	"os"
@@ -17,50 +16,17 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// waitRestart waits until a node requests a restart because of a corrupt replica. It restarts the
-// node, and waits until the replica has been replaced.
-func (c *testCluster) waitRestart(id partition.NodeID) {
-	c.t.Helper()
-	n := c.node(id)
-	reported := false
-	eventually(c.t, string(id)+" requesting a restart, and its heartbeats reporting a corrupt replica", func() bool {
-		reported = reported || len(n.heartbeat().CorruptReplicas) > 0
-		select {
-		case <-n.RestartRequested():
-			return reported
-		default:
-			return false
-		}
-	})
-	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	defer cancel()
-	left := make(chan struct{})
-	go func() {
-		defer close(left)
-		n.Leave(ctx)
-	}()
-	eventually(c.t, "the read grants of "+string(id)+" settled", n.leaving.grantsSettled.Load)
-	if got := c.quarantined(id); got != 0 {
-		c.t.Errorf("%s: got %d quarantined replicas before other replicas took over, want 0", id, got)
-	}
-	c.removeFromInSync(id)
-	<-left
-	c.stop(id)
-	if c.quarantined(id) == 0 {
-		c.t.Errorf("%s: got no quarantined replica after Close, want at least one", id)
-	}
-	c.start(id)
-	eventually(c.t, string(id)+" in sync again", c.isFullyReplicated)
+// isQuarantined reports whether a node has found a corrupt replica.
+func (c *testCluster) isQuarantined(id partition.NodeID) bool {
+	return c.metric(id, "holdfast_replicas_quarantined_total", "") > 0
 }
 
-// quarantined returns how many replicas of a node are quarantined, and not replaced yet.
-func (c *testCluster) quarantined(id partition.NodeID) int {
+// waitReplaced waits until a node has replaced its corrupt replicas.
+func (c *testCluster) waitReplaced(id partition.NodeID) {
 	c.t.Helper()
-	marks, err := filepath.Glob(filepath.Join(c.dirs[id], "partitions", "*.quarantined"))
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	return len(marks)
+	eventually(c.t, string(id)+" in sync again with another copy", func() bool {
+		return c.isQuarantined(id) && c.metric(id, "holdfast_snapshots_total", "in") > 0 && len(c.node(id).heartbeat().CorruptReplicas) == 0 && c.isFullyReplicated()
+	})
 }
 
 // corruptLog replaces the last entry of a partition in the log of a stopped node by another one
@@ -110,9 +76,9 @@ func TestReplicaThatDiffersIsReplaced(t *testing.T) {
 				c.stop(id)
 				c.corruptLog(id)
 				c.start(id)
-				c.waitRestart(id)
+				c.waitReplaced(id)
 				c.checkAll(0, 50, id)
-				eventually(t, "hash checks with equal hashes after the restart", func() bool {
+				eventually(t, "hash checks with equal hashes afterwards", func() bool {
 					return max(equal("n1"), equal("n2"), equal("n3")) > 2
 				})
 			})
@@ -134,7 +100,7 @@ func TestReplicaWithDamagedFileIsReplaced(t *testing.T) {
 			}
 		}
 		c.corruptFiles("n2", []byte("big-"))
-		c.waitRestart("n2")
+		c.waitReplaced("n2")
 		for i := range 200 {
 			if status, body := c.do("n2", http.MethodGet, fmt.Sprintf("big-%d", i), nil); status != http.StatusOK || body != string(value(i)) {
 				t.Fatalf("get big-%d: got %d and %d bytes, want 200 and %d", i, status, len(body), len(value(i)))
@@ -192,7 +158,7 @@ func (c *testCluster) corruptFile(path string, text []byte) (changed int) {
 	return changed
 }
 
-// If the only in-sync replica is damaged, a restart would remove what is left of the partition.
+// If the only in-sync replica is damaged, it serves what is left of the partition.
 func TestOnlyReplicaIsKeptWhenDamaged(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -202,26 +168,7 @@ func TestOnlyReplicaIsKeptWhenDamaged(t *testing.T) {
 		for id := range partition.ID(3) {
 			n.onCorruption(id, storage.ErrCorrupt)
 		}
-		// When the queue is empty, all reports but the last have been handled.
-		eventually(t, "the reports handled", func() bool { return len(n.quarantine.reports) == 0 })
-		select {
-		case <-n.RestartRequested():
-			t.Error("node requested a restart without its only replicas")
-		default:
-		}
+		eventually(t, "three corrupt replicas in heartbeats", func() bool { return len(n.heartbeat().CorruptReplicas) == 3 })
 		c.checkAll(0, 20, "n1")
-	})
-}
-
-func TestDeletedReplicaIsNotReportedAsCorrupt(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		n := newCluster(t, 1, 8).nodes["n1"]
-		n.onCorruption(3, storage.ErrCorrupt)
-		n.onCorruption(4, storage.ErrCorrupt)
-		n.deleteReplica(3)
-		if got := n.corruptReplicas(); len(got) != 1 || got[0].Partition != 4 {
-			t.Errorf("corrupt replicas: got %v, want partition 4 only", got)
-		}
 	})
 }

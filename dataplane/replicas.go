@@ -40,7 +40,6 @@ func (n *Node) startReplicas(context.Context) error {
 	}
 	n.storage.SetOnFlushed(func(id partition.ID, sequence uint64) { n.executors.Of(id).Trim(id, sequence) })
 	n.runExecutors()
-	n.workers.Go(n.handleCorruptReplicas)
 	n.background.Go(n.watches.run)
 
 	n.cluster.acceptsPeers.Store(true)
@@ -74,10 +73,7 @@ func (n *Node) executorConfig() executor.Config {
 	return executor.Config{
 		InboxBytes: n.cfg.InboxBytes, Now: n.cfg.Clock, Metrics: n.metrics, Links: n.links,
 		Write: n.storage.Append, Propose: n.cluster.client().ProposeNotify, SendSnapshot: n.snapshots.sender.Send, OnFinding: n.onFinding,
-		Install: func(id partition.ID, state *storage.Partition) {
-			n.published.Install(id, state)
-			n.quarantine.forget(id)
-		},
+		Install:      n.published.Install,
 		Fenced:       func() bool { return n.Fenced() != nil },
 		Backpressure: n.backpressure, CatchUpBytes: n.snapshots.throttle.TakeEntries, LearnerLimit: n.learnerLimit,
 	}
@@ -144,7 +140,6 @@ func (n *Node) runExecutors() {
 func (n *Node) deleteReplica(id partition.ID) {
 	finish := n.storage.BeginDrop(id)
 	n.published.Remove(id)
-	n.quarantine.forget(id)
 	n.workers.Go(func() {
 		switch err := finish(); {
 		case err == nil:

@@ -291,6 +291,8 @@ func TestConfiguredClockIsUsed(t *testing.T) {
 			}
 		}
 		offset.Store(int64(time.Hour))
+		c.client.CloseIdleConnections() // to the nodes, this is a pause
+		<-time.After(5 * time.Second)
 		for _, id := range all {
 			eventually(t, "the value gone at "+string(id), func() bool {
 				status, _ := c.do(id, http.MethodGet, "k", nil)

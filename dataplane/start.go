@@ -25,7 +25,7 @@ func start(ctx context.Context, c Config, join joinFunc) (*Node, error) {
 	n := &Node{
 		cfg: c, cluster: &clusterState{}, registry: metrics.NewRegistry(c.Registerer),
 		started: make(chan struct{}), stop: make(chan struct{}), failure: failure{done: make(chan struct{})},
-		leaving: leaving{done: make(chan struct{})}, quarantine: newQuarantine(), lists: newListSlots(),
+		leaving: leaving{done: make(chan struct{})}, lists: newListSlots(),
 	}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.fence.ctx, n.fence.cancel = context.WithCancel(n.ctx)

@@ -20,6 +20,11 @@ func (e *Executor) Trim(id partition.ID, sequence uint64) {
 	e.inbox.addEvent(func(replica.Time) { e.touch(replica.ShardOf(id)).Trim(id, sequence) })
 }
 
+// MarkDamaged reports that storage cannot read a part of the partition's file.
+func (e *Executor) MarkDamaged(id partition.ID, reason string) {
+	e.inbox.addEvent(func(t replica.Time) { e.touch(replica.ShardOf(id)).MarkDamaged(t, id, reason) })
+}
+
 // changeNotSent reports to the replica that no coordinator received its proposal (C1).
 func (e *Executor) changeNotSent(change partition.Change) {
 	e.inbox.addEvent(func(t replica.Time) {

@@ -145,19 +145,41 @@ func lookup(state *storage.Partition, op *replica.Operation) (a replica.Answer, 
 	return a, entry.Version{}, true
 }
 
-// Warm reads the versions of a transaction's keys from storage, and drops them. So the executor, which must
-// not wait for the disk, finds them in the memory of the operating system. Warm may block.
+// IsCold reports whether an operation may have to read the partition's file. The caller then calls Warm first.
+func (p Published) IsCold(op *replica.Operation) bool {
+	state := p.stateOf(op.Partition)
+	return state != nil && (op.Transaction != nil || op.Idempotency != nil || !state.IsInMemory(op.Key))
+}
+
+// Warm reads from storage what an operation needs, and drops it. So the executor, which must not wait for
+// the disk, finds it in the memory of the operating system. Warm may block. The executor gets the same
+// errors, and reports them.
 func (p Published) Warm(op *replica.Operation) {
-	if int(op.Partition) >= len(p) || op.Transaction == nil {
+	state := p.stateOf(op.Partition)
+	if state == nil {
 		return
 	}
-	at := p[op.Partition].Load()
-	if at == nil {
-		return
+	if op.Idempotency != nil {
+		_, _, _ = state.IdempotencyResult(op.Idempotency.ID)
 	}
-	for key := range op.Transaction.Keys {
-		if _, _, err := at.state.Lookup(key); err != nil {
-			return // the executor gets the same error, and reports it
+	switch {
+	case op.Transaction != nil:
+		for key := range op.Transaction.Keys {
+			_, _, _ = state.Lookup(key)
+		}
+	case op.Action == replica.Get, op.Action == replica.Touch:
+		_, _, _, _, _ = state.GetUpTo(op.Key, op.MaxValueSize)
+	default:
+		_, _, _ = state.Lookup(op.Key)
+	}
+}
+
+// stateOf returns the state of a replica; nil if there is none.
+func (p Published) stateOf(id partition.ID) *storage.Partition {
+	if int(id) < len(p) {
+		if at := p[id].Load(); at != nil {
+			return at.state
 		}
 	}
+	return nil
 }

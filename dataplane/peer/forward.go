@@ -21,7 +21,7 @@ const replyGrace = 500 * time.Millisecond
 // answer, or with what is known about the operation.
 func (l *Links) Forward(to partition.NodeID, op *replica.Operation, done func(replica.Answer, routing.Delivery)) {
 	class := Data
-	if wire.IsLarge(op.Value) {
+	if wire.IsLarge(op.Value) || op.MaxValueSize > replica.LargeValue { // entries must not wait behind a large reply
 		class = Large
 	}
 	link := l.Get(to, class)

@@ -22,11 +22,12 @@ type handshake struct {
 	Class       Class
 	Target      partition.NodeID
 	TargetStore partition.StoreID
+	Addr        string // the dialing node's peer address in its own map
 }
 
 // handshakeVersion is the version of the format below. The version of the wire format and the
 // number of shards follow it. Both nodes must have the same.
-const handshakeVersion = 3
+const handshakeVersion = 4
 
 var (
 	errMalformed   = errors.New("malformed handshake")
@@ -35,6 +36,7 @@ var (
 	errNotJoined   = transport.ErrNotJoined
 	errUnknown     = errors.New("not in the map")
 	errSuperseded  = errors.New("superseded by a later incarnation")
+	errOtherAddr   = errors.New("at another address than in the map")
 	errWrongTarget = errors.New("wrong node at this address")
 )
 
@@ -45,6 +47,7 @@ func (h *handshake) append(b []byte) []byte {
 	b = binary.LittleEndian.AppendUint64(b, uint64(h.Self.Store))
 	b = binary.LittleEndian.AppendUint64(b, h.Self.Incarnation.Number)
 	b = binary.LittleEndian.AppendUint64(b, uint64(h.Self.Incarnation.ID))
+	b = codec.AppendString(b, h.Addr)
 	b = codec.AppendString(b, h.Target)
 	return binary.LittleEndian.AppendUint64(b, uint64(h.TargetStore))
 }
@@ -63,6 +66,7 @@ func decodeHandshake(b []byte) (h handshake, err error) {
 	h.Self.Node = partition.NodeID(r.String("node"))
 	h.Self.Store = partition.StoreID(r.Uint64("store"))
 	h.Self.Incarnation = partition.Incarnation{Number: r.Uint64("incarnation"), ID: partition.IncarnationID(r.Uint64("incarnation"))}
+	h.Addr = r.String("address")
 	h.Target = partition.NodeID(r.String("target"))
 	h.TargetStore = partition.StoreID(r.Uint64("target"))
 	if h.Self.Node == "" || h.Class > lastClass {
@@ -75,7 +79,10 @@ func decodeHandshake(b []byte) (h handshake, err error) {
 }
 
 // verifyDialer checks the handshake of a node that dialed this one. It accepts an incarnation that
-// is newer than the map's, because the next map may name it.
+// is newer than the map's, because the next map may name it, but only at the map's address. At another
+// one it may belong to a copy of the cluster, whose coordinators have accepted it, and whose epochs would
+// make the replicas here refuse their own primaries. An incarnation's ID is random, so the map's proves that
+// this cluster's coordinators have accepted it.
 func verifyDialer(h *handshake, cluster Cluster, self replica.Peer) error {
 	m := cluster.Map()
 	if cluster.ID() == "" || m == nil {
@@ -86,6 +93,9 @@ func verifyDialer(h *handshake, cluster Cluster, self replica.Peer) error {
 	}
 	if err := verifyMember(h, cluster.ID(), m); err != nil {
 		return err
+	}
+	if n, _ := m.Node(h.Self.Node); h.Self.Incarnation != n.Incarnation() && h.Addr != n.PeerAddr {
+		return fmt.Errorf("node %s is %w: got %s, want %s; it has just moved, or belongs to a copy of the cluster", n.ID, errOtherAddr, h.Addr, n.PeerAddr)
 	}
 	if h.Target != self.Node || h.TargetStore != self.Store {
 		return fmt.Errorf("%w: got node %s with store %v, want node %s with store %v",

@@ -39,7 +39,7 @@ func TestHandshakeRoundTrip(t *testing.T) {
 func TestVerifyDialer(t *testing.T) {
 	t.Parallel()
 	self := peerOf("n1", 11, 4)
-	good := handshake{Cluster: "c", Self: peerOf("n2", 22, 7), Class: Data, Target: "n1", TargetStore: 11}
+	good := handshake{Cluster: "c", Self: peerOf("n2", 22, 7), Class: Data, Target: "n1", TargetStore: 11, Addr: twoNodes.Nodes[1].PeerAddr}
 	for _, test := range []struct {
 		name    string
 		change  func(h *handshake)
@@ -48,6 +48,7 @@ func TestVerifyDialer(t *testing.T) {
 	}{
 		{"same as in the map", func(*handshake) {}, "c", nil},
 		{"newer incarnation than in the map", func(h *handshake) { h.Self.Incarnation.Number = 8 }, "c", nil},
+		{"newer incarnation in a copy of the cluster", func(h *handshake) { h.Self.Incarnation.Number, h.Addr = 8, "copy:1" }, "c", errOtherAddr},
 		{"earlier incarnation", func(h *handshake) { h.Self.Incarnation.Number = 6 }, "c", errSuperseded},
 		{"other incarnation with the same number", func(h *handshake) { h.Self.Incarnation.ID = 6 }, "c", errSuperseded},
 		{"other store", func(h *handshake) { h.Self.Store = 23 }, "c", errUnknown},

@@ -143,6 +143,9 @@ func (l *Links) dial(n partition.Node) *remote {
 			Certificates: l.Certificates, Logger: l.Logger, MaxMessage: maxFrame, SendBuffer: sendBuffer,
 			Handshake: func() []byte {
 				h := handshake{Cluster: l.Cluster.ID(), Self: l.Self, Class: c, Target: n.ID, TargetStore: n.Store}
+				if self, known := l.Cluster.Map().Node(l.Self.Node); known {
+					h.Addr = self.PeerAddr
+				}
 				return h.append(nil)
 			},
 			Verify: func(theirs []byte, peer *certs.Peer) (any, error) {

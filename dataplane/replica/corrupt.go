@@ -1,0 +1,111 @@
+package replica
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// A corrupt copy is replaced while its node runs (C9):
+//
+//  1. If it is primary, it hands over.
+//  2. As a secondary it tells its primary, which removes it from the in-sync set.
+//  3. As a learner it is invalid, and so gets a snapshot.
+//
+// Each step needs enough intact replicas. Without them the copy stays where it is.
+
+// MarkDamaged reports that storage cannot read a part of the copy. Checksums protect what is read
+// from the rest, so the copy acknowledges entries until it has left the in-sync set.
+func (g *Group) MarkDamaged(now Time, id partition.ID, reason string) {
+	g.advanceClock(now)
+	if r := g.replicas[id]; r != nil && r.state != nil && !r.installingSnapshot {
+		r.noteCorrupt(r.applied, reason)
+	}
+}
+
+// noteCorrupt starts the replacement of this copy. The copy remains valid for now.
+func (r *replica) noteCorrupt(sequence uint64, reason string) {
+	if r.corruptReason == "" {
+		r.corruptReason = reason
+		r.report(Finding{Kind: CorruptReplica, Partition: r.id, Sequence: sequence, Reason: reason})
+	}
+	r.grantUntil = 0
+	r.invalidateCorruptLearner()
+	r.publish()
+}
+
+// markCorrupt stops using this copy: the replica reads and acknowledges nothing until a snapshot
+// has replaced it.
+func (r *replica) markCorrupt(sequence uint64, reason string) {
+	if !r.invalid {
+		r.invalid = true
+		r.noteCorrupt(sequence, reason)
+	}
+}
+
+// invalidateCorruptLearner makes a corrupt copy wait for a snapshot once the map no longer relies on
+// it (C5).
+func (r *replica) invalidateCorruptLearner() {
+	if r.corruptReason != "" && r.role == Learner && !r.isEligible() {
+		r.invalid = true
+	}
+}
+
+// tellCorrupt tells the primary that this secondary is corrupt. It repeats that, because messages may
+// be lost and primaries change.
+func (r *replica) tellCorrupt() {
+	if r.corruptReason != "" && r.role == Secondary && r.conf.Primary != "" && r.g.now >= r.tellCorruptAt {
+		r.tellCorruptAt = r.g.now.Add(r.g.cfg.Timings.ResendAfter)
+		r.send(r.conf.Primary, Message{Kind: Reject, Mismatch: true})
+	}
+}
+
+func (pr *progress) isIntact() bool { return pr.inSync && !pr.corrupt && !pr.suspect }
+
+// corruptReportTime is how long a new primary waits until all corrupt secondaries have told it. If it
+// handed over sooner, two corrupt copies could take turns as primary.
+const corruptReportTime = time.Second
+
+// intactSuccessor returns the replica that this primary hands over to because its own copy is corrupt;
+// nil if there is none.
+func (r *replica) intactSuccessor() *progress {
+	if r.corruptReason == "" || r.g.now.Sub(r.tookOverAt) < corruptReportTime {
+		return nil
+	}
+	if at := slices.IndexFunc(r.progress, (*progress).isIntact); at >= 0 {
+		return r.progress[at]
+	}
+	return nil
+}
+
+// corruptSecondary returns a corrupt secondary, if enough intact replicas stay in sync without it;
+// otherwise nil.
+func (r *replica) corruptSecondary() (found *progress) {
+	intact := 1
+	for _, pr := range r.progress {
+		if pr.isIntact() {
+			intact++
+		} else if pr.inSync && pr.corrupt {
+			found = pr
+		}
+	}
+	if intact < r.g.cfg.MinInSync || r.corruptReason != "" {
+		return nil
+	}
+	return found
+}
+
+// avoidCorrupt proposes the next step for a corrupt copy. It reports whether there is one.
+func (r *replica) avoidCorrupt() bool {
+	if pr := r.intactSuccessor(); pr != nil {
+		r.handOver(pr.node, fmt.Sprintf("corrupt copy on %s: hand over to %s", r.self(), pr.node))
+		return true
+	}
+	if pr := r.corruptSecondary(); pr != nil {
+		r.removeReplica(pr.node, fmt.Sprintf("has a corrupt copy: %s", pr.node))
+		return true
+	}
+	return false
+}
