@@ -18,6 +18,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/resolver"
 )
 
 // addressCheckTimeout limits the address checks of a registration. The node waits 2 s for the reply.
@@ -92,7 +93,7 @@ func (c *Coordinator) checkPeerAddr(ctx context.Context, n *partition.Node) erro
 func checkHTTPAddr(ctx context.Context, n *partition.Node, certificates *certs.Store) error {
 	address := url.URL{Scheme: "http", Host: n.HTTPAddr, Path: protocol.AddressCheckPath}
 	client := http.Client{
-		Transport:     &http.Transport{DisableKeepAlives: true},
+		Transport:     &http.Transport{DisableKeepAlives: true, DialContext: resolver.Dial},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 	if certificates != nil {

@@ -92,6 +92,8 @@ func (c *Coordinator) planAdminCommand(m *partition.Map, o *protocol.AdminComman
 		return state.SetRebalance{Change: o.Rebalance}, validateRebalance(m, &o.Rebalance)
 	case protocol.AcceptIncarnation:
 		return c.chooseIncarnation(o)
+	case protocol.NewLineage:
+		return state.NewLineage{Mask: newLineage(0)}, nil
 	case protocol.CancelMoves:
 		return cancelMoves(m, o.Moves)
 	case protocol.DrainNode, protocol.UndrainNode, protocol.RemoveNode, protocol.SetWeight, protocol.AddCoordinator, protocol.RemoveCoordinator:

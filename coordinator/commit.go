@@ -80,7 +80,7 @@ func (c *Coordinator) canChangeMap() bool {
 // changesMap reports whether a command may change the map of an existing cluster.
 func changesMap(command state.Command) bool {
 	switch command.(type) {
-	case state.CreateCluster, state.ReportForeignMap, state.ReportRestore, state.RecoverMap, state.SetVoter, state.AdoptAccess:
+	case state.CreateCluster, state.ReportForeignMap, state.ReportRestore, state.RecoverMap, state.AdoptAccess:
 		return false
 	}
 	return true

@@ -252,8 +252,7 @@ func (a *discoveryRequests) addMissing(answers map[string]protocol.DiscoveryResp
 }
 
 // discoveryAnswer returns what another coordinator needs to know to found or join the group. It
-// names the founding data directories, except those that were replaced since: the Raft log has the
-// new ones.
+// names the data directories that vote, or the founding ones until Raft runs.
 func (c *Coordinator) discoveryAnswer(caller protocol.CoordinatorIdentity) protocol.DiscoveryResponse {
 	own := c.currentMember()
 	a := protocol.DiscoveryResponse{
@@ -264,14 +263,11 @@ func (c *Coordinator) discoveryAnswer(caller protocol.CoordinatorIdentity) proto
 		return a
 	}
 	a.RaftToken = own.groupToken()
-	for _, s := range c.fsm.replacedVoters() {
+	if voters := c.voters(); len(voters) > 0 {
+		isFounder := own.Token == 0 && slices.Contains(a.Group, caller)
+		a.VoterVacant, a.VoterAssigned = voters[caller.ID] == 0, voters[caller.ID] == caller.Store && !isFounder
 		for i := range a.Group {
-			if a.Group[i].ID == s.Coordinator {
-				a.Group[i].Store = s.Store
-			}
-		}
-		if s.Coordinator == caller.ID {
-			a.VoterVacant, a.VoterAssigned = s.Store == 0, s.Store == caller.Store
+			a.Group[i].Store = voters[a.Group[i].ID]
 		}
 	}
 	return a

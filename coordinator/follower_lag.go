@@ -24,13 +24,13 @@ type awaitedEntry struct {
 
 // update compares each follower's last entry with the one that it should have. If the follower has
 // it, the newest committed entry is next.
-func (l *followerLag) update(now time.Time, followers []string, committed uint64, lastIndexes map[raft.ServerID]uint64) {
+func (l *followerLag) update(now time.Time, followers []string, committed uint64, lastIndexes map[string]uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	awaited := make(map[string]awaitedEntry, len(followers))
 	for _, id := range followers {
 		entry, known := l.awaited[id]
-		if !known || lastIndexes[raft.ServerID(id)] >= entry.index {
+		if !known || lastIndexes[id] >= entry.index {
 			entry = awaitedEntry{index: committed, since: now}
 		}
 		awaited[id] = entry

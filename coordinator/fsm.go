@@ -141,13 +141,6 @@ func (f *fsm) Restore(r io.ReadCloser) (err error) {
 	return nil
 }
 
-// replacedVoters returns the coordinators that do not vote with their founding data directory.
-func (f *fsm) replacedVoters() []state.Voter {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	return f.mu.machine.Voters()
-}
-
 // removedStores returns the nodes that were removed, with their data directories. The list is immutable.
 func (f *fsm) removedStores() []partition.Replica {
 	f.mu.Lock()

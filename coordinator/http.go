@@ -39,7 +39,7 @@ func (c *Coordinator) listenHTTP() error {
 	if err != nil {
 		return fmt.Errorf("listen for HTTP: %w", err)
 	}
-	clients := httpguard.Secure(httpguard.LimitListener(l, maxHTTPConns, c.log), httpguard.SecureOptions{
+	clients := httpguard.Secure(httpguard.NewListener(l, maxHTTPConns, c.now, c.log), httpguard.SecureOptions{
 		Certificates: c.config.Certificates, Timeout: 5 * time.Second, Header: "Holdfast-Coordinator: " + c.config.ID, Logger: c.log,
 	})
 	c.http = &httpServer{addr: l.Addr().String(), listener: clients, server: &http.Server{
@@ -69,8 +69,8 @@ func (c *Coordinator) advertisedHTTPAddr() string {
 	return c.http.addr
 }
 
-// checkClient refuses requests with another server's name in Host, and those with a certificate that is
-// not valid any more.
+// checkClient refuses requests with another server's name in Host, those with a certificate that is
+// not valid any more, and those beyond the limit of connections.
 func (c *Coordinator) checkClient(next http.Handler) http.Handler {
 	guard := httpguard.New(slices.Concat(c.config.AllowedHosts, []string{c.config.HTTPAddr, c.config.AdvertiseHTTPAddr})...)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -78,13 +78,14 @@ func (c *Coordinator) checkClient(next http.Handler) http.Handler {
 		if refusal == nil {
 			refusal = httpguard.CheckCertificate(w, r)
 		}
+		c.setCommonHeaders(w)
 		if refusal != nil {
 			c.authorizer.NoteRefusal(r, refusal)
-			c.setCommonHeaders(w)
 			writeRefusal(w, refusal)
 			return
 		}
-		next.ServeHTTP(w, r)
+		httpguard.AbortIfPaused(r.Context())
+		httpguard.Admit(w, r, writeRefusal, func() { next.ServeHTTP(w, r) })
 	})
 }
 
@@ -157,6 +158,7 @@ func (c *Coordinator) addRoutes(r chi.Router) {
 	r.Post("/v1/moves/cancel", c.postCancelMoves)
 	r.Post("/v1/coordinators/{id}/add", c.postAdminCommand(protocol.AddCoordinator))
 	r.Post("/v1/coordinators/{id}/remove", c.postAdminCommand(protocol.RemoveCoordinator))
+	r.Post("/v1/new-lineage", c.postAdminCommand(protocol.NewLineage))
 	r.Post("/v1/recover-map", c.postRecoverMap)
 	r.Post("/v1/recover", c.postRecover(false))
 	r.Post("/v1/unsafe-recover", c.postRecover(true))

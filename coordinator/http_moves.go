@@ -30,20 +30,17 @@ func (c *Coordinator) getPlan(w http.ResponseWriter, _ *http.Request) {
 	m := c.fsm.Map()
 	key := planKey{weak.Make(m), int64(time.Since(c.startedAt) / time.Second)}
 	writeJSON(w, json.RawMessage(c.responses.plan.Get(key, func() []byte {
-		health := c.health(m)
-		live := func(id partition.NodeID) bool { return health[id].State == liveness.Live }
-		full := func(id partition.NodeID) bool { return health[id].DiskFull }
-		return mustMarshal(mapjson.PlanOf(m, partition.Plan(m, partition.PlanOptions{IsLive: live, IsFull: full})))
+		return mustMarshal(mapjson.PlanOf(m, partition.Plan(m, c.rebalancing.outlook.Load().Options)))
 	})))
 }
 
 // getMoves returns the moves under way, with their progress.
 func (c *Coordinator) getMoves(w http.ResponseWriter, _ *http.Request) {
 	moves := mapjson.MovesOf(c.fsm.Map(), c.learnerProgress)
-	if stuck := c.rebalancing.stuckMoves.Load(); stuck != nil {
-		for i := range moves.Moves {
-			moves.Moves[i].StuckReason = (*stuck)[moves.Moves[i].Partition]
-		}
+	outlook := c.rebalancing.outlook.Load()
+	moves.NoRoom, moves.NotReplaced = outlook.NoRoom, outlook.NotReplaced
+	for i := range moves.Moves {
+		moves.Moves[i].StuckReason = outlook.StuckMoves[moves.Moves[i].Partition]
 	}
 	writeJSON(w, moves)
 }

@@ -15,7 +15,7 @@ func TestPlanIsCached(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := &Coordinator{startedAt: time.Now(), fsm: newFSM(nil)}
-		c.liveness.init(Timings{})
+		c.rebalancing.init(Timings{})
 		c.responses.plan.Get(planKey{forMap: weak.Make(c.fsm.Map())}, func() []byte { return []byte(`"first"`) })
 		isFirst := func() bool {
 			w := httptest.NewRecorder()

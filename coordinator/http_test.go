@@ -1,6 +1,7 @@
 package coordinator_test
 
 import (
+	"bufio"
 	"context"
 	"crypto/tls"
 	"encoding/json"
@@ -248,12 +249,12 @@ func TestConnectionsAreLimited(t *testing.T) {
 				t.Fatal(err)
 			}
 			defer c.Close()
-			io.WriteString(c, "GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n")
-			if _, err := c.Read(make([]byte, 1)); err != nil {
+			io.WriteString(c, "GET /v1/cluster HTTP/1.1\r\nHost: localhost\r\n\r\n")
+			if line, _ := bufio.NewReader(c).ReadString('\n'); strings.Contains(line, "429") {
 				return
 			}
 		}
-		t.Errorf("got a response on %d connections, want at most %d", most+1, most)
+		t.Errorf("got no 429 on %d connections, want at most %d", most+1, most)
 	})
 }
 

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
@@ -126,5 +127,36 @@ func TestOperatorChoosesHistory(t *testing.T) {
 		wantRefused(t, other, "runs at n1:1, or on a copy") // it has the same address, as a cloned machine does
 		_ = chosen.Close(t.Context())
 		wantRefused(t, other, "restored from an earlier copy")
+	})
+}
+
+// A node that waits for an operator registers again and again.
+func TestRepeatedRefusalWritesNothing(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g, leader := startUnreplicatedGroup(t)
+		first := mustJoin(t, nodeConfig(g, 1, newIncarnation(1, 11), partition.Incarnation{}))
+		coordinatortest.Eventually(t, "the first placement", func() bool { return leader.Map().Placed() })
+		_ = first.Close(t.Context())
+		<-time.After(10 * time.Second)
+		moved := nodeConfig(g, 1, newIncarnation(2, 22), newIncarnation(1, 11))
+		moved.PeerAddr = "elsewhere:1"
+		// A map's version is the index of its entry. Probes of the disk are entries too.
+		entriesDuring := func(wait func()) uint64 {
+			before := sendCommand(t, leader, "", "/v1/rebalance", `{"paused":true}`).Version
+			wait()
+			return sendCommand(t, leader, "", "/v1/rebalance", `{"paused":false}`).Version - before
+		}
+		idle := entriesDuring(func() { <-time.After(time.Minute) })
+		waiting := entriesDuring(func() {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+			defer cancel()
+			if _, err := cluster.Join(ctx, moved); !errors.Is(err, context.DeadlineExceeded) {
+				t.Fatalf("got error %v, want that the node waits", err)
+			}
+		})
+		if waiting > idle+4 {
+			t.Errorf("got %d entries in a minute, and %d without the node", waiting, idle)
+		}
 	})
 }

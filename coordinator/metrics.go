@@ -9,16 +9,17 @@ import (
 // metrics are a coordinator's metrics. They have its ID as a label, because several coordinators may
 // run in one process.
 type metrics struct {
-	registerer prometheus.Registerer // nil: only registry has them
-	registry   *prometheus.Registry  // for /metrics, if no gatherer is configured
-	collectors []prometheus.Collector
-	heartbeats prometheus.Counter
-	elections  prometheus.Counter
-	failovers  prometheus.Counter
-	commits    *prometheus.CounterVec
-	changes    *prometheus.CounterVec
-	moves      *prometheus.CounterVec
-	refused    *prometheus.CounterVec
+	registerer  prometheus.Registerer // nil: only registry has them
+	registry    *prometheus.Registry  // for /metrics, if no gatherer is configured
+	collectors  []prometheus.Collector
+	heartbeats  prometheus.Counter
+	elections   prometheus.Counter
+	failovers   prometheus.Counter
+	commits     *prometheus.CounterVec
+	changes     *prometheus.CounterVec
+	moves       *prometheus.CounterVec
+	refused     *prometheus.CounterVec
+	auditErrors *prometheus.CounterVec
 
 	commitSeconds prometheus.Histogram
 }
@@ -33,6 +34,7 @@ func newMetrics(c *Coordinator) (*metrics, error) {
 	m.changes = m.counterVec("changes_total", "Changes of partitions committed by this coordinator as leader, by outcome.", "outcome")
 	m.moves = m.counterVec("moves_total", "Moves of replicas and primaries that began and ended while this coordinator led. Cancelled moves count as ended too.", "event", "kind")
 	m.refused = m.counterVec("requests_refused_total", "HTTP requests refused because of their caller's rights, by error code.", "code")
+	m.auditErrors = m.counterVec("audit_errors_total", "Lines that could not be written to the audit log.")
 	m.commitSeconds = prometheus.NewHistogram(prometheus.HistogramOpts{
 		Name: "holdfast_coordinator_commit_seconds", Help: "Time to commit a command.",
 		Buckets: prometheus.ExponentialBuckets(0.0005, 2, 13),

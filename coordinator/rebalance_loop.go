@@ -17,11 +17,12 @@ const rebalanceInterval = 50 * time.Millisecond
 type rebalancing struct {
 	rebalancer       *rebalance.Rebalancer // for rebalanceLoop only
 	cancelledTargets cancelledTargets
-	stuckMoves       atomic.Pointer[map[partition.ID]string] // the reason for each stuck move; nil if there is none
+	outlook          atomic.Pointer[rebalance.Outlook] // of the last tick
 }
 
 func (r *rebalancing) init(t Timings) {
 	r.rebalancer = rebalance.New(rebalance.Config{ReplaceAfter: t.ReplaceAfter})
+	r.outlook.Store(&rebalance.Outlook{})
 }
 
 // rebalanceLoop ticks the rebalancer, and commits its commands on the leader. The other coordinators
@@ -45,7 +46,7 @@ func (c *Coordinator) rebalanceLoop() {
 		if !c.canChangeMap() || c.fsm.frozenMap().Since != 0 {
 			health := c.health(m)
 			rebalancer.Watch(c.now(), m, health)
-			c.updateStuckMoves(m, health)
+			c.rebalancing.outlook.Store(new(rebalancer.Outlook(c.now(), m, health)))
 			continue
 		}
 		for _, id := range c.rebalancing.cancelledTargets.take() {
@@ -53,20 +54,11 @@ func (c *Coordinator) rebalanceLoop() {
 		}
 		health := c.health(m)
 		commands := rebalancer.Tick(c.now(), m, health)
-		c.updateStuckMoves(m, health)
+		c.rebalancing.outlook.Store(new(rebalancer.Outlook(c.now(), m, health)))
 		for _, command := range commands {
 			result, err := c.commitInternal(command)
 			c.logRebalanceCommand(m, command, result, err)
 		}
-	}
-}
-
-// updateStuckMoves publishes the stuck moves for /v1/moves.
-func (c *Coordinator) updateStuckMoves(m *partition.Map, health rebalance.NodeHealth) {
-	if stuck := c.rebalancing.rebalancer.StuckMoves(m, health); len(stuck) > 0 {
-		c.rebalancing.stuckMoves.Store(&stuck)
-	} else {
-		c.rebalancing.stuckMoves.Store(nil)
 	}
 }
 

@@ -44,13 +44,21 @@ func (c *Coordinator) register(ctx context.Context, m protocol.Register) protoco
 	if err := c.fsm.checkLease(&command); err != nil {
 		return protocol.Reply{Code: registrationCode(err), Text: fmt.Sprintf("%s: %v", operation, err)}
 	}
+	situation := c.situationOf(command)
+	if reply, isRepeated := c.refusals.get(m.Node.Store, situation); isRepeated {
+		return reply
+	}
 	result, err := c.commit(ctx, command)
 	if errors.Is(err, state.ErrMapFrozen) {
 		c.log.Warn("node has reported its replicas, and waits for holdfast recover-map",
 			"node", m.Node.ID, "store", m.Node.Store.String(), "incarnation", m.Node.Incarnation().String(), "err", err)
 	}
 	if err != nil {
-		return protocol.Reply{Code: registrationCode(err), Text: fmt.Sprintf("%s: %v", operation, err), HighestIncarnation: result.HighestIncarnation}
+		reply := protocol.Reply{Code: registrationCode(err), Text: fmt.Sprintf("%s: %v", operation, err), HighestIncarnation: result.HighestIncarnation}
+		if reply.Code == protocol.Wait && c.situationOf(command) == situation {
+			c.refusals.set(m.Node.Store, situation, reply)
+		}
+		return reply
 	}
 	for _, v := range result.Partitions {
 		if v.Err != nil {

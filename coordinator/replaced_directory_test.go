@@ -1,28 +1,42 @@
 package coordinator_test
 
 import (
+	"fmt"
 	"net/http"
 	"os"
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
 )
 
-// A volume was not mounted, so the coordinator was replaced. Later the old volume is mounted again. Its
-// directory must not vote: it does not know what the new one has acknowledged.
+// A volume was not mounted, so the coordinator was replaced. After a power loss of all, the old volume is
+// mounted again. Its directory must not elect the coordinator that lacks a change: it does not know what
+// the new one has acknowledged. It is the founding directory, or the second of three.
 func TestReplacedDirectoryDoesNotVote(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		g := coordinatortest.New(t, 3)
-		g.Start()
-		leader := g.Leader()
-		followers := others(g, leader.ID())
-		replaced, behind := followers[0], followers[1]
+	for replacements := 1; replacements <= 2; replacements++ {
+		t.Run(fmt.Sprint(replacements, " replacements"), func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) { testReplacedDirectory(t, replacements) })
+		})
+	}
+}
+
+func testReplacedDirectory(t *testing.T, replacements int) {
+	t.Helper()
+	g := coordinatortest.New(t, 3)
+	g.Configure = slowElections
+	g.Start()
+	leader := g.Leader().ID()
+	followers := others(g, leader)
+	replaced, behind, old := followers[0], followers[1], ""
+	for range replacements {
 		waitSavedSettings(t, g, replaced)
 		g.Stop(replaced)
-		old := t.TempDir()
+		old = t.TempDir()
 		if err := os.CopyFS(old, os.DirFS(g.DataDir(replaced))); err != nil {
 			t.Fatal(err)
 		}
@@ -30,25 +44,27 @@ func TestReplacedDirectoryDoesNotVote(t *testing.T) {
 		mustChangeVoter(t, g, replaced, "remove")
 		g.Start(replaced)
 		mustChangeVoter(t, g, replaced, "add")
-
-		isolate(g, behind)
-		for _, id := range others(g, behind) {
-			g.Network.Break(id, behind) // nothing arrives later
-		}
-		coordinatortest.Eventually(t, "a change without "+behind, func() bool {
-			return sendCommand(t, g.Leader(behind), "", "/v1/rebalance", `{"paused":true}`).status == http.StatusOK
-		})
-		g.Stop(replaced)
-		g.RemoveDataDir(replaced)
-		if err := os.CopyFS(g.DataDir(replaced), os.DirFS(old)); err != nil {
-			t.Fatal(err)
-		}
-		g.Stop(others(g, behind)...)
-		g.Heal()
-		if _, err := g.TryStart(replaced); err == nil {
-			t.Errorf("the replaced directory was accepted; %s leads, and the acknowledged change is there: %v", g.Leader().ID(), g.Leader().Map().Rebalance.Paused)
-		} else if !strings.Contains(err.Error(), "was replaced") {
-			t.Errorf("got error %v, want one that says that the directory was replaced", err)
-		}
+	}
+	g.Stop(behind)
+	coordinatortest.Eventually(t, "a change without "+behind, func() bool {
+		return sendCommand(t, g.Leader(behind), "", "/v1/rebalance", `{"paused":true}`).status == http.StatusOK
 	})
+	g.Stop(leader, replaced)
+	g.RemoveDataDir(replaced)
+	if err := os.CopyFS(g.DataDir(replaced), os.DirFS(old)); err != nil {
+		t.Fatal(err)
+	}
+	g.Start(behind, replaced)
+	<-time.After(time.Minute)
+	if got := g.Coordinator(behind).Leader(); got != "" {
+		t.Fatalf("%s leads with the vote of the replaced directory", got)
+	}
+	g.Start(leader)
+	if !g.Leader(replaced).Map().Rebalance.Paused {
+		t.Error("the acknowledged change is lost")
+	}
+	<-g.Coordinator(replaced).Done()
+	if err := g.Coordinator(replaced).Err(); err == nil || !strings.Contains(err.Error(), "was replaced") {
+		t.Errorf("got error %v, want one that says that the directory was replaced", err)
+	}
 }

@@ -44,6 +44,7 @@ var routeRights = map[httpaccess.Route]httpaccess.Right{
 	{Method: "POST", Pattern: "/v1/nodes/{id}/accept-start"}:  canAdmin,
 	{Method: "POST", Pattern: "/v1/coordinators/{id}/add"}:    canAdmin,
 	{Method: "POST", Pattern: "/v1/coordinators/{id}/remove"}: canAdmin,
+	{Method: "POST", Pattern: "/v1/new-lineage"}:              canAdmin,
 	{Method: "POST", Pattern: "/v1/recover"}:                  canAdmin,
 	{Method: "POST", Pattern: "/v1/unsafe-recover"}:           canAdmin,
 	{Method: "POST", Pattern: "/v1/recover-map"}:              canAdmin,
@@ -68,6 +69,6 @@ var routeRights = map[httpaccess.Route]httpaccess.Right{
 func (c *Coordinator) newAuthorizer() (*httpaccess.Authorizer, error) {
 	return httpaccess.New(c.config.Authorization, httpaccess.Server{
 		Rights: routeRights, Certificates: c.config.Certificates, Logger: c.log, OnRefused: func(code string) { c.metrics.refused.WithLabelValues(code).Inc() },
-		Refuse: writeRefusal,
+		Refuse: writeRefusal, OnAuditError: c.metrics.auditErrors.WithLabelValues().Inc,
 	})
 }

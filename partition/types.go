@@ -63,7 +63,7 @@ type Replica struct {
 type Configuration struct {
 	ID    ID    `json:"id"`
 	Epoch Epoch `json:"epoch"`
-	// Lineage is a random number. It changes when an operator recovers the partition with
+	// Lineage is a random number. It changes when an operator asks for that, or recovers the partition with
 	// possible loss of data. It is the first half of every ETag.
 	Lineage uint32 `json:"lineage"`
 	Primary NodeID `json:"primary"` // "" while the partition has no primary

@@ -58,7 +58,8 @@ type HTTPForwarder struct {
 	// error only if it has not answered: usually the error of [Client.Write]. Then HTTPForwarder
 	// repeats the request at the next primary, or answers itself.
 	Handler func(w http.ResponseWriter, r *http.Request, p *Partition) error
-	// Transport sends the forwarded requests. Default: http.DefaultTransport.
+	// Transport sends the forwarded requests. Default: http.DefaultTransport. If nodes have host names, give it
+	// resolver.Dial as DialContext: then forwarding goes on while the name server is silent.
 	Transport http.RoundTripper
 	// RetryTimeout limits the time in which a request is repeated. Default: DefaultRetryTimeout.
 	RetryTimeout time.Duration

@@ -19,7 +19,8 @@ import (
 // The second result is false while it is too early to decide: an accused node is not suspected yet,
 // but has sent no heartbeat since the accuser lost it. The caller then commits nothing, and the
 // primary proposes again. Without this wait, two nodes that fail together would count as alive for
-// a second.
+// a second. It is also too early while an accused node waits for its disk, up to
+// Config.DiskFailedAfter.
 func (d *Detector) JudgeAccusation(now time.Duration, m *partition.Map, c partition.Change) (partition.Change, bool) {
 	current, placed := m.Partition(c.Partition)
 	if !placed || c.Proposer == "" || c.Proposer != current.Primary || c.Epoch != current.Epoch || c.Primary != c.Proposer ||
@@ -50,22 +51,39 @@ func (d *Detector) JudgeAccusation(now time.Duration, m *partition.Map, c partit
 	if len(alive) == 0 {
 		return c, true
 	}
+	if d.accused.version != m.Version {
+		d.accused = accusedCounts{m.Version, m.PrimaryCounts()}
+	}
 	p := d.planner(now, m, health)
+	p.primaryCounts = d.accused.primaries
+	primary := p.choosePrimary(c.Partition, alive)
+	p.primaryCounts[primary]++
 	return partition.Change{
-		Partition: c.Partition, Epoch: c.Epoch, Primary: p.choosePrimary(c.Partition, alive), Replicas: remaining,
+		Partition: c.Partition, Epoch: c.Epoch, Primary: primary, Replicas: remaining,
 		Reason: fmt.Sprintf("%s does not reach %s, but the coordinators do: its own connections are broken", c.Proposer, joinNodes(alive)),
 	}, true
 }
 
+// accusedCounts counts the primaries of each node in one version of the map, with those that accusations
+// have chosen since. A node without links accuses the replicas of all its partitions at once.
+type accusedCounts struct {
+	version   uint64
+	primaries map[partition.NodeID]int
+}
+
 // accusedState returns a node's state, with Unknown instead of Live if its last heartbeat is older
 // than Config.AliveWithin. A primary needs longer than that to notice a lost replica. So only a
-// newer heartbeat proves that the node was alive after the accuser lost it.
+// newer heartbeat proves that the node was alive after the accuser lost it. The state is Unknown too
+// while the node waits for its disk.
 func (d *Detector) accusedState(now time.Duration, m *partition.Map, health map[partition.NodeID]Health, id partition.NodeID) State {
 	n, known := m.Node(id)
+	if health[id].isStalled {
+		return Unknown
+	}
 	if !known || health[id].State != Live {
 		return health[id].State
 	}
-	if b := d.incarnations[IncarnationOf(n)]; now-b.lastHeartbeat >= d.config.AliveWithin {
+	if b := d.incarnations[IncarnationOf(n)]; max(now-b.lastHeartbeat, b.report.OldestFsync) >= d.config.AliveWithin {
 		return Unknown
 	}
 	return Live

@@ -2,6 +2,7 @@ package liveness
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -128,5 +129,47 @@ func TestJudgeAccusation(t *testing.T) {
 				w.apply(state.ChangePartitions{Changes: []partition.Change{result}})
 			}
 		})
+	}
+}
+
+// Two disks of three stall. Neither the detector nor the primary takes the partition below min-in-sync before
+// Config.DiskFailedAfter, and the primary is not blamed.
+func TestStalledDisksKeepMinInSync(t *testing.T) {
+	t.Parallel()
+	w := newTestDetector(t, 3, 2, "n1 n2 n3")
+	stall := func(d time.Duration) {
+		w.reports["n2"], w.reports["n3"] = Report{OldestFsync: d}, Report{OldestFsync: d}
+		w.sendHeartbeats()
+	}
+	w.mustStayIdle(2 * time.Second)
+	for _, d := range []time.Duration{800 * ms, 1100 * ms, 9 * time.Second} {
+		stall(d)
+		c := proposal("n1", "n1")
+		c.Epoch = w.m.Map().Partitions[0].Epoch
+		if got, isDecided := w.d.JudgeAccusation(w.now, w.m.Map(), c); isDecided {
+			t.Errorf("after %v: got %+v, want no decision", d, got)
+		}
+	}
+	w.mustPropose(time.Second, "fail n2: 0 n1 [n1 n3]")
+	w.setReplicas(0, "n1", "n1", "n3")
+	w.mustStayIdle(time.Second)
+	stall(10 * time.Second)
+	w.mustPropose(time.Second, "fail n3: 0 n1 [n1]")
+}
+
+// A node without links accuses the replicas of all its partitions in one version of the map.
+func TestPrimariesOfAccuserAreSpread(t *testing.T) {
+	t.Parallel()
+	w := newTestDetector(t, 3, 2, slices.Repeat([]string{"n1 n2 n3"}, 8)...)
+	w.mustStayIdle(3 * time.Second)
+	counts := map[partition.NodeID]int{}
+	for _, p := range w.m.Map().Partitions {
+		c := proposal("n1", "n1")
+		c.Partition, c.Epoch = p.ID, p.Epoch
+		got, _ := w.d.JudgeAccusation(w.now, w.m.Map(), c)
+		counts[got.Primary]++
+	}
+	if counts["n2"] != 4 || counts["n3"] != 4 {
+		t.Errorf("got primaries %v, want 4 each on n2 and n3", counts)
 	}
 }

@@ -7,6 +7,9 @@ type Config struct {
 	// SuspectAfter is how long a node may send no heartbeat, have an fsync under way, or not
 	// apply a newer map, before it is suspected. Default 1 s.
 	SuspectAfter time.Duration
+	// DiskFailedAfter is how long an fsync may take before the node's replicas are removed even if fewer
+	// than min-in-sync remain. Default 10 s.
+	DiskFailedAfter time.Duration
 	// MapUnreachedAfter is how long a newer map may not reach a node before the node is suspected.
 	// Default 3 s, in which the node finds a coordinator that has the map.
 	MapUnreachedAfter time.Duration
@@ -40,6 +43,7 @@ func (c Config) withDefaults() Config {
 		value time.Duration
 	}{
 		{&c.SuspectAfter, time.Second},
+		{&c.DiskFailedAfter, 10 * time.Second},
 		{&c.MapUnreachedAfter, 3 * time.Second},
 		{&c.NeverHeardAfter, 10 * time.Second},
 		{&c.NotServingAfter, 2 * time.Second},

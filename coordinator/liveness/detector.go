@@ -27,6 +27,7 @@ type Detector struct {
 	comparisons         map[partition.NodeID]mapComparison
 	previousComparisons map[partition.NodeID]mapComparison // those from before electedAt
 
+	accused       accusedCounts
 	idleSituation situation
 }
 

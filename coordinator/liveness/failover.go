@@ -2,6 +2,7 @@ package liveness
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/state"
@@ -37,7 +38,10 @@ type situation struct {
 func situationOf(m *partition.Map, health map[partition.NodeID]Health) situation {
 	states := make([]byte, len(m.Nodes))
 	for i := range m.Nodes {
-		states[i] = byte(health[m.Nodes[i].ID].State)
+		h := health[m.Nodes[i].ID]
+		if states[i] = byte(h.State); h.isStalled {
+			states[i] = ^states[i]
+		}
 	}
 	return situation{m: m, states: string(states)}
 }
@@ -115,22 +119,33 @@ func (p *failoverPlanner) planPartition(configuration *partition.Configuration) 
 	p.addChange(failed, change)
 }
 
-// removedReplicas returns the in-sync replicas to remove: all suspected ones, and leaving ones
-// while min-in-sync others remain. A leaving replica still acknowledges writes, so the partition
-// needs it.
-func (p *failoverPlanner) removedReplicas(c *partition.Configuration) map[partition.NodeID]bool {
-	var removed map[partition.NodeID]bool
-	left := len(c.Replicas)
-	for _, state := range [2]State{Suspected, Leaving} {
+// removedReplicas returns the in-sync replicas to remove: all suspected ones, but stalled and leaving
+// ones only while min-in-sync others remain. A leaving replica still acknowledges writes, and a stalled
+// one may do so sooner than it would be in sync again. A stalled primary goes before its secondaries.
+func (p *failoverPlanner) removedReplicas(c *partition.Configuration) (removed map[partition.NodeID]bool) {
+	const failed, stalledPrimary, stalled, leaving, healthy = 0, 1, 2, 3, 4
+	rank := func(node partition.NodeID) int {
+		switch h := p.health[node]; {
+		case h.State == Leaving:
+			return leaving
+		case h.State != Suspected:
+			return healthy
+		case !h.isStalled:
+			return failed
+		case node == c.Primary:
+			return stalledPrimary
+		}
+		return stalled
+	}
+	if !slices.ContainsFunc(c.Replicas, func(r partition.Replica) bool { return rank(r.Node) != healthy }) {
+		return nil
+	}
+	removed = map[partition.NodeID]bool{}
+	for turn := range healthy {
 		for _, r := range c.Replicas {
-			if p.health[r.Node].State != state || state == Leaving && left-1 < max(1, p.m.Settings.MinInSync) {
-				continue
+			if rank(r.Node) == turn && (turn == failed || len(c.Replicas)-len(removed) > max(1, p.m.Settings.MinInSync)) {
+				removed[r.Node] = true
 			}
-			if removed == nil {
-				removed = map[partition.NodeID]bool{}
-			}
-			removed[r.Node] = true
-			left--
 		}
 	}
 	return removed

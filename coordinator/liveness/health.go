@@ -30,14 +30,18 @@ type Health struct {
 	Reason string // for people
 	// DiskFull says that the disk has less room than the node's reserve. The node takes no writes,
 	// so it should get no replica and no primary role.
-	DiskFull  bool
-	FreeBytes uint64 // left on the disk
+	DiskFull bool
+	// FreeBytes, StoredBytes and HeadroomBytes are those of the node's Load.
+	FreeBytes, StoredBytes, HeadroomBytes uint64
 	// UnreachableFrom lists the live nodes that cannot connect to this live node.
 	UnreachableFrom []partition.NodeID
 	// ReportedSlowBy lists the live nodes that find this live node slow. It may list itself.
 	ReportedSlowBy []partition.NodeID
 	// Learners is the progress of the node's learners. Callers must not change it.
 	Learners []Learner
+
+	// isStalled says that the node is suspected only because of an fsync that may end soon.
+	isStalled bool
 }
 
 // Health returns the health of one node of the map.
@@ -85,6 +89,7 @@ func (d *Detector) addReports(m *partition.Map, health map[partition.NodeID]Heal
 		if b := d.incarnations[IncarnationOf(&m.Nodes[i])]; b != nil {
 			h := health[m.Nodes[i].ID]
 			h.DiskFull, h.FreeBytes, h.Learners = b.report.Load.DiskFull, b.report.Load.FreeBytes, b.report.Learners
+			h.StoredBytes, h.HeadroomBytes = b.report.Load.StoredBytes, b.report.Load.HeadroomBytes
 			health[m.Nodes[i].ID] = h
 		}
 	}

@@ -25,7 +25,8 @@ func (d *Detector) RecordMapComparison(now time.Duration, node partition.NodeID,
 //
 // A node that is silent for Config.MapCompareTimeout does not delay the result. The silence counts
 // from the election, so that a live node has time to connect. If the node's last map before the
-// election had the same history, up to a quarter of the timeout may lie before the election.
+// election had the same history, up to a quarter of the timeout may lie before the election. A node
+// that is known to be dead is not waited for.
 func (d *Detector) AllMapsCompared(now time.Duration, m *partition.Map) bool {
 	d.ensureStarted(now)
 	if d.mapsCompared {
@@ -37,10 +38,28 @@ func (d *Detector) AllMapsCompared(now time.Duration, m *partition.Map) bool {
 		if last := d.previousComparisons[id]; last.sameHistory {
 			since = max(last.at, d.electedAt-d.config.MapCompareTimeout/4)
 		}
-		if !c.sameHistory && now-max(c.at, since) < d.config.MapCompareTimeout {
+		if !c.sameHistory && now-max(c.at, since) < d.config.MapCompareTimeout && !d.isKnownDead(&m.Nodes[i]) {
 			return false
 		}
 	}
 	d.mapsCompared = true
 	return true
+}
+
+// isKnownDead reports whether a node was silent for Config.NeverHeardAfter before the election, while another
+// node was heard. If none was, this coordinator may have been cut off.
+func (d *Detector) isKnownDead(n *partition.Node) bool {
+	if _, isHeard := d.comparisons[n.ID]; isHeard {
+		return false
+	}
+	silentSince := max(d.startedAt, d.previousComparisons[n.ID].at)
+	if b := d.incarnations[IncarnationOf(n)]; b != nil {
+		silentSince = max(silentSince, b.lastHeartbeat)
+	}
+	for _, other := range d.previousComparisons {
+		if other.at-silentSince >= d.config.NeverHeardAfter {
+			return true
+		}
+	}
+	return false
 }

@@ -70,3 +70,21 @@ func TestSilenceBeforeElectionCounts(t *testing.T) {
 		})
 	}
 }
+
+// A node that was silent while others were heard delays no new leader. If all were silent, the coordinator
+// may have been cut off.
+func TestDeadNodeDelaysNoLeader(t *testing.T) {
+	t.Parallel()
+	for _, othersHeard := range []bool{true, false} {
+		w := newTestDetector(t, 3, 2, "n1 n2 n3")
+		w.d.RecordMapComparison(w.now, "n3", true)
+		w.now += time.Minute
+		if othersHeard {
+			w.d.RecordMapComparison(w.now, "n1", true)
+		}
+		w.d.BecameLeader(w.now)
+		w.d.RecordMapComparison(w.now, "n1", true)
+		w.d.RecordMapComparison(w.now, "n2", true)
+		w.wantAllCompared("n3 is silent", othersHeard)
+	}
+}

@@ -4,9 +4,10 @@ import (
 	"testing"
 	"time"
 
+	"pgregory.net/rapid"
+
 	"github.com/holdfast-io/holdfast/coordinator/state"
 	"github.com/holdfast-io/holdfast/partition"
-	"pgregory.net/rapid"
 )
 
 // After any sequence of failures, the state machine accepts the detector's commands, and they obey
@@ -101,7 +102,12 @@ func checkFailure(t *rapid.T, m *partition.Map, health map[partition.NodeID]Heal
 			t.Fatalf("%+v replaces a primary that is %v, want suspected", ch, health[was.Primary])
 		}
 		for _, r := range was.Replicas {
-			if _, stays := partition.FindReplica(ch.Replicas, r.Node); stays == (health[r.Node].State == Suspected) {
+			_, stays := partition.FindReplica(ch.Replicas, r.Node)
+			if health[r.Node].isStalled && len(ch.Replicas) <= m.Settings.MinInSync {
+				if !stays && len(ch.Replicas) < m.Settings.MinInSync {
+					t.Fatalf("%+v removes node %q below min-in-sync, although its disk may answer soon", ch, r.Node)
+				}
+			} else if stays == (health[r.Node].State == Suspected) {
 				t.Fatalf("%+v: node %q is %v; want exactly the suspected replicas removed", ch, r.Node, health[r.Node])
 			}
 		}

@@ -71,4 +71,6 @@ type Load struct {
 	StoredBytes uint64 `json:"bytes"`      // on disk
 	FreeBytes   uint64 `json:"free_bytes"` // left on the disk
 	DiskFull    bool   `json:"disk_full"`  // FreeBytes is below the node's reserve
+	// HeadroomBytes is the part of FreeBytes that copies of replicas must leave free. Zero means no limit.
+	HeadroomBytes uint64 `json:"headroom_bytes"`
 }

@@ -24,7 +24,10 @@ func (d *Detector) judgeHeartbeats(now time.Duration, mapNode *partition.Node) H
 		return Health{State: Suspected, Reason: fmt.Sprintf("no heartbeat for over %v", d.config.SuspectAfter)}
 	}
 	if min(b.report.OldestFsync, now-b.continuousSince) > d.config.SuspectAfter {
-		return Health{State: Suspected, Reason: fmt.Sprintf("an fsync takes over %v", d.config.SuspectAfter)}
+		return Health{
+			State: Suspected, Reason: fmt.Sprintf("an fsync takes over %v", d.config.SuspectAfter),
+			isStalled: b.report.OldestFsync < d.config.DiskFailedAfter,
+		}
 	}
 	if reason := d.mapLag(b, n); reason != "" {
 		return Health{State: Suspected, Reason: reason}

@@ -21,10 +21,12 @@ const (
 	RemoveCoordinator
 	AcceptIncarnation
 	CancelMoves
+	NewLineage
 )
 
 var adminActionNames = [...]string{DrainNode: "drain", UndrainNode: "undrain", RemoveNode: "remove", SetWeight: "weight", SetRebalance: "rebalance",
-	AddCoordinator: "add coordinator", RemoveCoordinator: "remove coordinator", AcceptIncarnation: "accept-start", CancelMoves: "cancel moves"}
+	AddCoordinator: "add coordinator", RemoveCoordinator: "remove coordinator", AcceptIncarnation: "accept-start", CancelMoves: "cancel moves",
+	NewLineage: "new-lineage"}
 
 // String returns the action's name, as the command line has it.
 func (a AdminAction) String() string {
@@ -65,7 +67,7 @@ func (m AdminCommand) message() *pb.Message {
 
 func decodeAdminCommand(d *pb.Decoder, m *pb.AdminRequest) AdminCommand {
 	return AdminCommand{
-		Action: decodeEnum(d, "admin action", m.GetAction(), DrainNode, CancelMoves), Node: d.NodeID(m.GetNode()),
+		Action: decodeEnum(d, "admin action", m.GetAction(), DrainNode, NewLineage), Node: d.NodeID(m.GetNode()),
 		DiskLost: m.GetDiskLost(), Confirmed: m.GetConfirmed(), Weight: m.GetWeight(),
 		Rebalance: d.RebalanceChange(m.GetRebalance()), Store: partition.StoreID(m.GetStore()), Moves: d.IDs(m.GetMoves()),
 		Operation: m.GetOperation(), IncarnationNumber: m.GetIncarnationNumber(),

@@ -151,7 +151,7 @@ func TestTruncatedMessageIsRefused(t *testing.T) {
 func TestMessageWithInvalidValueIsRefused(t *testing.T) {
 	t.Parallel()
 	for _, m := range []Message{
-		Reply{}, Reply{Code: UnknownRole + 1}, AdminCommand{}, AdminCommand{Action: CancelMoves + 1},
+		Reply{}, Reply{Code: UnknownRole + 1}, AdminCommand{}, AdminCommand{Action: NewLineage + 1},
 		CopyHints{List: []CopyHint{{}}}, CopyHints{List: []CopyHint{{Kind: CopyFinished + 1}}},
 		Register{Node: partition.Node{Membership: partition.Replaced + 1}},
 		Register{Settings: partition.Settings{Partitions: -1}}, Register{Settings: partition.Settings{ExpectNodes: 1 << 31}},

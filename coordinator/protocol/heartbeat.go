@@ -32,7 +32,7 @@ func (m Heartbeat) message() *pb.Message {
 			return &pb.CorruptReplica{Partition: uint32(c.Partition), Unusable: c.Unusable}
 		}),
 		UnreachableNodes: pb.FromNodeIDs(r.UnreachableNodes), SlowNodes: pb.FromNodeIDs(r.SlowNodes),
-		Load: &pb.Load{Operations: r.Load.Operations, StoredBytes: r.Load.StoredBytes, FreeBytes: r.Load.FreeBytes, DiskFull: r.Load.DiskFull},
+		Load: &pb.Load{HeadroomBytes: r.Load.HeadroomBytes, Operations: r.Load.Operations, StoredBytes: r.Load.StoredBytes, FreeBytes: r.Load.FreeBytes, DiskFull: r.Load.DiskFull},
 	}}}
 }
 
@@ -54,6 +54,6 @@ func decodeReport(d *pb.Decoder, m *pb.Heartbeat) Report {
 			return liveness.CorruptReplica{Partition: partition.ID(c.GetPartition()), Unusable: c.GetUnusable()}
 		}),
 		UnreachableNodes: d.NodeIDs(m.GetUnreachableNodes()), SlowNodes: d.NodeIDs(m.GetSlowNodes()),
-		Load: liveness.Load{Operations: load.GetOperations(), StoredBytes: load.GetStoredBytes(), FreeBytes: load.GetFreeBytes(), DiskFull: load.GetDiskFull()},
+		Load: liveness.Load{HeadroomBytes: load.GetHeadroomBytes(), Operations: load.GetOperations(), StoredBytes: load.GetStoredBytes(), FreeBytes: load.GetFreeBytes(), DiskFull: load.GetDiskFull()},
 	}
 }

@@ -13,6 +13,7 @@ type moveLimits struct {
 	movesOfNode map[partition.NodeID]int // moves under way that each node works for
 	begun       map[partition.ID]bool    // partitions that begin a move in this round
 	throttle    *moveThrottle
+	room        room
 }
 
 // newMoveLimits counts the moves under way. A stuck move holds no slot, so that others begin in
@@ -59,7 +60,7 @@ func (r *moveLimits) busyNodes(v *partition.Move) []partition.NodeID {
 
 // tryBegin reports whether the move may begin, and counts it if so.
 func (r *moveLimits) tryBegin(v *partition.Move) bool {
-	if r.remaining <= 0 || r.begun[v.Partition] {
+	if r.remaining <= 0 || r.begun[v.Partition] || !r.room.fits(v.To) {
 		return false
 	}
 	for _, id := range r.busyNodes(v) {
@@ -69,6 +70,7 @@ func (r *moveLimits) tryBegin(v *partition.Move) bool {
 	}
 	r.remaining--
 	r.begun[v.Partition] = true
+	r.room.take(v.To)
 	r.countMove(v)
 	for _, id := range r.busyNodes(v) {
 		r.throttle.charge(id)

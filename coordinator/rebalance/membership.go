@@ -17,6 +17,7 @@ import (
 func (r *Rebalancer) updateReplaced(now time.Duration, m *partition.Map, health NodeHealth) (commands []state.Command) {
 	suspected := make(map[nodeIncarnation]bool, len(m.Nodes))
 	active := 0
+	r.notReplaced = nil
 	for i := range m.Nodes {
 		if m.Nodes[i].Membership == partition.Active {
 			active++
@@ -37,7 +38,11 @@ func (r *Rebalancer) updateReplaced(now time.Duration, m *partition.Map, health 
 			r.suspectedSince[key] = now
 			continue
 		}
-		if n.Membership == partition.Active && now-since >= r.config.ReplaceAfter && active > m.Settings.ReplicationFactor {
+		switch {
+		case n.Membership != partition.Active || now-since < r.config.ReplaceAfter || active <= m.Settings.ReplicationFactor:
+		case isLargeLoss(m, health, n.Zone):
+			r.notReplaced = append(r.notReplaced, n.ID)
+		default:
 			active--
 			commands = append(commands, setMembership(n, partition.Replaced))
 		}
@@ -48,6 +53,27 @@ func (r *Rebalancer) updateReplaced(now time.Duration, m *partition.Map, health 
 		}
 	}
 	return commands
+}
+
+// isLargeLoss reports whether several active nodes are away, and are the whole zone or more than a fifth of
+// all. They are more likely cut off than lost, and their replicas may not fit on the others. An ephemeral
+// cluster has nothing to wait for.
+func isLargeLoss(m *partition.Map, health NodeHealth, zone string) bool {
+	var all, away, inZone, awayInZone int
+	for i := range m.Nodes {
+		n := &m.Nodes[i]
+		if n.Membership != partition.Active {
+			continue
+		}
+		isAway := 0
+		if health[n.ID].State == liveness.Suspected {
+			isAway = 1
+		}
+		if all, away = all+1, away+isAway; n.Zone == zone {
+			inZone, awayInZone = inZone+1, awayInZone+isAway
+		}
+	}
+	return !m.Settings.Ephemeral && (away > 1 && 5*away > all || zone != "" && inZone > 1 && awayInZone == inZone)
 }
 
 // setMembership returns the command that changes the membership of this incarnation of a node.

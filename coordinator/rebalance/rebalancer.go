@@ -19,6 +19,9 @@ type Rebalancer struct {
 	removableSince map[moveID]time.Duration          // since when the outgoing replica is not needed any more
 	nextPlan       time.Duration                     // no plan is made before
 	idleMap        *partition.Map                    // a plan for this map, with all nodes live, had no moves
+	countedMap     *partition.Map                    // that replicaCounts is about
+	replicaCounts  map[partition.NodeID]int64        // in sync, by node
+	notReplaced    []partition.NodeID                // see Outlook
 
 	throttle *moveThrottle
 	cooldown cooldown
@@ -91,18 +94,12 @@ func (r *Rebalancer) watch(now time.Duration, m *partition.Map, health NodeHealt
 // beginMoves makes a plan and returns its first moves, as many as the limits allow.
 func (r *Rebalancer) beginMoves(now time.Duration, m *partition.Map, health NodeHealth) []partition.Move {
 	r.throttle.advance(now, m.Rebalance)
-	stuckTargets := map[partition.NodeID]bool{}
-	limits := newMoveLimits(m, r.throttle, func(v *partition.Move) bool {
-		stuck := r.isStuck(v, health)
-		if stuck {
-			stuckTargets[v.To] = true
-		}
-		return stuck
-	})
+	limits := newMoveLimits(m, r.throttle, func(v *partition.Move) bool { return r.isStuck(v, health) })
 	if m.Rebalance.Paused || limits.remaining <= 0 {
 		return nil
 	}
-	options := r.planOptions(now, health, stuckTargets)
+	limits.room = r.roomOf(m, health)
+	options := r.planOptions(now, m, health, limits.room)
 	allAccept := true
 	for i := range m.Nodes {
 		id := m.Nodes[i].ID
@@ -122,19 +119,44 @@ func (r *Rebalancer) beginMoves(now time.Duration, m *partition.Map, health Node
 	return r.chooseMoves(now, m, health, planned, limits)
 }
 
-// planOptions returns which nodes a plan may use.
-func (r *Rebalancer) planOptions(now time.Duration, health NodeHealth, stuckTargets map[partition.NodeID]bool) partition.PlanOptions {
-	return partition.PlanOptions{
-		IsLive: func(id partition.NodeID) bool {
-			return health[id].State == liveness.Live && !stuckTargets[id] && now >= r.avoided.afterFailure[id]
-		},
-		IsFull: func(id partition.NodeID) bool { return health[id].DiskFull },
-		// A slow node has handed its primaries over. It gets its share again when no node reports
-		// it as slow.
-		ShouldAvoid: func(id partition.NodeID) bool {
-			return now < r.avoided.byOperator[id] || len(health[id].ReportedSlowBy) > 0
-		},
+// planOptions returns which nodes a plan may use. The result is immutable.
+func (r *Rebalancer) planOptions(now time.Duration, m *partition.Map, health NodeHealth, room room) partition.PlanOptions {
+	live, avoided := map[partition.NodeID]bool{}, map[partition.NodeID]bool{}
+	for id, h := range health {
+		live[id] = h.State == liveness.Live && now >= r.avoided.afterFailure[id] && (room.fits(id) || h.DiskFull)
+		// A slow node has handed its primaries over. It gets its share again when no node reports it as slow.
+		avoided[id] = now < r.avoided.byOperator[id] || len(h.ReportedSlowBy) > 0
 	}
+	for i := range m.Moves {
+		if v := &m.Moves[i]; r.isStuck(v, health) {
+			live[v.To] = false
+		}
+	}
+	return partition.PlanOptions{
+		IsLive:      func(id partition.NodeID) bool { return live[id] },
+		IsFull:      func(id partition.NodeID) bool { return health[id].DiskFull },
+		ShouldAvoid: func(id partition.NodeID) bool { return avoided[id] },
+	}
+}
+
+// Outlook is what a rebalancer plans with, and what it waits for. It is immutable.
+type Outlook struct {
+	Options     partition.PlanOptions
+	StuckMoves  map[partition.ID]string // the reason for each
+	NoRoom      []partition.NodeID      // live nodes on whose disks no further copy fits
+	NotReplaced []partition.NodeID      // have been away for too long, but only an operator replaces so many
+}
+
+// Outlook returns the outlook after the last Tick or Watch. The caller must not change health afterwards.
+func (r *Rebalancer) Outlook(now time.Duration, m *partition.Map, health NodeHealth) Outlook {
+	room := r.roomOf(m, health)
+	o := Outlook{Options: r.planOptions(now, m, health, room), StuckMoves: r.StuckMoves(m, health), NotReplaced: r.notReplaced}
+	for i := range m.Nodes {
+		if id := m.Nodes[i].ID; health[id].State == liveness.Live && !room.fits(id) {
+			o.NoRoom = append(o.NoRoom, id)
+		}
+	}
+	return o
 }
 
 // chooseMoves returns the planned moves that may begin now, in the order of the plan.

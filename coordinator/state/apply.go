@@ -114,8 +114,8 @@ func (t *txn) execute(c Command) Result {
 		return Result{}
 	case RecoverMap:
 		return Result{Err: t.recoverMap(c)}
-	case SetVoter:
-		return Result{Err: t.bookkeeping.setVoter(t.index, c)}
+	case NewLineage:
+		return Result{Err: t.newLineage(c)}
 	case AcceptIncarnation:
 		return Result{Err: t.acceptIncarnation(c)}
 	case SetRebalance:

@@ -1,7 +1,6 @@
 package state
 
 import (
-	"fmt"
 	"slices"
 
 	"github.com/holdfast-io/holdfast/partition"
@@ -28,11 +27,11 @@ type bookkeeping struct {
 	// lastRestore is the position of the last ReportRestore that froze the map; zero if there
 	// was none.
 	lastRestore   LogPosition
+	lineageMasks  []uint32 // of all NewLineage commands, oldest first
 	overrides     []Override
 	retiredStores []retiredStore         // oldest first
 	removedStores []partition.Replica    // oldest first
 	unsettled     []UnsettledIncarnation // sorted by node and store
-	voters        []Voter                // in the order in which they changed
 	// planInputsVersion is the version of the last map that changed a node or a rebalancing
 	// setting. Moves that were planned from an older map are refused.
 	planInputsVersion uint64
@@ -42,18 +41,6 @@ type bookkeeping struct {
 	lastOwnerToken    uint64         // the highest one so far
 	access            *access.Table  // nil before the first change
 	sealKey           access.SealKey // of access; zero before the first change
-}
-
-// setVoter assigns a voter to a data directory, unless another SetVoter was applied since the
-// command was proposed.
-func (m *bookkeeping) setVoter(index uint64, s SetVoter) error {
-	next := Voter{Coordinator: s.Coordinator, Store: s.Store, ChangedAt: index}
-	if NewSetVoter(m.voters, s.Coordinator, s.Store) != s {
-		return fmt.Errorf("assign the voter of coordinator %q: %w", s.Coordinator, ErrStale)
-	}
-	m.voters = slices.DeleteFunc(slices.Clone(m.voters), func(v Voter) bool { return v.Coordinator == s.Coordinator })
-	m.voters = append(m.voters, next)
-	return nil
 }
 
 // retiredStore is a store that another one has replaced under the same node ID.
@@ -95,9 +82,9 @@ func (m *bookkeeping) mayLackReplica(id partition.ID, node partition.NodeID, sto
 
 // isOverrideSource reports whether an unsafe recovery chose this replica as the source of the
 // partition's lineage, and the replica has not adopted that lineage yet.
-func (m *bookkeeping) isOverrideSource(c *partition.Configuration, r partition.Replica, epoch partition.Epoch) bool {
+func (m *bookkeeping) isOverrideSource(id partition.ID, lineage uint32, r partition.Replica, epoch partition.Epoch) bool {
 	return slices.ContainsFunc(m.overrides, func(o Override) bool {
-		return o.Unsafe && o.Partition == c.ID && o.Lineage == c.Lineage && o.Replica == r && epoch < o.Epoch
+		return o.Unsafe && o.Partition == id && o.Lineage == lineage && o.Replica == r && epoch < o.Epoch
 	})
 }
 

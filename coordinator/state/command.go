@@ -187,15 +187,6 @@ type SetRebalance struct {
 	Change partition.RebalanceChange
 }
 
-// SetVoter assigns a coordinator's voter to a data directory. NewSetVoter returns one.
-type SetVoter struct {
-	Coordinator string
-	Store       partition.StoreID // of the data directory; 0 makes the voter vacant
-	// PreviousChange is the index of the last SetVoter for the same coordinator when this one
-	// was proposed; 0 if there was none. If there is another by now, the command is refused.
-	PreviousChange uint64
-}
-
 // AdminCommand is a step of an operator's command. The machine applies the command once for
 // each ID, and remembers the result. It answers a repetition with that result.
 type AdminCommand struct {
@@ -208,9 +199,8 @@ type AdminCommand struct {
 	Command    Command
 	Refused    string // why the leader refused the request
 	Unfinished bool   // more steps follow
-	// VoterChangedAt, of the first step, is the Voter.ChangedAt that the operation starts
-	// from.
-	VoterChangedAt uint64
+	// RemovedStore, of the first step of a coordinator's removal, is its data directory.
+	RemovedStore partition.StoreID
 	// Node, Partition and Note are part of the recorded result.
 	Node      partition.NodeID
 	Partition partition.ID

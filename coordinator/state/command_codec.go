@@ -81,10 +81,10 @@ func decodeCommand(d *pb.Decoder, m *pb.Command) Command {
 		return EndMoves{Moves: pb.Values(k.EndMoves.GetMoves(), decodeMoveEnd)}
 	case *pb.Command_SetRebalance:
 		return decodeSetRebalance(d, k.SetRebalance)
-	case *pb.Command_SetVoter:
-		return decodeSetVoter(k.SetVoter)
 	case *pb.Command_SetWeight:
 		return SetWeight{Node: d.NodeID(k.SetWeight.GetNode()), Weight: k.SetWeight.GetWeight()}
+	case *pb.Command_NewLineage:
+		return NewLineage{Mask: k.NewLineage.GetMask()}
 	case *pb.Command_AcceptIncarnation:
 		return decodeAcceptIncarnation(d, k.AcceptIncarnation)
 	case *pb.Command_AdminCommand:
@@ -267,14 +267,8 @@ func decodeSetRebalance(d *pb.Decoder, m *pb.SetRebalance) SetRebalance {
 	return SetRebalance{Change: change}
 }
 
-func (c SetVoter) message() *pb.Command {
-	return &pb.Command{Kind: &pb.Command_SetVoter{SetVoter: &pb.SetVoter{
-		Coordinator: c.Coordinator, Store: uint64(c.Store), PreviousChange: c.PreviousChange,
-	}}}
-}
-
-func decodeSetVoter(m *pb.SetVoter) SetVoter {
-	return SetVoter{Coordinator: m.GetCoordinator(), Store: partition.StoreID(m.GetStore()), PreviousChange: m.GetPreviousChange()}
+func (c NewLineage) message() *pb.Command {
+	return &pb.Command{Kind: &pb.Command_NewLineage{NewLineage: &pb.NewLineage{Mask: c.Mask}}}
 }
 
 func (c AcceptIncarnation) message() *pb.Command {
@@ -293,7 +287,7 @@ func decodeAcceptIncarnation(d *pb.Decoder, m *pb.AcceptIncarnation) AcceptIncar
 
 func (c AdminCommand) message() *pb.Command {
 	m := &pb.AdminCommand{
-		Id: c.ID, Fingerprint: c.Fingerprint, Refused: c.Refused, Unfinished: c.Unfinished, VoterChangedAt: c.VoterChangedAt,
+		Id: c.ID, Fingerprint: c.Fingerprint, Refused: c.Refused, Unfinished: c.Unfinished, RemovedStore: uint64(c.RemovedStore),
 		Node: string(c.Node), Partition: uint32(c.Partition), Note: c.Note,
 	}
 	if c.Command != nil {
@@ -304,7 +298,7 @@ func (c AdminCommand) message() *pb.Command {
 
 func decodeAdminCommand(d *pb.Decoder, m *pb.AdminCommand) AdminCommand {
 	c := AdminCommand{
-		ID: m.GetId(), Fingerprint: m.GetFingerprint(), Refused: m.GetRefused(), Unfinished: m.GetUnfinished(), VoterChangedAt: m.GetVoterChangedAt(),
+		ID: m.GetId(), Fingerprint: m.GetFingerprint(), Refused: m.GetRefused(), Unfinished: m.GetUnfinished(), RemovedStore: partition.StoreID(m.GetRemovedStore()),
 		Node: d.NodeID(m.GetNode()), Partition: partition.ID(m.GetPartition()), Note: m.GetNote(),
 	}
 	if m.GetCommand().GetAdminCommand() != nil {

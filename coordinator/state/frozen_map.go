@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sort"
 
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/access"
@@ -44,7 +45,7 @@ func (m *Machine) FrozenMap() FrozenMap { return m.bookkeeping.frozen }
 // change the map, or users and tokens, on the basis of old data.
 func isAllowedWhileFrozen(c Command) bool {
 	switch c := c.(type) {
-	case CreateCluster, RegisterNode, ReportForeignMap, ReportRestore, RecoverMap, SetVoter, AcceptIncarnation, AdoptAccess:
+	case CreateCluster, RegisterNode, ReportForeignMap, ReportRestore, RecoverMap, AcceptIncarnation, AdoptAccess:
 		return true
 	case ChangeAccess:
 		return IsAccessChangeAllowedWhileFrozen(c.Change)
@@ -163,7 +164,8 @@ func (t *txn) recordReport(n partition.Node, c *RegisterNode, approved bool) err
 	t.freeze()
 	b := &t.bookkeeping.frozen
 	b.HighestVersion = max(b.HighestVersion, c.MapStamp.Version, c.AcceptedMapVersion)
-	r := RecoveryReport{Node: n, Replicas: c.Replicas, Settings: c.Settings, Stateless: c.Stateless}
+	sorted := slices.SortedStableFunc(slices.Values(c.Replicas), func(a, b StoredReplica) int { return cmp.Compare(a.Partition, b.Partition) })
+	r := RecoveryReport{Node: n, Replicas: sorted, Settings: c.Settings, Stateless: c.Stateless}
 	i, known := b.reportIndex(n.ID)
 	if !known {
 		if err := t.checkFirstReport(&n, c); err != nil {
@@ -272,10 +274,10 @@ func (b *FrozenMap) WithReported(m *partition.Map, registering *partition.Node) 
 	return &next
 }
 
-// replica returns what the node has reported about its replica of a partition.
+// replica returns what the node has reported about its replica of a partition. The replicas are sorted.
 func (r *RecoveryReport) replica(id partition.ID) (*StoredReplica, bool) {
-	i := slices.IndexFunc(r.Replicas, func(c StoredReplica) bool { return c.Partition == id })
-	if i < 0 {
+	i := sort.Search(len(r.Replicas), func(i int) bool { return r.Replicas[i].Partition >= id })
+	if i == len(r.Replicas) || r.Replicas[i].Partition != id {
 		return nil, false
 	}
 	return &r.Replicas[i], true

@@ -41,31 +41,6 @@ func (m *Machine) Overrides() []Override { return m.bookkeeping.overrides }
 // list is immutable.
 func (m *Machine) RemovedStores() []partition.Replica { return m.bookkeeping.removedStores }
 
-// Voter is a coordinator's place in the Raft group, with the data directory that may vote
-// for it.
-type Voter struct {
-	Coordinator string
-	Store       partition.StoreID // of the data directory; 0 while the voter is vacant
-	ChangedAt   uint64            // index of the SetVoter command that set Store
-}
-
-// Voters returns the voters whose data directory is not the one that the cluster was created
-// with. The list is immutable.
-func (m *Machine) Voters() []Voter { return m.bookkeeping.voters }
-
-// NewSetVoter returns the command that assigns a data directory to a coordinator's voter, or
-// that makes the voter vacant if store is 0. It is refused if another SetVoter for that
-// coordinator is applied first.
-func NewSetVoter(voters []Voter, coordinator string, store partition.StoreID) SetVoter {
-	s := SetVoter{Coordinator: coordinator, Store: store}
-	for _, v := range voters {
-		if v.Coordinator == coordinator {
-			s.PreviousChange = v.ChangedAt
-		}
-	}
-	return s
-}
-
 // UnsettledIncarnations returns the incarnations that wait for an operator, sorted by node
 // and store. The list is immutable.
 func (m *Machine) UnsettledIncarnations() []UnsettledIncarnation { return m.bookkeeping.unsettled }

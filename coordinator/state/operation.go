@@ -24,9 +24,8 @@ type Operation struct {
 	Fingerprint uint64 // of the request
 	// Unfinished means that more steps follow.
 	Unfinished bool
-	// VoterChangedAt, of an unfinished operation, is the Voter.ChangedAt of the voter that it
-	// changes; 0 if the voter still has its first data directory.
-	VoterChangedAt uint64
+	// RemovedStore, of a coordinator's removal, is its data directory.
+	RemovedStore partition.StoreID
 	// Refused says why the command was not applied; "" if it was.
 	Refused string
 	// The other fields are what the map had after the command.
@@ -72,15 +71,13 @@ func (m *Machine) applyAdmin(index uint64, c AdminCommand) Result {
 	case known && (!operation.Unfinished || c.Unfinished):
 		return Result{Operation: &operation}
 	case !known:
-		operation = Operation{ID: c.ID, Fingerprint: c.Fingerprint, VoterChangedAt: c.VoterChangedAt}
+		operation = Operation{ID: c.ID, Fingerprint: c.Fingerprint, RemovedStore: c.RemovedStore}
 	}
 	operation.Unfinished, operation.Refused = c.Unfinished, truncate(c.Refused)
 	operation.Node, operation.Note = c.Node, truncate(c.Note)
 	if c.Command != nil && c.Refused == "" {
 		if r := m.apply(index, c.Command); r.Err != nil {
 			operation.Unfinished, operation.Refused = false, truncate(r.Err.Error())
-		} else if _, setsVoter := c.Command.(SetVoter); setsVoter && c.Unfinished {
-			operation.VoterChangedAt = index
 		}
 	}
 	after := m.Map()

@@ -74,23 +74,14 @@ func TestRefusedOperationStaysRefused(t *testing.T) {
 func TestOperationWithSeveralSteps(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 3)
-	started := c.mustApplyAdmin(AdminCommand{ID: "remove", Unfinished: true})
-	if !started.Unfinished || started.VoterChangedAt != 0 {
-		t.Errorf("got %+v, want an unfinished operation that starts from the first directory", started)
+	first := c.mustApplyAdmin(AdminCommand{ID: "remove", Unfinished: true, RemovedStore: 11})
+	if !first.Unfinished || first.RemovedStore != 11 {
+		t.Errorf("got %+v, want an unfinished operation with store 11", first)
 	}
-	c.mustApply(SetVoter{Coordinator: "c3"}) // another operation
-	if o := c.mustApplyAdmin(AdminCommand{ID: "remove", Command: SetVoter{Coordinator: "c3"}}); !strings.Contains(o.Refused, ErrStale.Error()) || o.Unfinished {
-		t.Errorf("got %+v, want %v", o, ErrStale)
-	}
-	assign := AdminCommand{ID: "add", Unfinished: true, Command: NewSetVoter(c.m.Voters(), "c3", 11)}
-	first := c.mustApplyAdmin(assign)
-	if s := c.m.Voters(); !first.Unfinished || len(s) != 1 || s[0].Store != 11 || s[0].ChangedAt != first.VoterChangedAt {
-		t.Errorf("got %+v and voters %+v, want c3 with store 11", first, s)
-	}
-	if again := c.mustApplyAdmin(assign); again != first {
+	if again := c.mustApplyAdmin(AdminCommand{ID: "remove", Unfinished: true, RemovedStore: 12}); again != first {
 		t.Errorf("repeated step: got %+v, want %+v", again, first)
 	}
-	if o := c.mustApplyAdmin(AdminCommand{ID: "add"}); o.Unfinished || o.Refused != "" || o.VoterChangedAt != first.VoterChangedAt {
+	if o := c.mustApplyAdmin(AdminCommand{ID: "remove"}); o.Unfinished || o.Refused != "" {
 		t.Errorf("got %+v, want a finished operation", o)
 	}
 }

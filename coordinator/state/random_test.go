@@ -6,9 +6,10 @@ import (
 	"slices"
 	"testing"
 
+	"pgregory.net/rapid"
+
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/access"
-	"pgregory.net/rapid"
 )
 
 // drawCommand draws a command. It is often valid for the map, and often not.
@@ -68,7 +69,7 @@ func drawCommand(t *rapid.T, m *partition.Map) Command {
 		}
 		return s
 	case 13:
-		return SetVoter{PreviousChange: rapid.Uint64Range(0, 9).Draw(t, "since"), Coordinator: rapid.SampledFrom([]string{"c1", "c2"}).Draw(t, "coordinator"), Store: partition.StoreID(rapid.IntRange(0, 2).Draw(t, "store"))}
+		return AdminCommand{ID: rapid.SampledFrom([]string{"a", "b"}).Draw(t, "operation"), Unfinished: rapid.Bool().Draw(t, "unfinished"), RemovedStore: 1}
 	case 17:
 		if rapid.IntRange(0, 2).Draw(t, "restored") == 0 {
 			return ReportRestore{

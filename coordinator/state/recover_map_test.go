@@ -358,3 +358,29 @@ func TestReportsOfRevokedNodesDoNotCount(t *testing.T) {
 		t.Errorf("got %+v, want the replicas on n1 and n2", at)
 	}
 }
+
+func BenchmarkPlanRecovery(b *testing.B) {
+	c := newCluster(b, partition.Settings{Partitions: partition.MaxPartitions, ReplicationFactor: 3, MinInSync: 2, ExpectNodes: 10}, 10)
+	placed, err := partition.Place(c.m.Map().Nodes, c.m.Map().Settings, func() uint32 { return 7 })
+	if err != nil {
+		b.Fatal(err)
+	}
+	c.mustApply(PlacePartitions{placed})
+	c.mustApply(ReportRestore{LastEntry: LogPosition{Term: 1, Index: c.index}, Term: 1})
+	m := c.m.Map()
+	for _, n := range m.Nodes {
+		r := RegisterNode{Node: n, MapStamp: m.Stamp(), Settings: m.Settings, AcceptedIncarnation: n.Incarnation()}
+		for _, p := range m.Partitions {
+			if p.InSync(n.ID) {
+				r.Replicas = append(r.Replicas, StoredReplica{Partition: p.ID, Epoch: p.Epoch, Lineage: p.Lineage, Configuration: &p})
+			}
+		}
+		c.index++
+		c.m.Apply(c.index, r)
+	}
+	for b.Loop() {
+		if plan, err := c.m.PlanRecovery(nil); err != nil || len(plan.MissingNodes) > 0 {
+			b.Fatal(plan.MissingNodes, err)
+		}
+	}
+}

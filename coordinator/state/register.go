@@ -185,7 +185,7 @@ func (b *nodeUpdate) restartReplica(cur *partition.Configuration) partition.Conf
 		return next
 	}
 	replica, reported := b.replicas[cur.ID]
-	usable := reported && replica.Lineage != 0 && (replica.Lineage == cur.Lineage || b.bookkeeping.isOverrideSource(cur, partition.Replica{Node: b.node.ID, Store: b.node.Store}, replica.Epoch))
+	usable := reported && replica.Lineage != 0 && b.bookkeeping.continuesLineage(cur, partition.Replica{Node: b.node.ID, Store: b.node.Store}, &replica)
 	counted := isCounted(cur, b.node.ID)
 	switch {
 	case counted && usable:

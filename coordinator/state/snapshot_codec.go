@@ -17,14 +17,11 @@ func (m *Machine) message() *pb.Machine {
 		RetiredStores: pb.Messages(b.retiredStores, func(r *retiredStore) *pb.RetiredStore {
 			return &pb.RetiredStore{Node: string(r.node), Store: uint64(r.store), Incarnation: pb.FromIncarnation(&r.incarnation)}
 		}),
-		RemovedStores: pb.FromReplicas(b.removedStores),
-		Unsettled:     pb.Messages(b.unsettled, unsettledMessage),
-		Voters: pb.Messages(b.voters, func(v *Voter) *pb.Voter {
-			return &pb.Voter{Coordinator: v.Coordinator, Store: uint64(v.Store), ChangedAt: v.ChangedAt}
-		}),
-		PlanInputsVersion: b.planInputsVersion,
-		Operations:        pb.Messages(b.operations, operationMessage),
-		Owners:            ownersMessage(b.owners), LastOwnerToken: b.lastOwnerToken,
+		RemovedStores:     pb.FromReplicas(b.removedStores),
+		Unsettled:         pb.Messages(b.unsettled, unsettledMessage),
+		PlanInputsVersion: b.planInputsVersion, LineageMasks: b.lineageMasks,
+		Operations: pb.Messages(b.operations, operationMessage),
+		Owners:     ownersMessage(b.owners), LastOwnerToken: b.lastOwnerToken,
 		Access: pb.FromAccessTable(b.access), SealKey: sealKeyMessage(b.sealKey),
 	}
 }
@@ -39,14 +36,11 @@ func decodeBookkeeping(d *pb.Decoder, m *pb.Machine) bookkeeping {
 		retiredStores: pb.Values(m.GetRetiredStores(), func(r *pb.RetiredStore) retiredStore {
 			return retiredStore{node: d.NodeID(r.GetNode()), store: partition.StoreID(r.GetStore()), incarnation: d.Incarnation(r.GetIncarnation())}
 		}),
-		removedStores: d.Replicas(m.GetRemovedStores()),
-		unsettled:     pb.Values(m.GetUnsettled(), func(u *pb.UnsettledIncarnation) UnsettledIncarnation { return decodeUnsettled(d, u) }),
-		voters: pb.Values(m.GetVoters(), func(v *pb.Voter) Voter {
-			return Voter{Coordinator: v.GetCoordinator(), Store: partition.StoreID(v.GetStore()), ChangedAt: v.GetChangedAt()}
-		}),
-		planInputsVersion: m.GetPlanInputsVersion(),
-		operations:        pb.Values(m.GetOperations(), func(o *pb.Operation) Operation { return decodeOperation(d, o) }),
-		owners:            decodeOwners(d, m.GetOwners(), len(m.GetMap().GetPartitions())), lastOwnerToken: m.GetLastOwnerToken(),
+		removedStores:     d.Replicas(m.GetRemovedStores()),
+		unsettled:         pb.Values(m.GetUnsettled(), func(u *pb.UnsettledIncarnation) UnsettledIncarnation { return decodeUnsettled(d, u) }),
+		planInputsVersion: m.GetPlanInputsVersion(), lineageMasks: m.GetLineageMasks(),
+		operations: pb.Values(m.GetOperations(), func(o *pb.Operation) Operation { return decodeOperation(d, o) }),
+		owners:     decodeOwners(d, m.GetOwners(), len(m.GetMap().GetPartitions())), lastOwnerToken: m.GetLastOwnerToken(),
 		access: d.AccessTable(m.GetAccess()), sealKey: decodeSealKey(d, m.GetSealKey()),
 	}
 }
@@ -131,7 +125,7 @@ func decodeUnsettled(d *pb.Decoder, m *pb.UnsettledIncarnation) UnsettledIncarna
 
 func operationMessage(o *Operation) *pb.Operation {
 	return &pb.Operation{
-		Id: o.ID, Fingerprint: o.Fingerprint, Unfinished: o.Unfinished, VoterChangedAt: o.VoterChangedAt, Refused: o.Refused,
+		Id: o.ID, Fingerprint: o.Fingerprint, Unfinished: o.Unfinished, RemovedStore: uint64(o.RemovedStore), Refused: o.Refused,
 		Version: o.Version, Node: string(o.Node), Membership: pb.Membership(o.Membership), Weight: o.Weight,
 		Rebalance: pb.FromRebalance(o.Rebalance), Epoch: uint64(o.Epoch), Note: o.Note,
 	}
@@ -139,7 +133,7 @@ func operationMessage(o *Operation) *pb.Operation {
 
 func decodeOperation(d *pb.Decoder, m *pb.Operation) Operation {
 	return Operation{
-		ID: m.GetId(), Fingerprint: m.GetFingerprint(), Unfinished: m.GetUnfinished(), VoterChangedAt: m.GetVoterChangedAt(), Refused: m.GetRefused(),
+		ID: m.GetId(), Fingerprint: m.GetFingerprint(), Unfinished: m.GetUnfinished(), RemovedStore: partition.StoreID(m.GetRemovedStore()), Refused: m.GetRefused(),
 		Version: m.GetVersion(), Node: d.NodeID(m.GetNode()), Membership: d.Membership(m.GetMembership()), Weight: m.GetWeight(),
 		Rebalance: d.Rebalance(m.GetRebalance()), Epoch: partition.Epoch(m.GetEpoch()), Note: m.GetNote(),
 	}

@@ -144,19 +144,3 @@ func TestMovePlannedBeforePauseIsRefused(t *testing.T) {
 	c.mustApply(c.changePartition("n1", 1, 2, 3))
 	c.mustApply(planned)
 }
-
-// Only one of two data directories can become that of a voter.
-func TestVoterIsAssignedOnce(t *testing.T) {
-	t.Parallel()
-	c := threeReplicas(t, 3)
-	c.mustApply(NewSetVoter(c.m.Voters(), "c3", 0))
-	first, second := NewSetVoter(c.m.Voters(), "c3", 11), NewSetVoter(c.m.Voters(), "c3", 12)
-	c.mustApply(first)
-	if r := c.apply(second); r.Err == nil {
-		t.Error("a second directory was assigned")
-	}
-	if s := c.m.Voters(); len(s) != 1 || s[0].Store != 11 {
-		t.Errorf("got voters %+v, want store 11", s)
-	}
-	c.mustApply(NewSetVoter(c.m.Voters(), "c3", 11)) // the same directory again
-}

@@ -37,6 +37,10 @@ type Moves struct {
 	Version   uint64                      `json:"version"`
 	Rebalance partition.RebalanceSettings `json:"rebalance"`
 	Moves     []Move                      `json:"moves"`
+	// NoRoom lists the live nodes on whose disks no further copy fits.
+	NoRoom []partition.NodeID `json:"no_room,omitempty"`
+	// NotReplaced lists the nodes that are away in such numbers that only an operator replaces them.
+	NotReplaced []partition.NodeID `json:"not_replaced,omitempty"`
 }
 
 // The steps of a move.

@@ -11,11 +11,12 @@
 package pb
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -142,21 +143,23 @@ const (
 	AdminAction_ADMIN_ACTION_REMOVE_COORDINATOR AdminAction = 7
 	AdminAction_ADMIN_ACTION_ACCEPT_INCARNATION AdminAction = 8
 	AdminAction_ADMIN_ACTION_CANCEL_MOVES       AdminAction = 9
+	AdminAction_ADMIN_ACTION_NEW_LINEAGE        AdminAction = 10
 )
 
 // Enum value maps for AdminAction.
 var (
 	AdminAction_name = map[int32]string{
-		0: "ADMIN_ACTION_UNSPECIFIED",
-		1: "ADMIN_ACTION_DRAIN_NODE",
-		2: "ADMIN_ACTION_UNDRAIN_NODE",
-		3: "ADMIN_ACTION_REMOVE_NODE",
-		4: "ADMIN_ACTION_SET_WEIGHT",
-		5: "ADMIN_ACTION_SET_REBALANCE",
-		6: "ADMIN_ACTION_ADD_COORDINATOR",
-		7: "ADMIN_ACTION_REMOVE_COORDINATOR",
-		8: "ADMIN_ACTION_ACCEPT_INCARNATION",
-		9: "ADMIN_ACTION_CANCEL_MOVES",
+		0:  "ADMIN_ACTION_UNSPECIFIED",
+		1:  "ADMIN_ACTION_DRAIN_NODE",
+		2:  "ADMIN_ACTION_UNDRAIN_NODE",
+		3:  "ADMIN_ACTION_REMOVE_NODE",
+		4:  "ADMIN_ACTION_SET_WEIGHT",
+		5:  "ADMIN_ACTION_SET_REBALANCE",
+		6:  "ADMIN_ACTION_ADD_COORDINATOR",
+		7:  "ADMIN_ACTION_REMOVE_COORDINATOR",
+		8:  "ADMIN_ACTION_ACCEPT_INCARNATION",
+		9:  "ADMIN_ACTION_CANCEL_MOVES",
+		10: "ADMIN_ACTION_NEW_LINEAGE",
 	}
 	AdminAction_value = map[string]int32{
 		"ADMIN_ACTION_UNSPECIFIED":        0,
@@ -169,6 +172,7 @@ var (
 		"ADMIN_ACTION_REMOVE_COORDINATOR": 7,
 		"ADMIN_ACTION_ACCEPT_INCARNATION": 8,
 		"ADMIN_ACTION_CANCEL_MOVES":       9,
+		"ADMIN_ACTION_NEW_LINEAGE":        10,
 	}
 )
 
@@ -1184,6 +1188,7 @@ type Load struct {
 	StoredBytes   uint64                 `protobuf:"varint,2,opt,name=stored_bytes,json=storedBytes,proto3" json:"stored_bytes,omitempty"`
 	FreeBytes     uint64                 `protobuf:"varint,3,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
 	DiskFull      bool                   `protobuf:"varint,4,opt,name=disk_full,json=diskFull,proto3" json:"disk_full,omitempty"`
+	HeadroomBytes uint64                 `protobuf:"varint,5,opt,name=headroom_bytes,json=headroomBytes,proto3" json:"headroom_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1244,6 +1249,13 @@ func (x *Load) GetDiskFull() bool {
 		return x.DiskFull
 	}
 	return false
+}
+
+func (x *Load) GetHeadroomBytes() uint64 {
+	if x != nil {
+		return x.HeadroomBytes
+	}
+	return 0
 }
 
 type Follow struct {
@@ -3042,7 +3054,7 @@ const file_coordinator_internal_pb_messages_proto_rawDesc = "" +
 	"totalBytes\"J\n" +
 	"\x0eCorruptReplica\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\rR\tpartition\x12\x1a\n" +
-	"\bunusable\x18\x02 \x01(\bR\bunusable\"\x85\x01\n" +
+	"\bunusable\x18\x02 \x01(\bR\bunusable\"\xac\x01\n" +
 	"\x04Load\x12\x1e\n" +
 	"\n" +
 	"operations\x18\x01 \x01(\x04R\n" +
@@ -3050,7 +3062,8 @@ const file_coordinator_internal_pb_messages_proto_rawDesc = "" +
 	"\fstored_bytes\x18\x02 \x01(\x04R\vstoredBytes\x12\x1d\n" +
 	"\n" +
 	"free_bytes\x18\x03 \x01(\x04R\tfreeBytes\x12\x1b\n" +
-	"\tdisk_full\x18\x04 \x01(\bR\bdiskFull\"\x93\x01\n" +
+	"\tdisk_full\x18\x04 \x01(\bR\bdiskFull\x12%\n" +
+	"\x0eheadroom_bytes\x18\x05 \x01(\x04R\rheadroomBytes\"\x93\x01\n" +
 	"\x06Follow\x121\n" +
 	"\x05stamp\x18\x01 \x01(\v2\x1b.holdfast.coordinator.StampR\x05stamp\x12#\n" +
 	"\rwant_snapshot\x18\x02 \x01(\bR\fwantSnapshot\x12\x12\n" +
@@ -3198,7 +3211,7 @@ const file_coordinator_internal_pb_messages_proto_rawDesc = "" +
 	"\x1aCOPY_HINT_KIND_UNSPECIFIED\x10\x00\x12\x1c\n" +
 	"\x18COPY_HINT_KIND_REQUESTED\x10\x01\x12\x19\n" +
 	"\x15COPY_HINT_KIND_OPENED\x10\x02\x12\x1b\n" +
-	"\x17COPY_HINT_KIND_FINISHED\x10\x03*\xcd\x02\n" +
+	"\x17COPY_HINT_KIND_FINISHED\x10\x03*\xeb\x02\n" +
 	"\vAdminAction\x12\x1c\n" +
 	"\x18ADMIN_ACTION_UNSPECIFIED\x10\x00\x12\x1b\n" +
 	"\x17ADMIN_ACTION_DRAIN_NODE\x10\x01\x12\x1d\n" +
@@ -3209,7 +3222,9 @@ const file_coordinator_internal_pb_messages_proto_rawDesc = "" +
 	"\x1cADMIN_ACTION_ADD_COORDINATOR\x10\x06\x12#\n" +
 	"\x1fADMIN_ACTION_REMOVE_COORDINATOR\x10\a\x12#\n" +
 	"\x1fADMIN_ACTION_ACCEPT_INCARNATION\x10\b\x12\x1d\n" +
-	"\x19ADMIN_ACTION_CANCEL_MOVES\x10\t*\x90\x02\n" +
+	"\x19ADMIN_ACTION_CANCEL_MOVES\x10\t\x12\x1c\n" +
+	"\x18ADMIN_ACTION_NEW_LINEAGE\x10\n" +
+	"*\x90\x02\n" +
 	"\tReplyCode\x12\x1a\n" +
 	"\x16REPLY_CODE_UNSPECIFIED\x10\x00\x12\x11\n" +
 	"\rREPLY_CODE_OK\x10\x01\x12\x14\n" +

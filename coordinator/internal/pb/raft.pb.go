@@ -11,11 +11,12 @@
 package pb
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -97,7 +98,7 @@ type Command struct {
 	//	*Command_BeginMoves
 	//	*Command_EndMoves
 	//	*Command_SetRebalance
-	//	*Command_SetVoter
+	//	*Command_NewLineage
 	//	*Command_SetWeight
 	//	*Command_AcceptIncarnation
 	//	*Command_AdminCommand
@@ -278,10 +279,10 @@ func (x *Command) GetSetRebalance() *SetRebalance {
 	return nil
 }
 
-func (x *Command) GetSetVoter() *SetVoter {
+func (x *Command) GetNewLineage() *NewLineage {
 	if x != nil {
-		if x, ok := x.Kind.(*Command_SetVoter); ok {
-			return x.SetVoter
+		if x, ok := x.Kind.(*Command_NewLineage); ok {
+			return x.NewLineage
 		}
 	}
 	return nil
@@ -455,8 +456,8 @@ type Command_SetRebalance struct {
 	SetRebalance *SetRebalance `protobuf:"bytes,13,opt,name=set_rebalance,json=setRebalance,proto3,oneof"`
 }
 
-type Command_SetVoter struct {
-	SetVoter *SetVoter `protobuf:"bytes,14,opt,name=set_voter,json=setVoter,proto3,oneof"`
+type Command_NewLineage struct {
+	NewLineage *NewLineage `protobuf:"bytes,14,opt,name=new_lineage,json=newLineage,proto3,oneof"`
 }
 
 type Command_SetWeight struct {
@@ -535,7 +536,7 @@ func (*Command_EndMoves) isCommand_Kind() {}
 
 func (*Command_SetRebalance) isCommand_Kind() {}
 
-func (*Command_SetVoter) isCommand_Kind() {}
+func (*Command_NewLineage) isCommand_Kind() {}
 
 func (*Command_SetWeight) isCommand_Kind() {}
 
@@ -1501,66 +1502,6 @@ func (x *SetRebalance) GetChange() *RebalanceChange {
 	return nil
 }
 
-type SetVoter struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	Coordinator    string                 `protobuf:"bytes,1,opt,name=coordinator,proto3" json:"coordinator,omitempty"`
-	Store          uint64                 `protobuf:"fixed64,2,opt,name=store,proto3" json:"store,omitempty"`
-	PreviousChange uint64                 `protobuf:"varint,3,opt,name=previous_change,json=previousChange,proto3" json:"previous_change,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
-}
-
-func (x *SetVoter) Reset() {
-	*x = SetVoter{}
-	mi := &file_coordinator_internal_pb_raft_proto_msgTypes[17]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *SetVoter) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*SetVoter) ProtoMessage() {}
-
-func (x *SetVoter) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinator_internal_pb_raft_proto_msgTypes[17]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use SetVoter.ProtoReflect.Descriptor instead.
-func (*SetVoter) Descriptor() ([]byte, []int) {
-	return file_coordinator_internal_pb_raft_proto_rawDescGZIP(), []int{17}
-}
-
-func (x *SetVoter) GetCoordinator() string {
-	if x != nil {
-		return x.Coordinator
-	}
-	return ""
-}
-
-func (x *SetVoter) GetStore() uint64 {
-	if x != nil {
-		return x.Store
-	}
-	return 0
-}
-
-func (x *SetVoter) GetPreviousChange() uint64 {
-	if x != nil {
-		return x.PreviousChange
-	}
-	return 0
-}
-
 type SetWeight struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"`
@@ -1571,7 +1512,7 @@ type SetWeight struct {
 
 func (x *SetWeight) Reset() {
 	*x = SetWeight{}
-	mi := &file_coordinator_internal_pb_raft_proto_msgTypes[18]
+	mi := &file_coordinator_internal_pb_raft_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1583,7 +1524,7 @@ func (x *SetWeight) String() string {
 func (*SetWeight) ProtoMessage() {}
 
 func (x *SetWeight) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinator_internal_pb_raft_proto_msgTypes[18]
+	mi := &file_coordinator_internal_pb_raft_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1596,7 +1537,7 @@ func (x *SetWeight) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetWeight.ProtoReflect.Descriptor instead.
 func (*SetWeight) Descriptor() ([]byte, []int) {
-	return file_coordinator_internal_pb_raft_proto_rawDescGZIP(), []int{18}
+	return file_coordinator_internal_pb_raft_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *SetWeight) GetNode() string {
@@ -1609,6 +1550,50 @@ func (x *SetWeight) GetNode() string {
 func (x *SetWeight) GetWeight() uint32 {
 	if x != nil {
 		return x.Weight
+	}
+	return 0
+}
+
+type NewLineage struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Mask          uint32                 `protobuf:"fixed32,1,opt,name=mask,proto3" json:"mask,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *NewLineage) Reset() {
+	*x = NewLineage{}
+	mi := &file_coordinator_internal_pb_raft_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *NewLineage) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*NewLineage) ProtoMessage() {}
+
+func (x *NewLineage) ProtoReflect() protoreflect.Message {
+	mi := &file_coordinator_internal_pb_raft_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use NewLineage.ProtoReflect.Descriptor instead.
+func (*NewLineage) Descriptor() ([]byte, []int) {
+	return file_coordinator_internal_pb_raft_proto_rawDescGZIP(), []int{18}
+}
+
+func (x *NewLineage) GetMask() uint32 {
+	if x != nil {
+		return x.Mask
 	}
 	return 0
 }
@@ -1682,18 +1667,18 @@ func (x *AcceptIncarnation) GetAcceptedIncarnation() *Incarnation {
 }
 
 type AdminCommand struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	Id             string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Fingerprint    uint64                 `protobuf:"fixed64,2,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
-	Command        *Command               `protobuf:"bytes,3,opt,name=command,proto3" json:"command,omitempty"` // absent if the step only changes the recorded operation; never an AdminCommand
-	Refused        string                 `protobuf:"bytes,4,opt,name=refused,proto3" json:"refused,omitempty"`
-	Unfinished     bool                   `protobuf:"varint,5,opt,name=unfinished,proto3" json:"unfinished,omitempty"`
-	VoterChangedAt uint64                 `protobuf:"varint,6,opt,name=voter_changed_at,json=voterChangedAt,proto3" json:"voter_changed_at,omitempty"`
-	Node           string                 `protobuf:"bytes,7,opt,name=node,proto3" json:"node,omitempty"`
-	Partition      uint32                 `protobuf:"varint,8,opt,name=partition,proto3" json:"partition,omitempty"`
-	Note           string                 `protobuf:"bytes,9,opt,name=note,proto3" json:"note,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Fingerprint   uint64                 `protobuf:"fixed64,2,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
+	Command       *Command               `protobuf:"bytes,3,opt,name=command,proto3" json:"command,omitempty"` // absent if the step only changes the recorded operation; never an AdminCommand
+	Refused       string                 `protobuf:"bytes,4,opt,name=refused,proto3" json:"refused,omitempty"`
+	Unfinished    bool                   `protobuf:"varint,5,opt,name=unfinished,proto3" json:"unfinished,omitempty"`
+	RemovedStore  uint64                 `protobuf:"fixed64,6,opt,name=removed_store,json=removedStore,proto3" json:"removed_store,omitempty"`
+	Node          string                 `protobuf:"bytes,7,opt,name=node,proto3" json:"node,omitempty"`
+	Partition     uint32                 `protobuf:"varint,8,opt,name=partition,proto3" json:"partition,omitempty"`
+	Note          string                 `protobuf:"bytes,9,opt,name=note,proto3" json:"note,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *AdminCommand) Reset() {
@@ -1761,9 +1746,9 @@ func (x *AdminCommand) GetUnfinished() bool {
 	return false
 }
 
-func (x *AdminCommand) GetVoterChangedAt() uint64 {
+func (x *AdminCommand) GetRemovedStore() uint64 {
 	if x != nil {
-		return x.VoterChangedAt
+		return x.RemovedStore
 	}
 	return 0
 }
@@ -2402,7 +2387,7 @@ type Machine struct {
 	RetiredStores     []*RetiredStore         `protobuf:"bytes,12,rep,name=retired_stores,json=retiredStores,proto3" json:"retired_stores,omitempty"`
 	RemovedStores     []*Replica              `protobuf:"bytes,13,rep,name=removed_stores,json=removedStores,proto3" json:"removed_stores,omitempty"`
 	Unsettled         []*UnsettledIncarnation `protobuf:"bytes,14,rep,name=unsettled,proto3" json:"unsettled,omitempty"`
-	Voters            []*Voter                `protobuf:"bytes,15,rep,name=voters,proto3" json:"voters,omitempty"`
+	LineageMasks      []uint32                `protobuf:"fixed32,15,rep,packed,name=lineage_masks,json=lineageMasks,proto3" json:"lineage_masks,omitempty"`
 	PlanInputsVersion uint64                  `protobuf:"varint,16,opt,name=plan_inputs_version,json=planInputsVersion,proto3" json:"plan_inputs_version,omitempty"`
 	Operations        []*Operation            `protobuf:"bytes,17,rep,name=operations,proto3" json:"operations,omitempty"`
 	Owners            []*Owner                `protobuf:"bytes,18,rep,name=owners,proto3" json:"owners,omitempty"` // sorted by partition
@@ -2541,9 +2526,9 @@ func (x *Machine) GetUnsettled() []*UnsettledIncarnation {
 	return nil
 }
 
-func (x *Machine) GetVoters() []*Voter {
+func (x *Machine) GetLineageMasks() []uint32 {
 	if x != nil {
-		return x.Voters
+		return x.LineageMasks
 	}
 	return nil
 }
@@ -3116,87 +3101,27 @@ func (x *UnsettledIncarnation) GetApproved() bool {
 	return false
 }
 
-type Voter struct {
+type Operation struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Coordinator   string                 `protobuf:"bytes,1,opt,name=coordinator,proto3" json:"coordinator,omitempty"`
-	Store         uint64                 `protobuf:"fixed64,2,opt,name=store,proto3" json:"store,omitempty"`
-	ChangedAt     uint64                 `protobuf:"varint,3,opt,name=changed_at,json=changedAt,proto3" json:"changed_at,omitempty"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Fingerprint   uint64                 `protobuf:"fixed64,2,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
+	Unfinished    bool                   `protobuf:"varint,3,opt,name=unfinished,proto3" json:"unfinished,omitempty"`
+	RemovedStore  uint64                 `protobuf:"fixed64,4,opt,name=removed_store,json=removedStore,proto3" json:"removed_store,omitempty"`
+	Refused       string                 `protobuf:"bytes,5,opt,name=refused,proto3" json:"refused,omitempty"`
+	Version       uint64                 `protobuf:"varint,6,opt,name=version,proto3" json:"version,omitempty"`
+	Node          string                 `protobuf:"bytes,7,opt,name=node,proto3" json:"node,omitempty"`
+	Membership    Membership             `protobuf:"varint,8,opt,name=membership,proto3,enum=holdfast.coordinator.Membership" json:"membership,omitempty"`
+	Weight        uint32                 `protobuf:"varint,9,opt,name=weight,proto3" json:"weight,omitempty"`
+	Rebalance     *RebalanceSettings     `protobuf:"bytes,10,opt,name=rebalance,proto3" json:"rebalance,omitempty"`
+	Epoch         uint64                 `protobuf:"varint,11,opt,name=epoch,proto3" json:"epoch,omitempty"`
+	Note          string                 `protobuf:"bytes,12,opt,name=note,proto3" json:"note,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *Voter) Reset() {
-	*x = Voter{}
-	mi := &file_coordinator_internal_pb_raft_proto_msgTypes[40]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Voter) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Voter) ProtoMessage() {}
-
-func (x *Voter) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinator_internal_pb_raft_proto_msgTypes[40]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Voter.ProtoReflect.Descriptor instead.
-func (*Voter) Descriptor() ([]byte, []int) {
-	return file_coordinator_internal_pb_raft_proto_rawDescGZIP(), []int{40}
-}
-
-func (x *Voter) GetCoordinator() string {
-	if x != nil {
-		return x.Coordinator
-	}
-	return ""
-}
-
-func (x *Voter) GetStore() uint64 {
-	if x != nil {
-		return x.Store
-	}
-	return 0
-}
-
-func (x *Voter) GetChangedAt() uint64 {
-	if x != nil {
-		return x.ChangedAt
-	}
-	return 0
-}
-
-type Operation struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	Id             string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
-	Fingerprint    uint64                 `protobuf:"fixed64,2,opt,name=fingerprint,proto3" json:"fingerprint,omitempty"`
-	Unfinished     bool                   `protobuf:"varint,3,opt,name=unfinished,proto3" json:"unfinished,omitempty"`
-	VoterChangedAt uint64                 `protobuf:"varint,4,opt,name=voter_changed_at,json=voterChangedAt,proto3" json:"voter_changed_at,omitempty"`
-	Refused        string                 `protobuf:"bytes,5,opt,name=refused,proto3" json:"refused,omitempty"`
-	Version        uint64                 `protobuf:"varint,6,opt,name=version,proto3" json:"version,omitempty"`
-	Node           string                 `protobuf:"bytes,7,opt,name=node,proto3" json:"node,omitempty"`
-	Membership     Membership             `protobuf:"varint,8,opt,name=membership,proto3,enum=holdfast.coordinator.Membership" json:"membership,omitempty"`
-	Weight         uint32                 `protobuf:"varint,9,opt,name=weight,proto3" json:"weight,omitempty"`
-	Rebalance      *RebalanceSettings     `protobuf:"bytes,10,opt,name=rebalance,proto3" json:"rebalance,omitempty"`
-	Epoch          uint64                 `protobuf:"varint,11,opt,name=epoch,proto3" json:"epoch,omitempty"`
-	Note           string                 `protobuf:"bytes,12,opt,name=note,proto3" json:"note,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
-}
-
 func (x *Operation) Reset() {
 	*x = Operation{}
-	mi := &file_coordinator_internal_pb_raft_proto_msgTypes[41]
+	mi := &file_coordinator_internal_pb_raft_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3208,7 +3133,7 @@ func (x *Operation) String() string {
 func (*Operation) ProtoMessage() {}
 
 func (x *Operation) ProtoReflect() protoreflect.Message {
-	mi := &file_coordinator_internal_pb_raft_proto_msgTypes[41]
+	mi := &file_coordinator_internal_pb_raft_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3221,7 +3146,7 @@ func (x *Operation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operation.ProtoReflect.Descriptor instead.
 func (*Operation) Descriptor() ([]byte, []int) {
-	return file_coordinator_internal_pb_raft_proto_rawDescGZIP(), []int{41}
+	return file_coordinator_internal_pb_raft_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Operation) GetId() string {
@@ -3245,9 +3170,9 @@ func (x *Operation) GetUnfinished() bool {
 	return false
 }
 
-func (x *Operation) GetVoterChangedAt() uint64 {
+func (x *Operation) GetRemovedStore() uint64 {
 	if x != nil {
-		return x.VoterChangedAt
+		return x.RemovedStore
 	}
 	return 0
 }
@@ -3315,7 +3240,7 @@ const file_coordinator_internal_pb_raft_proto_rawDesc = "" +
 	"\"coordinator/internal/pb/raft.proto\x12\x14holdfast.coordinator\x1a$coordinator/internal/pb/access.proto\x1a'coordinator/internal/pb/partition.proto\"]\n" +
 	"\bLogEntry\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x127\n" +
-	"\acommand\x18\x02 \x01(\v2\x1d.holdfast.coordinator.CommandR\acommand\"\x8e\x10\n" +
+	"\acommand\x18\x02 \x01(\v2\x1d.holdfast.coordinator.CommandR\acommand\"\x94\x10\n" +
 	"\aCommand\x12L\n" +
 	"\x0ecreate_cluster\x18\x01 \x01(\v2#.holdfast.coordinator.CreateClusterH\x00R\rcreateCluster\x12I\n" +
 	"\rregister_node\x18\x02 \x01(\v2\".holdfast.coordinator.RegisterNodeH\x00R\fregisterNode\x12F\n" +
@@ -3333,8 +3258,9 @@ const file_coordinator_internal_pb_raft_proto_rawDesc = "" +
 	"\vbegin_moves\x18\v \x01(\v2 .holdfast.coordinator.BeginMovesH\x00R\n" +
 	"beginMoves\x12=\n" +
 	"\tend_moves\x18\f \x01(\v2\x1e.holdfast.coordinator.EndMovesH\x00R\bendMoves\x12I\n" +
-	"\rset_rebalance\x18\r \x01(\v2\".holdfast.coordinator.SetRebalanceH\x00R\fsetRebalance\x12=\n" +
-	"\tset_voter\x18\x0e \x01(\v2\x1e.holdfast.coordinator.SetVoterH\x00R\bsetVoter\x12@\n" +
+	"\rset_rebalance\x18\r \x01(\v2\".holdfast.coordinator.SetRebalanceH\x00R\fsetRebalance\x12C\n" +
+	"\vnew_lineage\x18\x0e \x01(\v2 .holdfast.coordinator.NewLineageH\x00R\n" +
+	"newLineage\x12@\n" +
 	"\n" +
 	"set_weight\x18\x0f \x01(\v2\x1f.holdfast.coordinator.SetWeightH\x00R\tsetWeight\x12X\n" +
 	"\x12accept_incarnation\x18\x10 \x01(\v2'.holdfast.coordinator.AcceptIncarnationH\x00R\x11acceptIncarnation\x12I\n" +
@@ -3429,19 +3355,18 @@ const file_coordinator_internal_pb_raft_proto_rawDesc = "" +
 	"\x06cancel\x18\x03 \x01(\bR\x06cancel\x12\x16\n" +
 	"\x06reason\x18\x04 \x01(\tR\x06reason\"M\n" +
 	"\fSetRebalance\x12=\n" +
-	"\x06change\x18\x01 \x01(\v2%.holdfast.coordinator.RebalanceChangeR\x06change\"k\n" +
-	"\bSetVoter\x12 \n" +
-	"\vcoordinator\x18\x01 \x01(\tR\vcoordinator\x12\x14\n" +
-	"\x05store\x18\x02 \x01(\x06R\x05store\x12'\n" +
-	"\x0fprevious_change\x18\x03 \x01(\x04R\x0epreviousChange\"7\n" +
+	"\x06change\x18\x01 \x01(\v2%.holdfast.coordinator.RebalanceChangeR\x06change\"7\n" +
 	"\tSetWeight\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x16\n" +
-	"\x06weight\x18\x02 \x01(\rR\x06weight\"\xd8\x01\n" +
+	"\x06weight\x18\x02 \x01(\rR\x06weight\" \n" +
+	"\n" +
+	"NewLineage\x12\x12\n" +
+	"\x04mask\x18\x01 \x01(\aR\x04mask\"\xd8\x01\n" +
 	"\x11AcceptIncarnation\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\tR\x04node\x12\x14\n" +
 	"\x05store\x18\x02 \x01(\x06R\x05store\x12C\n" +
 	"\vincarnation\x18\x03 \x01(\v2!.holdfast.coordinator.IncarnationR\vincarnation\x12T\n" +
-	"\x14accepted_incarnation\x18\x04 \x01(\v2!.holdfast.coordinator.IncarnationR\x13acceptedIncarnation\"\xa3\x02\n" +
+	"\x14accepted_incarnation\x18\x04 \x01(\v2!.holdfast.coordinator.IncarnationR\x13acceptedIncarnation\"\x9e\x02\n" +
 	"\fAdminCommand\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12 \n" +
 	"\vfingerprint\x18\x02 \x01(\x06R\vfingerprint\x127\n" +
@@ -3449,8 +3374,8 @@ const file_coordinator_internal_pb_raft_proto_rawDesc = "" +
 	"\arefused\x18\x04 \x01(\tR\arefused\x12\x1e\n" +
 	"\n" +
 	"unfinished\x18\x05 \x01(\bR\n" +
-	"unfinished\x12(\n" +
-	"\x10voter_changed_at\x18\x06 \x01(\x04R\x0evoterChangedAt\x12\x12\n" +
+	"unfinished\x12#\n" +
+	"\rremoved_store\x18\x06 \x01(\x06R\fremovedStore\x12\x12\n" +
 	"\x04node\x18\a \x01(\tR\x04node\x12\x1c\n" +
 	"\tpartition\x18\b \x01(\rR\tpartition\x12\x12\n" +
 	"\x04note\x18\t \x01(\tR\x04note\"E\n" +
@@ -3495,7 +3420,7 @@ const file_coordinator_internal_pb_raft_proto_rawDesc = "" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\"]\n" +
 	"\bSnapshot\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x127\n" +
-	"\amachine\x18\x02 \x01(\v2\x1d.holdfast.coordinator.MachineR\amachine\"\xf1\b\n" +
+	"\amachine\x18\x02 \x01(\v2\x1d.holdfast.coordinator.MachineR\amachine\"\xe1\b\n" +
 	"\aMachine\x12+\n" +
 	"\x03map\x18\x01 \x01(\v2\x19.holdfast.coordinator.MapR\x03map\x12\x18\n" +
 	"\ahistory\x18\x02 \x01(\x06R\ahistory\x12@\n" +
@@ -3511,8 +3436,8 @@ const file_coordinator_internal_pb_raft_proto_rawDesc = "" +
 	"\toverrides\x18\v \x03(\v2\x1e.holdfast.coordinator.OverrideR\toverrides\x12I\n" +
 	"\x0eretired_stores\x18\f \x03(\v2\".holdfast.coordinator.RetiredStoreR\rretiredStores\x12D\n" +
 	"\x0eremoved_stores\x18\r \x03(\v2\x1d.holdfast.coordinator.ReplicaR\rremovedStores\x12H\n" +
-	"\tunsettled\x18\x0e \x03(\v2*.holdfast.coordinator.UnsettledIncarnationR\tunsettled\x123\n" +
-	"\x06voters\x18\x0f \x03(\v2\x1b.holdfast.coordinator.VoterR\x06voters\x12.\n" +
+	"\tunsettled\x18\x0e \x03(\v2*.holdfast.coordinator.UnsettledIncarnationR\tunsettled\x12#\n" +
+	"\rlineage_masks\x18\x0f \x03(\aR\flineageMasks\x12.\n" +
 	"\x13plan_inputs_version\x18\x10 \x01(\x04R\x11planInputsVersion\x12?\n" +
 	"\n" +
 	"operations\x18\x11 \x03(\v2\x1f.holdfast.coordinator.OperationR\n" +
@@ -3561,19 +3486,14 @@ const file_coordinator_internal_pb_raft_proto_rawDesc = "" +
 	"\x13highest_incarnation\x18\x06 \x01(\x04R\x12highestIncarnation\x12 \n" +
 	"\vconflicting\x18\a \x01(\bR\vconflicting\x12'\n" +
 	"\x0faddress_changed\x18\b \x01(\bR\x0eaddressChanged\x12\x1a\n" +
-	"\bapproved\x18\t \x01(\bR\bapproved\"^\n" +
-	"\x05Voter\x12 \n" +
-	"\vcoordinator\x18\x01 \x01(\tR\vcoordinator\x12\x14\n" +
-	"\x05store\x18\x02 \x01(\x06R\x05store\x12\x1d\n" +
-	"\n" +
-	"changed_at\x18\x03 \x01(\x04R\tchangedAt\"\x9a\x03\n" +
+	"\bapproved\x18\t \x01(\bR\bapproved\"\x95\x03\n" +
 	"\tOperation\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12 \n" +
 	"\vfingerprint\x18\x02 \x01(\x06R\vfingerprint\x12\x1e\n" +
 	"\n" +
 	"unfinished\x18\x03 \x01(\bR\n" +
-	"unfinished\x12(\n" +
-	"\x10voter_changed_at\x18\x04 \x01(\x04R\x0evoterChangedAt\x12\x18\n" +
+	"unfinished\x12#\n" +
+	"\rremoved_store\x18\x04 \x01(\x06R\fremovedStore\x12\x18\n" +
 	"\arefused\x18\x05 \x01(\tR\arefused\x12\x18\n" +
 	"\aversion\x18\x06 \x01(\x04R\aversion\x12\x12\n" +
 	"\x04node\x18\a \x01(\tR\x04node\x12@\n" +
@@ -3598,7 +3518,7 @@ func file_coordinator_internal_pb_raft_proto_rawDescGZIP() []byte {
 	return file_coordinator_internal_pb_raft_proto_rawDescData
 }
 
-var file_coordinator_internal_pb_raft_proto_msgTypes = make([]protoimpl.MessageInfo, 43)
+var file_coordinator_internal_pb_raft_proto_msgTypes = make([]protoimpl.MessageInfo, 42)
 var file_coordinator_internal_pb_raft_proto_goTypes = []any{
 	(*LogEntry)(nil),               // 0: holdfast.coordinator.LogEntry
 	(*Command)(nil),                // 1: holdfast.coordinator.Command
@@ -3617,8 +3537,8 @@ var file_coordinator_internal_pb_raft_proto_goTypes = []any{
 	(*EndMoves)(nil),               // 14: holdfast.coordinator.EndMoves
 	(*MoveEnd)(nil),                // 15: holdfast.coordinator.MoveEnd
 	(*SetRebalance)(nil),           // 16: holdfast.coordinator.SetRebalance
-	(*SetVoter)(nil),               // 17: holdfast.coordinator.SetVoter
-	(*SetWeight)(nil),              // 18: holdfast.coordinator.SetWeight
+	(*SetWeight)(nil),              // 17: holdfast.coordinator.SetWeight
+	(*NewLineage)(nil),             // 18: holdfast.coordinator.NewLineage
 	(*AcceptIncarnation)(nil),      // 19: holdfast.coordinator.AcceptIncarnation
 	(*AdminCommand)(nil),           // 20: holdfast.coordinator.AdminCommand
 	(*ReportForeignMap)(nil),       // 21: holdfast.coordinator.ReportForeignMap
@@ -3640,27 +3560,26 @@ var file_coordinator_internal_pb_raft_proto_goTypes = []any{
 	(*Override)(nil),               // 37: holdfast.coordinator.Override
 	(*RetiredStore)(nil),           // 38: holdfast.coordinator.RetiredStore
 	(*UnsettledIncarnation)(nil),   // 39: holdfast.coordinator.UnsettledIncarnation
-	(*Voter)(nil),                  // 40: holdfast.coordinator.Voter
-	(*Operation)(nil),              // 41: holdfast.coordinator.Operation
-	nil,                            // 42: holdfast.coordinator.SetMetadata.MetadataEntry
-	(*Cluster)(nil),                // 43: holdfast.coordinator.Cluster
-	(*Node)(nil),                   // 44: holdfast.coordinator.Node
-	(*StoredReplica)(nil),          // 45: holdfast.coordinator.StoredReplica
-	(*Stamp)(nil),                  // 46: holdfast.coordinator.Stamp
-	(*Settings)(nil),               // 47: holdfast.coordinator.Settings
-	(*Incarnation)(nil),            // 48: holdfast.coordinator.Incarnation
-	(*Configuration)(nil),          // 49: holdfast.coordinator.Configuration
-	(*Change)(nil),                 // 50: holdfast.coordinator.Change
-	(*Replica)(nil),                // 51: holdfast.coordinator.Replica
-	(Membership)(0),                // 52: holdfast.coordinator.Membership
-	(*Move)(nil),                   // 53: holdfast.coordinator.Move
-	(*RebalanceChange)(nil),        // 54: holdfast.coordinator.RebalanceChange
-	(*AccessTable)(nil),            // 55: holdfast.coordinator.AccessTable
-	(*OwnerSession)(nil),           // 56: holdfast.coordinator.OwnerSession
-	(*OwnerToken)(nil),             // 57: holdfast.coordinator.OwnerToken
-	(*AccessChange)(nil),           // 58: holdfast.coordinator.AccessChange
-	(*Map)(nil),                    // 59: holdfast.coordinator.Map
-	(*RebalanceSettings)(nil),      // 60: holdfast.coordinator.RebalanceSettings
+	(*Operation)(nil),              // 40: holdfast.coordinator.Operation
+	nil,                            // 41: holdfast.coordinator.SetMetadata.MetadataEntry
+	(*Cluster)(nil),                // 42: holdfast.coordinator.Cluster
+	(*Node)(nil),                   // 43: holdfast.coordinator.Node
+	(*StoredReplica)(nil),          // 44: holdfast.coordinator.StoredReplica
+	(*Stamp)(nil),                  // 45: holdfast.coordinator.Stamp
+	(*Settings)(nil),               // 46: holdfast.coordinator.Settings
+	(*Incarnation)(nil),            // 47: holdfast.coordinator.Incarnation
+	(*Configuration)(nil),          // 48: holdfast.coordinator.Configuration
+	(*Change)(nil),                 // 49: holdfast.coordinator.Change
+	(*Replica)(nil),                // 50: holdfast.coordinator.Replica
+	(Membership)(0),                // 51: holdfast.coordinator.Membership
+	(*Move)(nil),                   // 52: holdfast.coordinator.Move
+	(*RebalanceChange)(nil),        // 53: holdfast.coordinator.RebalanceChange
+	(*AccessTable)(nil),            // 54: holdfast.coordinator.AccessTable
+	(*OwnerSession)(nil),           // 55: holdfast.coordinator.OwnerSession
+	(*OwnerToken)(nil),             // 56: holdfast.coordinator.OwnerToken
+	(*AccessChange)(nil),           // 57: holdfast.coordinator.AccessChange
+	(*Map)(nil),                    // 58: holdfast.coordinator.Map
+	(*RebalanceSettings)(nil),      // 59: holdfast.coordinator.RebalanceSettings
 }
 var file_coordinator_internal_pb_raft_proto_depIdxs = []int32{
 	1,  // 0: holdfast.coordinator.LogEntry.command:type_name -> holdfast.coordinator.Command
@@ -3678,8 +3597,8 @@ var file_coordinator_internal_pb_raft_proto_depIdxs = []int32{
 	13, // 12: holdfast.coordinator.Command.begin_moves:type_name -> holdfast.coordinator.BeginMoves
 	14, // 13: holdfast.coordinator.Command.end_moves:type_name -> holdfast.coordinator.EndMoves
 	16, // 14: holdfast.coordinator.Command.set_rebalance:type_name -> holdfast.coordinator.SetRebalance
-	17, // 15: holdfast.coordinator.Command.set_voter:type_name -> holdfast.coordinator.SetVoter
-	18, // 16: holdfast.coordinator.Command.set_weight:type_name -> holdfast.coordinator.SetWeight
+	18, // 15: holdfast.coordinator.Command.new_lineage:type_name -> holdfast.coordinator.NewLineage
+	17, // 16: holdfast.coordinator.Command.set_weight:type_name -> holdfast.coordinator.SetWeight
 	19, // 17: holdfast.coordinator.Command.accept_incarnation:type_name -> holdfast.coordinator.AcceptIncarnation
 	20, // 18: holdfast.coordinator.Command.admin_command:type_name -> holdfast.coordinator.AdminCommand
 	21, // 19: holdfast.coordinator.Command.report_foreign_map:type_name -> holdfast.coordinator.ReportForeignMap
@@ -3691,73 +3610,72 @@ var file_coordinator_internal_pb_raft_proto_depIdxs = []int32{
 	27, // 25: holdfast.coordinator.Command.place_empty:type_name -> holdfast.coordinator.PlaceEmpty
 	28, // 26: holdfast.coordinator.Command.change_access:type_name -> holdfast.coordinator.ChangeAccess
 	29, // 27: holdfast.coordinator.Command.adopt_access:type_name -> holdfast.coordinator.AdoptAccess
-	43, // 28: holdfast.coordinator.CreateCluster.cluster:type_name -> holdfast.coordinator.Cluster
-	44, // 29: holdfast.coordinator.RegisterNode.node:type_name -> holdfast.coordinator.Node
-	45, // 30: holdfast.coordinator.RegisterNode.replicas:type_name -> holdfast.coordinator.StoredReplica
-	46, // 31: holdfast.coordinator.RegisterNode.map_stamp:type_name -> holdfast.coordinator.Stamp
-	47, // 32: holdfast.coordinator.RegisterNode.settings:type_name -> holdfast.coordinator.Settings
-	48, // 33: holdfast.coordinator.RegisterNode.accepted_incarnation:type_name -> holdfast.coordinator.Incarnation
-	48, // 34: holdfast.coordinator.RegisterNode.later_incarnations:type_name -> holdfast.coordinator.Incarnation
-	48, // 35: holdfast.coordinator.RegisterNode.silent_incarnation:type_name -> holdfast.coordinator.Incarnation
-	48, // 36: holdfast.coordinator.SetMetadata.incarnation:type_name -> holdfast.coordinator.Incarnation
-	42, // 37: holdfast.coordinator.SetMetadata.metadata:type_name -> holdfast.coordinator.SetMetadata.MetadataEntry
-	49, // 38: holdfast.coordinator.PlacePartitions.configurations:type_name -> holdfast.coordinator.Configuration
-	50, // 39: holdfast.coordinator.ChangePartitions.changes:type_name -> holdfast.coordinator.Change
-	50, // 40: holdfast.coordinator.FailNode.changes:type_name -> holdfast.coordinator.Change
-	51, // 41: holdfast.coordinator.ConfirmReplicas.nodes:type_name -> holdfast.coordinator.Replica
-	52, // 42: holdfast.coordinator.SetMembership.previous_membership:type_name -> holdfast.coordinator.Membership
-	52, // 43: holdfast.coordinator.SetMembership.membership:type_name -> holdfast.coordinator.Membership
-	52, // 44: holdfast.coordinator.RemoveNode.membership:type_name -> holdfast.coordinator.Membership
-	53, // 45: holdfast.coordinator.BeginMoves.moves:type_name -> holdfast.coordinator.Move
+	42, // 28: holdfast.coordinator.CreateCluster.cluster:type_name -> holdfast.coordinator.Cluster
+	43, // 29: holdfast.coordinator.RegisterNode.node:type_name -> holdfast.coordinator.Node
+	44, // 30: holdfast.coordinator.RegisterNode.replicas:type_name -> holdfast.coordinator.StoredReplica
+	45, // 31: holdfast.coordinator.RegisterNode.map_stamp:type_name -> holdfast.coordinator.Stamp
+	46, // 32: holdfast.coordinator.RegisterNode.settings:type_name -> holdfast.coordinator.Settings
+	47, // 33: holdfast.coordinator.RegisterNode.accepted_incarnation:type_name -> holdfast.coordinator.Incarnation
+	47, // 34: holdfast.coordinator.RegisterNode.later_incarnations:type_name -> holdfast.coordinator.Incarnation
+	47, // 35: holdfast.coordinator.RegisterNode.silent_incarnation:type_name -> holdfast.coordinator.Incarnation
+	47, // 36: holdfast.coordinator.SetMetadata.incarnation:type_name -> holdfast.coordinator.Incarnation
+	41, // 37: holdfast.coordinator.SetMetadata.metadata:type_name -> holdfast.coordinator.SetMetadata.MetadataEntry
+	48, // 38: holdfast.coordinator.PlacePartitions.configurations:type_name -> holdfast.coordinator.Configuration
+	49, // 39: holdfast.coordinator.ChangePartitions.changes:type_name -> holdfast.coordinator.Change
+	49, // 40: holdfast.coordinator.FailNode.changes:type_name -> holdfast.coordinator.Change
+	50, // 41: holdfast.coordinator.ConfirmReplicas.nodes:type_name -> holdfast.coordinator.Replica
+	51, // 42: holdfast.coordinator.SetMembership.previous_membership:type_name -> holdfast.coordinator.Membership
+	51, // 43: holdfast.coordinator.SetMembership.membership:type_name -> holdfast.coordinator.Membership
+	51, // 44: holdfast.coordinator.RemoveNode.membership:type_name -> holdfast.coordinator.Membership
+	52, // 45: holdfast.coordinator.BeginMoves.moves:type_name -> holdfast.coordinator.Move
 	15, // 46: holdfast.coordinator.EndMoves.moves:type_name -> holdfast.coordinator.MoveEnd
-	54, // 47: holdfast.coordinator.SetRebalance.change:type_name -> holdfast.coordinator.RebalanceChange
-	48, // 48: holdfast.coordinator.AcceptIncarnation.incarnation:type_name -> holdfast.coordinator.Incarnation
-	48, // 49: holdfast.coordinator.AcceptIncarnation.accepted_incarnation:type_name -> holdfast.coordinator.Incarnation
+	53, // 47: holdfast.coordinator.SetRebalance.change:type_name -> holdfast.coordinator.RebalanceChange
+	47, // 48: holdfast.coordinator.AcceptIncarnation.incarnation:type_name -> holdfast.coordinator.Incarnation
+	47, // 49: holdfast.coordinator.AcceptIncarnation.accepted_incarnation:type_name -> holdfast.coordinator.Incarnation
 	1,  // 50: holdfast.coordinator.AdminCommand.command:type_name -> holdfast.coordinator.Command
-	46, // 51: holdfast.coordinator.ReportForeignMap.stamp:type_name -> holdfast.coordinator.Stamp
-	55, // 52: holdfast.coordinator.RecoverMap.access:type_name -> holdfast.coordinator.AccessTable
+	45, // 51: holdfast.coordinator.ReportForeignMap.stamp:type_name -> holdfast.coordinator.Stamp
+	54, // 52: holdfast.coordinator.RecoverMap.access:type_name -> holdfast.coordinator.AccessTable
 	30, // 53: holdfast.coordinator.ReportRestore.last_entry:type_name -> holdfast.coordinator.LogPosition
-	56, // 54: holdfast.coordinator.ChangeOwners.session:type_name -> holdfast.coordinator.OwnerSession
-	57, // 55: holdfast.coordinator.ChangeOwners.release:type_name -> holdfast.coordinator.OwnerToken
-	57, // 56: holdfast.coordinator.ChangeOwners.revoke:type_name -> holdfast.coordinator.OwnerToken
-	57, // 57: holdfast.coordinator.EndOwners.tokens:type_name -> holdfast.coordinator.OwnerToken
-	48, // 58: holdfast.coordinator.ExpireNode.incarnation:type_name -> holdfast.coordinator.Incarnation
-	49, // 59: holdfast.coordinator.PlaceEmpty.configurations:type_name -> holdfast.coordinator.Configuration
-	58, // 60: holdfast.coordinator.ChangeAccess.change:type_name -> holdfast.coordinator.AccessChange
-	55, // 61: holdfast.coordinator.AdoptAccess.table:type_name -> holdfast.coordinator.AccessTable
+	55, // 54: holdfast.coordinator.ChangeOwners.session:type_name -> holdfast.coordinator.OwnerSession
+	56, // 55: holdfast.coordinator.ChangeOwners.release:type_name -> holdfast.coordinator.OwnerToken
+	56, // 56: holdfast.coordinator.ChangeOwners.revoke:type_name -> holdfast.coordinator.OwnerToken
+	56, // 57: holdfast.coordinator.EndOwners.tokens:type_name -> holdfast.coordinator.OwnerToken
+	47, // 58: holdfast.coordinator.ExpireNode.incarnation:type_name -> holdfast.coordinator.Incarnation
+	48, // 59: holdfast.coordinator.PlaceEmpty.configurations:type_name -> holdfast.coordinator.Configuration
+	57, // 60: holdfast.coordinator.ChangeAccess.change:type_name -> holdfast.coordinator.AccessChange
+	54, // 61: holdfast.coordinator.AdoptAccess.table:type_name -> holdfast.coordinator.AccessTable
 	32, // 62: holdfast.coordinator.Snapshot.machine:type_name -> holdfast.coordinator.Machine
-	59, // 63: holdfast.coordinator.Machine.map:type_name -> holdfast.coordinator.Map
-	46, // 64: holdfast.coordinator.Machine.recent_stamps:type_name -> holdfast.coordinator.Stamp
+	58, // 63: holdfast.coordinator.Machine.map:type_name -> holdfast.coordinator.Map
+	45, // 64: holdfast.coordinator.Machine.recent_stamps:type_name -> holdfast.coordinator.Stamp
 	34, // 65: holdfast.coordinator.Machine.epoch_hashes:type_name -> holdfast.coordinator.EpochHashes
-	51, // 66: holdfast.coordinator.Machine.unconfirmed:type_name -> holdfast.coordinator.Replica
+	50, // 66: holdfast.coordinator.Machine.unconfirmed:type_name -> holdfast.coordinator.Replica
 	35, // 67: holdfast.coordinator.Machine.frozen:type_name -> holdfast.coordinator.FrozenMap
 	30, // 68: holdfast.coordinator.Machine.last_restore:type_name -> holdfast.coordinator.LogPosition
 	37, // 69: holdfast.coordinator.Machine.overrides:type_name -> holdfast.coordinator.Override
 	38, // 70: holdfast.coordinator.Machine.retired_stores:type_name -> holdfast.coordinator.RetiredStore
-	51, // 71: holdfast.coordinator.Machine.removed_stores:type_name -> holdfast.coordinator.Replica
+	50, // 71: holdfast.coordinator.Machine.removed_stores:type_name -> holdfast.coordinator.Replica
 	39, // 72: holdfast.coordinator.Machine.unsettled:type_name -> holdfast.coordinator.UnsettledIncarnation
-	40, // 73: holdfast.coordinator.Machine.voters:type_name -> holdfast.coordinator.Voter
-	41, // 74: holdfast.coordinator.Machine.operations:type_name -> holdfast.coordinator.Operation
-	33, // 75: holdfast.coordinator.Machine.owners:type_name -> holdfast.coordinator.Owner
-	55, // 76: holdfast.coordinator.Machine.access:type_name -> holdfast.coordinator.AccessTable
-	57, // 77: holdfast.coordinator.Owner.owned:type_name -> holdfast.coordinator.OwnerToken
-	56, // 78: holdfast.coordinator.Owner.session:type_name -> holdfast.coordinator.OwnerSession
-	36, // 79: holdfast.coordinator.FrozenMap.reports:type_name -> holdfast.coordinator.RecoveryReport
-	44, // 80: holdfast.coordinator.RecoveryReport.node:type_name -> holdfast.coordinator.Node
-	45, // 81: holdfast.coordinator.RecoveryReport.replicas:type_name -> holdfast.coordinator.StoredReplica
-	47, // 82: holdfast.coordinator.RecoveryReport.settings:type_name -> holdfast.coordinator.Settings
-	51, // 83: holdfast.coordinator.Override.replica:type_name -> holdfast.coordinator.Replica
-	49, // 84: holdfast.coordinator.Override.before:type_name -> holdfast.coordinator.Configuration
-	48, // 85: holdfast.coordinator.RetiredStore.incarnation:type_name -> holdfast.coordinator.Incarnation
-	48, // 86: holdfast.coordinator.UnsettledIncarnation.incarnation:type_name -> holdfast.coordinator.Incarnation
-	48, // 87: holdfast.coordinator.UnsettledIncarnation.accepted_incarnation:type_name -> holdfast.coordinator.Incarnation
-	52, // 88: holdfast.coordinator.Operation.membership:type_name -> holdfast.coordinator.Membership
-	60, // 89: holdfast.coordinator.Operation.rebalance:type_name -> holdfast.coordinator.RebalanceSettings
-	90, // [90:90] is the sub-list for method output_type
-	90, // [90:90] is the sub-list for method input_type
-	90, // [90:90] is the sub-list for extension type_name
-	90, // [90:90] is the sub-list for extension extendee
-	0,  // [0:90] is the sub-list for field type_name
+	40, // 73: holdfast.coordinator.Machine.operations:type_name -> holdfast.coordinator.Operation
+	33, // 74: holdfast.coordinator.Machine.owners:type_name -> holdfast.coordinator.Owner
+	54, // 75: holdfast.coordinator.Machine.access:type_name -> holdfast.coordinator.AccessTable
+	56, // 76: holdfast.coordinator.Owner.owned:type_name -> holdfast.coordinator.OwnerToken
+	55, // 77: holdfast.coordinator.Owner.session:type_name -> holdfast.coordinator.OwnerSession
+	36, // 78: holdfast.coordinator.FrozenMap.reports:type_name -> holdfast.coordinator.RecoveryReport
+	43, // 79: holdfast.coordinator.RecoveryReport.node:type_name -> holdfast.coordinator.Node
+	44, // 80: holdfast.coordinator.RecoveryReport.replicas:type_name -> holdfast.coordinator.StoredReplica
+	46, // 81: holdfast.coordinator.RecoveryReport.settings:type_name -> holdfast.coordinator.Settings
+	50, // 82: holdfast.coordinator.Override.replica:type_name -> holdfast.coordinator.Replica
+	48, // 83: holdfast.coordinator.Override.before:type_name -> holdfast.coordinator.Configuration
+	47, // 84: holdfast.coordinator.RetiredStore.incarnation:type_name -> holdfast.coordinator.Incarnation
+	47, // 85: holdfast.coordinator.UnsettledIncarnation.incarnation:type_name -> holdfast.coordinator.Incarnation
+	47, // 86: holdfast.coordinator.UnsettledIncarnation.accepted_incarnation:type_name -> holdfast.coordinator.Incarnation
+	51, // 87: holdfast.coordinator.Operation.membership:type_name -> holdfast.coordinator.Membership
+	59, // 88: holdfast.coordinator.Operation.rebalance:type_name -> holdfast.coordinator.RebalanceSettings
+	89, // [89:89] is the sub-list for method output_type
+	89, // [89:89] is the sub-list for method input_type
+	89, // [89:89] is the sub-list for extension type_name
+	89, // [89:89] is the sub-list for extension extendee
+	0,  // [0:89] is the sub-list for field type_name
 }
 
 func init() { file_coordinator_internal_pb_raft_proto_init() }
@@ -3782,7 +3700,7 @@ func file_coordinator_internal_pb_raft_proto_init() {
 		(*Command_BeginMoves)(nil),
 		(*Command_EndMoves)(nil),
 		(*Command_SetRebalance)(nil),
-		(*Command_SetVoter)(nil),
+		(*Command_NewLineage)(nil),
 		(*Command_SetWeight)(nil),
 		(*Command_AcceptIncarnation)(nil),
 		(*Command_AdminCommand)(nil),
@@ -3802,7 +3720,7 @@ func file_coordinator_internal_pb_raft_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_coordinator_internal_pb_raft_proto_rawDesc), len(file_coordinator_internal_pb_raft_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   43,
+			NumMessages:   42,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,0 +1,25 @@
+package state
+
+import (
+	"testing"
+
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// All nodes lose power right after two commands. Their replicas still have the first lineage, and count.
+func TestReplicasOutliveNewLineage(t *testing.T) {
+	t.Parallel()
+	c := threeReplicas(t, 3)
+	old := c.m.Map()
+	c.mustApply(NewLineage{Mask: 8})
+	c.mustApply(NewLineage{Mask: 16})
+	was := old.Partitions[0]
+	for _, n := range old.Nodes {
+		r := RegisterNode{Node: n, AcceptedIncarnation: n.Incarnation(), Replicas: []partition.StoredReplica{{Epoch: was.Epoch, Lineage: was.Lineage}}}
+		r.Node.IncarnationNumber++
+		c.mustApply(r)
+	}
+	if got := c.m.Map().Partitions[0]; got.Lineage == was.Lineage || len(got.Replicas) != 3 {
+		t.Errorf("got %+v, want another lineage, and three replicas in sync", got)
+	}
+}
