@@ -3,22 +3,26 @@ package main
 import (
 	"context"
 	"errors"
+	"net/http"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
-// coordinators returns the flags with the coordinators as servers. Any server knows their addresses.
+// coordinators returns the flags with the coordinators as servers: first those that --server names, then the
+// advertised addresses, which any server knows.
 func (f serverFlags) coordinators(ctx context.Context) (serverFlags, error) {
 	cluster, err := queryCluster(ctx, f, (*client.Client).Cluster)
 	if err != nil {
 		return f, err
 	}
-	var servers []string
+	servers := f.namedCoordinators(ctx)
 	for _, one := range cluster.Coordinators {
-		if one.HTTPAddr != "" {
-			servers = append(servers, f.sameScheme(one.HTTPAddr))
+		if server, err := client.ParseServer(f.sameScheme(one.HTTPAddr), credentialsOf(ctx).scheme()); err == nil && !slices.Contains(servers, server) {
+			servers = append(servers, server)
 		}
 	}
 	f.Server = servers
@@ -26,6 +30,37 @@ func (f serverFlags) coordinators(ctx context.Context) (serverFlags, error) {
 		return f, exitError{errors.New("the server that answered knows no address of a coordinator; name a coordinator with --server"), exitNotApplied}
 	}
 	return f, nil
+}
+
+// namedCoordinators returns the URLs of the servers that are coordinators. Through a forwarded port, or from
+// outside a container network, they are the only ones that the command reaches.
+func (f serverFlags) namedCoordinators(ctx context.Context) []string {
+	servers, _ := f.urls(ctx) // the query about the cluster has checked them
+	ctx, cancel := context.WithTimeout(ctx, min(f.Timeout/4, leaderTimeout))
+	defer cancel()
+	var requests sync.WaitGroup
+	for i, server := range servers {
+		requests.Go(func() {
+			if !isCoordinator(ctx, server) {
+				servers[i] = ""
+			}
+		})
+	}
+	requests.Wait()
+	return slices.DeleteFunc(servers, func(server string) bool { return server == "" })
+}
+
+func isCoordinator(ctx context.Context, server string) bool {
+	req, err := http.NewRequestWithContext(ctx, http.MethodHead, server+"/v1/cluster", http.NoBody)
+	if err != nil {
+		return false
+	}
+	resp, err := credentialsOf(ctx).do(req)
+	if err != nil {
+		return false
+	}
+	defer resp.Body.Close()
+	return resp.Header.Get("Holdfast-Coordinator") != ""
 }
 
 // getFromCoordinators decodes a coordinator's response to a GET request into a value.
@@ -57,41 +92,43 @@ func (f serverFlags) refreshFromLeader(ctx context.Context, cluster *mapjson.Clu
 	}
 }
 
-// getFromAnyCoordinator returns the response of the leader, or else of any coordinator that answers.
-// It returns nil if none does. The error is set only if the caller lacks the right to ask.
-func getFromAnyCoordinator[T any](ctx context.Context, f serverFlags, cluster *mapjson.Cluster, path string) (*T, error) {
+// statusCoordinators returns the flags with the coordinators in the order in which status asks them: those that
+// --server names, the leader, the others. It returns one set of flags for each of these groups.
+func (f serverFlags) statusCoordinators(ctx context.Context, cluster *mapjson.Cluster) (groups []serverFlags) {
+	var leader, followers []string
+	for _, one := range cluster.Coordinators {
+		switch {
+		case one.HTTPAddr == "":
+		case one.ID == cluster.Leader:
+			leader = append(leader, f.sameScheme(one.HTTPAddr))
+		default:
+			followers = append(followers, f.sameScheme(one.HTTPAddr))
+		}
+	}
+	named := f.namedCoordinators(ctx)
 	f.Timeout = min(f.Timeout/4, leaderTimeout)
-	answer, refusal, given := new(T), error(nil), f
-	ask := func(addrs ...string) bool {
-		if len(addrs) == 0 {
-			return false
+	for _, f.Server = range [][]string{named, leader, followers} {
+		if len(f.Server) > 0 {
+			groups = append(groups, f)
 		}
-		f.Server = nil
-		for _, addr := range addrs {
-			f.Server = append(f.Server, given.sameScheme(addr))
-		}
+	}
+	return groups
+}
+
+// getFromAnyCoordinator returns the response of the first coordinator that answers. It returns nil if none
+// does. The error is set only if the caller lacks the right to ask.
+func getFromAnyCoordinator[T any](ctx context.Context, groups []serverFlags, path string) (answer *T, refusal error) {
+	for _, f := range groups {
 		err := f.firstAnswer(ctx, func(ctx context.Context, server string) error {
 			answer = new(T)
 			return getJSON(ctx, server+path, answer)
 		})
-		var p *problem
-		if errors.As(err, &p) && refusesRequest(p.Status) {
+		if err == nil {
+			return answer, nil
+		}
+		if p := (*problem)(nil); errors.As(err, &p) && refusesRequest(p.Status) {
 			refusal = err
 		}
-		return err == nil
 	}
-	var followers []string
-	for _, one := range cluster.Coordinators {
-		switch {
-		case one.HTTPAddr == "":
-		case one.ID == cluster.Leader && ask(one.HTTPAddr):
-			return answer, nil
-		case one.ID != cluster.Leader:
-			followers = append(followers, one.HTTPAddr)
-		}
-	}
-	if !ask(followers...) {
-		return nil, refusal
-	}
-	return answer, nil
+	return nil, refusal
 }

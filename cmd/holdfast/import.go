@@ -49,6 +49,9 @@ func (c *importCommand) Run(ctx context.Context, t *terminal) error {
 		fmt.Fprintln(t.out, exportEnd)
 	}
 	fmt.Fprintf(t.err, "%s.\n", plural(i.done, "key imported", "keys imported"))
+	if i.expired > 0 {
+		fmt.Fprintf(t.err, "%s since the export.\n", plural(i.expired, "key has expired", "keys have expired"))
+	}
 	switch {
 	case err != nil:
 		return err
@@ -78,6 +81,7 @@ type importer struct {
 	mu       sync.Mutex // guards the fields below
 	failed   io.Writer  // gets the lines that failed
 	done     int
+	expired  int
 	failures int
 	firstErr error
 }
@@ -151,6 +155,10 @@ func (i *importer) note(line string, err error) {
 	defer i.mu.Unlock()
 	if err == nil {
 		i.done++
+		return
+	}
+	if errors.Is(err, errExpired) {
+		i.expired++
 		return
 	}
 	if i.failures++; i.firstErr == nil {

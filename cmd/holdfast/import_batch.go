@@ -15,6 +15,9 @@ import (
 // not applied.
 const importAttempts = 3
 
+// errExpired says that the value of a line has ended since the export. That is no failure.
+var errExpired = errors.New("the value has expired")
+
 // importBatch has lines of an export, and their operations.
 type importBatch struct {
 	*importer
@@ -57,7 +60,7 @@ func (b *importBatch) write(ctx context.Context, attempt int) {
 // parseExportLine returns the operation that sets the key of a line. The decoder refuses texts that are not
 // Unicode, and members that come twice or are unknown: another key could be written.
 func parseExportLine(line string) (client.Op, error) {
-	var item listedItem
+	var item exportLine
 	if err := json.Unmarshal([]byte(line), &item, json.RejectUnknownMembers(true)); err != nil {
 		var semantic *json.SemanticError
 		if errors.As(err, &semantic) && semantic.Err != nil {
@@ -80,7 +83,14 @@ func parseExportLine(line string) (client.Op, error) {
 		options = append(options, client.ContentEncoding(item.Encoding))
 	}
 	if item.ExpiresIn != nil {
-		options = append(options, client.TTL(max(time.Millisecond, time.Duration(*item.ExpiresIn))))
+		return client.Op{}, fmt.Errorf("line %.80q has expires_in, and does not say since when: use expires_at, as holdfast export does", line)
+	}
+	if !item.ExpiresAt.IsZero() {
+		ttl := time.Until(item.ExpiresAt).Truncate(time.Millisecond)
+		if ttl <= 0 {
+			return client.Op{}, errExpired
+		}
+		options = append(options, client.TTL(ttl))
 	}
 	return client.PutOp(key, value, options...), nil
 }

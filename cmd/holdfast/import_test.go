@@ -11,6 +11,7 @@ import (
 	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
@@ -87,7 +88,7 @@ func TestImportRepeatsOnlyFailedKeys(t *testing.T) {
 		for at, key := range map[int]string{3: "invalid", 300: "too large", 600: "lost once", 900: "always lost"} {
 			lines = slices.Insert(lines, at, line(key))
 		}
-		lines = append(lines, `{"key":"a\ud800","value":"not Unicode"}`, `{"key":"a","KEY":"b","value":""}`, `{"key":"a","value":"","expires_in":-1}`, exportEnd)
+		lines = append(lines, `{"key":"a\ud800","value":"not Unicode"}`, `{"key":"a","KEY":"b","value":""}`, `{"key":"a","value":"","expires_in":60}`, exportEnd)
 		code, out, errOut := execute(t, strings.Join(lines, "\n"), "import", "--server", server.URL)
 		want := append([]string{line("invalid"), line("too large"), line("always lost")}, lines[len(lines)-4:]...)
 		printed := strings.Split(strings.TrimSpace(out), "\n")
@@ -131,4 +132,35 @@ func TestTxnCommand(t *testing.T) {
 			t.Errorf("missing file: got exit code %d and %s, want %d", code, errOut, exitUsage)
 		}
 	})
+}
+
+// A value ends after an import when it would have ended without one.
+func TestImportKeepsTimeOfExpiry(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		source := newFakeNode(t, map[string]string{
+			"GET /v1/kv": `{"items":[{"key":"ended","value":"v","expires_in":6},{"key":"later","value":"v","expires_in":60}]}`,
+		}, http.StatusOK)
+		_, export, _ := execute(t, "", "export", "--server", source)
+		<-time.After(8 * time.Second)
+		var batch []byte
+		target := memhttp.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			batch, _ = io.ReadAll(r.Body)
+			w.Header().Set("Holdfast-Node", "n1")
+			io.WriteString(w, `{"results":[{"status":200,"etag":"\"0000002a-7\""}]}`)
+		}))
+		defer target.Close()
+		code, _, errOut := execute(t, export, "import", "--server", target.URL)
+		if code != exitOK || !strings.Contains(errOut, "1 key imported.\n1 key has expired") || !strings.Contains(string(batch), `"ttl":"52s"`) {
+			t.Errorf("import of %s: got exit code %d, %q and the batch %s, want one key for 52 s", export, code, errOut, batch)
+		}
+	})
+}
+
+// In a loop over standard input, an empty variable must not make the rest of the input the value.
+func TestPutWithoutValueIsRefused(t *testing.T) {
+	t.Parallel()
+	if code, _, errOut := execute(t, "the next lines", "put", "key"); code != exitUsage || !strings.Contains(errOut, "the value is missing") {
+		t.Errorf("got exit code %d and %q, want a usage error", code, errOut)
+	}
 }

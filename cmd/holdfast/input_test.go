@@ -30,13 +30,13 @@ func TestPutLimitsStandardInput(t *testing.T) {
 		const largest = 8 << 20
 		var in endlessReader
 		var errOut bytes.Buffer
-		if code := runInMemory(t.Context(), []string{"put", "k", "--server", s.URL}, &in, io.Discard, &errOut); code != exitUsage || !strings.Contains(errOut.String(), "8388608") {
+		if code := runInMemory(t.Context(), []string{"put", "k", "-", "--server", s.URL}, &in, io.Discard, &errOut); code != exitUsage || !strings.Contains(errOut.String(), "8388608") {
 			t.Errorf("got exit code %d, want %d and the largest size: %s", code, exitUsage, errOut.String())
 		}
 		if in.read.Load() > 4*largest {
 			t.Errorf("got %d bytes read, want at most %d", in.read.Load(), 4*largest)
 		}
-		if code, _, text := execute(t, strings.Repeat("x", largest), "put", "k", "--server", s.URL); code != exitOK || len(s.values["k"]) != largest {
+		if code, _, text := execute(t, strings.Repeat("x", largest), "put", "k", "-", "--server", s.URL); code != exitOK || len(s.values["k"]) != largest {
 			t.Errorf("largest value: got exit code %d, want 0: %s", code, text)
 		}
 	})
@@ -66,7 +66,7 @@ func TestSignalEndsWaitForInput(t *testing.T) {
 		})
 		t.Cleanup(server.Close)
 		for _, args := range [][]string{
-			{"put", "k"}, {"put", "k", "-"}, {"remove", "n1", "--lost"}, {"unsafe-recover", "--partition", "1"}, {"recover-map"},
+			{"put", "k", "-"}, {"remove", "n1", "--lost"}, {"unsafe-recover", "--partition", "1"}, {"recover-map"},
 		} {
 			in, writer := io.Pipe()
 			reader := &notifyingReader{Reader: in, reading: make(chan struct{})}

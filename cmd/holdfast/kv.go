@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"time"
 	"unicode/utf8"
 
@@ -82,15 +81,7 @@ func dataError(err error) error {
 // isInvalidRequest reports whether the server refused the request itself, such as a value that is
 // too large. Repeating it does not help.
 func isInvalidRequest(err error) bool {
-	var e *client.Error
-	if !errors.As(err, &e) || e.Status/100 != 4 || e.Code == "" { // without a code, a proxy answered
-		return false
-	}
-	switch e.Status {
-	case http.StatusRequestTimeout, http.StatusConflict, http.StatusTooManyRequests:
-		return false
-	}
-	return true
+	return errors.Is(err, client.ErrInvalid) || errors.Is(err, client.ErrPermissionDenied)
 }
 
 type getCommand struct {
@@ -111,10 +102,13 @@ func (c *getCommand) Run(ctx context.Context, t *terminal) error {
 		options = append(options, client.Stale())
 	}
 	v, err := server.Get(ctx, c.Key, options...)
+	absent := errors.Is(err, client.ErrNotFound)
+	if e := (*client.Error)(nil); absent && errors.As(err, &e) {
+		v = &client.Value{Info: e.Info}
+	}
 	if v != nil && c.Verbose {
 		fmt.Fprintln(t.err, explainRoute(v.Info, false))
 	}
-	absent := errors.Is(err, client.ErrNotFound)
 	if err != nil && (!absent || !c.JSON) {
 		return dataError(err)
 	}
@@ -176,7 +170,7 @@ type putCommand struct {
 	TTL         *time.Duration `name:"ttl" env:"-" placeholder:"DURATION" computed:"none" limit:"1ms to 10 years" help:"Time after which the value expires."`
 	ContentType string         `env:"-" placeholder:"TYPE" computed:"none" limit:"255 bytes" help:"What the value is, as in text/plain. Readers get it back."`
 	Key         string         `arg:"" help:"The key."`
-	Value       *string        `arg:"" optional:"" help:"The value. Without it, or if it is -, the command reads it from standard input."`
+	Value       *string        `arg:"" optional:"" help:"The value. With -, the command reads it from standard input."`
 }
 
 // Run sets the key.
@@ -191,8 +185,11 @@ func (c *putCommand) Run(ctx context.Context, t *terminal) error {
 	if c.ContentType != "" {
 		options = append(options, client.ContentType(c.ContentType))
 	}
+	if c.Value == nil { // in a loop over a file, an empty variable would make the rest of the file the value
+		return usageError(errors.New(`the value is missing: give one, or "" for an empty one, or - to read it from standard input`))
+	}
 	var value []byte
-	if c.Value != nil && *c.Value != "-" {
+	if *c.Value != "-" {
 		value = []byte(*c.Value)
 	} else if value, err = t.readValue(ctx); err != nil {
 		return err

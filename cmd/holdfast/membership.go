@@ -7,7 +7,6 @@ import (
 	"net/url"
 
 	"github.com/holdfast-io/holdfast/coordinator"
-	"github.com/holdfast-io/holdfast/partition"
 )
 
 // nodeFlags are the flags of admin commands for one node.
@@ -143,26 +142,4 @@ func (c *removeCommand) removeLost(ctx context.Context, t *terminal) error {
 		return err
 	}
 	return c.printResult(t, done, "is removed")
-}
-
-type acceptStartCommand struct {
-	nodeFlags
-	Store string `env:"-" placeholder:"ID" limit:"16 hexadecimal digits" help:"Store ID of the data directory. Required if the coordinators refused several directories."`
-}
-
-// Run accepts a data directory that the coordinators refused because they cannot verify it.
-func (c *acceptStartCommand) Run(ctx context.Context, t *terminal) error {
-	body := map[string]string{}
-	if c.Store != "" {
-		var store partition.StoreID
-		if err := store.UnmarshalText([]byte(c.Store)); err != nil {
-			return usageError(fmt.Errorf("--store: %w", err))
-		}
-		body["store_id"] = c.Store
-	}
-	done, err := c.runCommand(ctx, "accept-start", body)
-	if err != nil {
-		return err
-	}
-	return c.printResult(t, done, "may start with that data directory. Its replicas are updated from others that are in sync")
 }

@@ -14,18 +14,18 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane"
 	"github.com/holdfast-io/holdfast/dataplane/gateway"
 	"github.com/holdfast-io/holdfast/dataplane/memlimit"
-	"github.com/holdfast-io/holdfast/dataplane/supervisor"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
 type nodeCommand struct {
-	ID           string    `name:"id" required:"" placeholder:"ID" limit:"at most 255 letters, digits, '.', '_' and '-'" help:"Name of this node, such as n1."`
-	DataDir      directory `required:"" placeholder:"DIR" help:"Directory for the data. It is created if it does not exist."`
-	HTTPAddr     string    `name:"http-addr" placeholder:"HOST:PORT" default:"127.0.0.1:7070" help:"Address for HTTP clients, status and metrics."`
-	PeerAddr     string    `placeholder:"HOST:PORT" default:"127.0.0.1:7071" help:"Address for the other nodes and the coordinators."`
-	Coordinators []string  `required:"" placeholder:"HOST:PORT" help:"Peer addresses of the coordinators."`
-	Zone         string    `placeholder:"NAME" limit:"at most 255 bytes" help:"Zone of this node, such as a rack. Replicas of a partition are kept in different zones."`
+	ID              string        `name:"id" required:"" placeholder:"ID" limit:"at most 255 letters, digits, '.', '_' and '-'" help:"Name of this node, such as n1."`
+	DataDir         directory     `required:"" placeholder:"DIR" help:"Directory for the data. It is created if it does not exist."`
+	HTTPAddr        string        `name:"http-addr" placeholder:"HOST:PORT" default:"127.0.0.1:7070" help:"Address for HTTP clients, status and metrics."`
+	PeerAddr        string        `placeholder:"HOST:PORT" default:"127.0.0.1:7071" help:"Address for the other nodes and the coordinators."`
+	Coordinators    []string      `required:"" placeholder:"HOST:PORT" help:"Peer addresses of the coordinators."`
+	Zone            string        `placeholder:"NAME" limit:"at most 255 bytes" help:"Zone of this node, such as a rack. Replicas of a partition are kept in different zones."`
+	HTTPIdleTimeout time.Duration `name:"http-idle-timeout" placeholder:"DURATION" default:"2m" limit:"above 0" help:"Time after which the node closes an idle HTTP connection. It must be longer than the idle timeout of a load balancer."`
 
 	addressFlags       `group:"addresses"`
 	securityFlags      `group:"security"`
@@ -51,6 +51,7 @@ type memoryFlags struct {
 type diskFlags struct {
 	DiskReserve     byteSize `placeholder:"SIZE" default:"512MiB" help:"Disk space that stays free. Below it, PUTs get status 507."`
 	DiskResume      byteSize `placeholder:"SIZE" computed:"5/4 of --disk-reserve" limit:"at least --disk-reserve" help:"Free disk space at which PUTs are accepted again."`
+	DiskHeadroom    int      `placeholder:"PERCENT" default:"15" limit:"1 to 90" help:"Share of the disk space for data that repairs and moves leave free for writes."`
 	QuarantineLimit byteSize `placeholder:"SIZE" default:"1GiB" help:"Disk space for quarantined files of corrupt replicas. The oldest files are deleted first."`
 }
 
@@ -70,7 +71,7 @@ type shutdownFlags struct {
 // Run runs the node until ctx ends, its disk fails, or the coordinators refuse it.
 func (c *nodeCommand) Run(ctx context.Context, t *terminal) error {
 	err := errors.Join(c.validate(c.HTTPAddr, c.PeerAddr), checkAboveZero("expiry-rate", c.ExpiryRate), checkAboveZero("hash-check-interval", c.HashCheckInterval),
-		checkAboveZero("max-watches", c.MaxWatches), checkAboveZero("max-initial-reads", c.MaxInitialReads))
+		checkAboveZero("max-watches", c.MaxWatches), checkAboveZero("max-initial-reads", c.MaxInitialReads), checkAboveZero("http-idle-timeout", c.HTTPIdleTimeout))
 	if err != nil {
 		return usageError(err)
 	}
@@ -99,13 +100,13 @@ func (c *nodeCommand) Run(ctx context.Context, t *terminal) error {
 	tuner.Go(func() { memlimit.TuneGC(tuneCtx) })
 	defer tuner.Wait()
 	defer stopTuning()
-	return runNode(ctx, running, config, supervisor.Shutdown{Delay: c.shutdownDelay(), Timeout: c.ShutdownTimeout})
+	return c.runNode(ctx, running, config)
 }
 
 // runNode runs a node until ctx ends after a signal, or until the node fails. running is derived
 // from ctx. If the node fails, running ends with the node's error as its cause.
-func runNode(ctx, running context.Context, config dataplane.Config, shutdown supervisor.Shutdown) error {
-	node, err := supervisor.Start(running, config, shutdown)
+func (c *nodeCommand) runNode(ctx, running context.Context, config dataplane.Config) error {
+	node, err := dataplane.Start(running, config)
 	if err != nil {
 		if ctx.Err() != nil {
 			return nil
@@ -114,7 +115,10 @@ func runNode(ctx, running context.Context, config dataplane.Config, shutdown sup
 	}
 	<-running.Done()
 	if ctx.Err() != nil {
-		node.Leave(context.WithoutCancel(ctx))
+		node.Withdraw(context.WithoutCancel(ctx), c.shutdownDelay())
+		leaving, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.ShutdownTimeout)
+		defer cancel()
+		node.Leave(leaving)
 	}
 	err = node.Close()
 	if ctx.Err() != nil {
@@ -147,8 +151,12 @@ func (c *nodeCommand) config(log *slog.Logger, fail func(error)) dataplane.Confi
 		AdvertiseHTTPAddr: c.AdvertiseHTTPAddr, AdvertisePeerAddr: c.AdvertisePeerAddr,
 		Authorization: c.settings(), AllowedHosts: c.AllowedHosts, Insecure: c.Insecure, Coordinators: c.Coordinators, Zone: c.Zone,
 		MemtableSize: int64(c.MemtableSize), LogRetention: int64(c.LogRetention),
-		InboxBytes: int64(c.InboxMemory), WatchHistory: int64(c.WatchHistory), Limits: gateway.Limits{RequestMemory: int64(c.RequestMemory), ResponseMemory: int64(c.ResponseMemory), MaxWatches: c.MaxWatches, MaxInitialReads: c.MaxInitialReads},
-		DiskReserve: int64(c.DiskReserve), DiskResume: int64(c.DiskResume), ExpiryRate: c.ExpiryRate, ScrubRate: int64(c.ScrubRate),
+		InboxBytes: int64(c.InboxMemory), WatchHistory: int64(c.WatchHistory),
+		Limits: gateway.Limits{
+			RequestMemory: int64(c.RequestMemory), ResponseMemory: int64(c.ResponseMemory), MaxWatches: c.MaxWatches, MaxInitialReads: c.MaxInitialReads,
+			IdleTimeout: c.HTTPIdleTimeout,
+		},
+		DiskReserve: int64(c.DiskReserve), DiskResume: int64(c.DiskResume), DiskHeadroom: c.DiskHeadroom, ExpiryRate: c.ExpiryRate, ScrubRate: int64(c.ScrubRate),
 		CompactRate: int64(c.CompactRate), QuarantineLimit: int64(c.QuarantineLimit),
 		Registerer: registry, Gatherer: registry, Logger: log,
 		Failed: fail,

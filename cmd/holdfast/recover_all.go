@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
-// recoverAll promotes the best replica left of every partition without a primary, after it showed the
+// recoverAll promotes the best replica left of every partition without a live primary, after it showed the
 // possible loss of data. It skips partitions that the coordinators refuse to recover.
 func (c *unsafeRecoverCommand) recoverAll(ctx context.Context, t *terminal) error {
 	previews, refused, err := c.previewAll(ctx, t)
@@ -24,7 +24,7 @@ func (c *unsafeRecoverCommand) recoverAll(ctx context.Context, t *terminal) erro
 		}
 	}
 	if len(previews) == 0 && !refused && !c.JSON {
-		_, err := fmt.Fprintln(t.out, "Every partition has a primary.")
+		_, err := fmt.Fprintln(t.out, "Every partition has a live primary.")
 		return err
 	}
 	done := []coordinator.PartitionRecovery{}
@@ -43,21 +43,29 @@ func (c *unsafeRecoverCommand) recoverAll(ctx context.Context, t *terminal) erro
 		fmt.Fprintf(t.out, "Recovered %s.\n", plural(len(done), "partition", "partitions"))
 	}
 	if refused {
-		return exitError{errors.New("some partitions still have no primary, for the reasons above"), exitPrecondition}
+		return exitError{errors.New("some partitions still have no live primary, for the reasons above"), exitPrecondition}
 	}
 	return nil
 }
 
-// previewAll returns the previews for all partitions without a primary, and prints them. refused says
+// previewAll returns the previews for all partitions without a live primary, and prints them. refused says
 // that the coordinators refuse to recover some of them.
 func (c *unsafeRecoverCommand) previewAll(ctx context.Context, t *terminal) (previews []coordinator.PartitionRecovery, refused bool, err error) {
 	var all mapjson.Partitions
 	if err := c.getFromCoordinators(ctx, "/v1/partitions", &all); err != nil {
 		return nil, false, err
 	}
+	var nodes mapjson.Nodes
+	if err := c.getFromCoordinators(ctx, "/v1/nodes", &nodes); err != nil {
+		return nil, false, err
+	}
+	isLive := map[partition.NodeID]bool{}
+	for _, n := range nodes.Nodes {
+		isLive[n.ID] = n.State == "live"
+	}
 	losses, refusals := newPartitionGroups(), newPartitionGroups()
 	for _, p := range all.Partitions {
-		if p.Primary != "" {
+		if isLive[p.Primary] { // the last replica stays primary when its node dies
 			continue
 		}
 		var preview coordinator.PartitionRecovery
@@ -67,6 +75,8 @@ func (c *unsafeRecoverCommand) previewAll(ctx context.Context, t *terminal) (pre
 			refusals.add(strings.TrimPrefix(err.Error(), fmt.Sprintf("unsafe-recover %v: ", p.ID)), p.ID)
 		case err != nil:
 			return nil, false, err
+		case preview.Node == p.Primary:
+			refusals.add(fmt.Sprintf("the only replica is on %s, which is not live: start it, or give it up with holdfast remove %[1]s --lost", p.Primary), p.ID)
 		default:
 			previews = append(previews, preview)
 			losses.add(previewText(&preview), p.ID)

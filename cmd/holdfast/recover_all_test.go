@@ -15,7 +15,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
 
-// clusterWithLostPartitions is a coordinator of a cluster where partitions 1 to 3 have no primary. It
+// clusterWithLostPartitions is a coordinator of a cluster where partitions 1 to 3 have no live primary. It
 // refuses to recover partition 3.
 type clusterWithLostPartitions struct {
 	url  string
@@ -29,8 +29,11 @@ func (l *clusterWithLostPartitions) ServeHTTP(w http.ResponseWriter, r *http.Req
 	case "/v1/cluster":
 		fmt.Fprintf(w, clusterJSON, "c1", strings.TrimPrefix(l.url, "http://"), "follower")
 		return
+	case "/v1/nodes":
+		io.WriteString(w, `{"nodes":[{"id":"n1","state":"live"},{"id":"n2","state":"live"},{"id":"n3","state":"suspected"}]}`)
+		return
 	case "/v1/partitions":
-		io.WriteString(w, `{"partitions":[{"id":0,"epoch":4,"primary":"n1"},{"id":1,"epoch":4},{"id":2,"epoch":4},{"id":3,"epoch":4}]}`)
+		io.WriteString(w, `{"partitions":[{"id":0,"epoch":4,"primary":"n1"},{"id":1,"epoch":4},{"id":2,"epoch":4,"primary":"n3"},{"id":3,"epoch":4}]}`)
 		return
 	}
 	operation := r.Header.Get("Holdfast-Operation-Id")

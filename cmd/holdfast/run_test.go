@@ -150,12 +150,12 @@ func TestPutReadsStandardInput(t *testing.T) {
 			w.Header().Set("ETag", `"0000002a-7"`)
 		}))
 		defer server.Close()
-		for _, args := range [][]string{{"put", "k"}, {"put", "k", "-"}, {"put", "k", "given"}, {"put", "k", ""}, {"put", "--", "k", "-5"}} {
+		for _, args := range [][]string{{"put", "k", "-"}, {"put", "k", "given"}, {"put", "k", ""}, {"put", "--", "k", "-5"}} {
 			if code, _, errOut := execute(t, "input\n", append([]string{"put", "--server", server.URL}, args[1:]...)...); code != 0 {
 				t.Errorf("%v: got exit code %d, want 0: %s", args, code, errOut)
 			}
 		}
-		if want := "[input\n input\n given  -5]"; fmt.Sprint(got) != want {
+		if want := "[input\n given  -5]"; fmt.Sprint(got) != want {
 			t.Errorf("got values %q, want %q", got, want)
 		}
 	})

@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/certs/certmetrics"
 )
 
 // securityFlags say how a server protects its connections.
@@ -52,11 +53,12 @@ func (f securityFlags) openCertificates(role certs.Role, id, httpAddr string, lo
 		return nil, nil, usageError(err)
 	}
 	store, err = certs.Open(certs.Config{
-		Dir: string(f.CertsDir), Cluster: f.ClusterName, Role: role, Name: id, Hosts: []string{host}, Logger: log, Registerer: registry,
+		Dir: string(f.CertsDir), Cluster: f.ClusterName, Role: role, Name: id, Hosts: []string{host}, Logger: log,
 	})
 	if err != nil {
 		return nil, nil, usageError(fmt.Errorf("--certs-dir: %w", err))
 	}
+	registry.MustRegister(certmetrics.Collector(store))
 	hangups, done := make(chan os.Signal, 1), make(chan struct{})
 	signal.Notify(hangups, syscall.SIGHUP)
 	go func() {

@@ -36,9 +36,11 @@ type clusterStatus struct {
 	// server that answered.
 	InsecureServers []string `json:"insecure_servers"`
 	Reasons         []string `json:"reasons"` // why the cluster is degraded; empty if it is healthy
+	Remarks         []string `json:"remarks"` // what an operator should know, but is no fault
 
-	primaries map[partition.NodeID]int // number of partitions with their primary on a node
-	replicas  map[partition.NodeID]int // number of replicas in sync on a node
+	noRoom, notReplaced []partition.NodeID       // as in mapjson.Moves
+	primaries           map[partition.NodeID]int // number of partitions with their primary on a node
+	replicas            map[partition.NodeID]int // number of replicas in sync on a node
 }
 
 // Run prints the state of the cluster. The exit code is 6 if it is degraded.
@@ -91,8 +93,8 @@ func (s *clusterStatus) print(w io.Writer) {
 		fmt.Fprintf(w, "Partitions    %d with %s each; %s\n", s.Partitions, plural(c.Settings.ReplicationFactor, "replica", "replicas"), writes)
 	}
 	fmt.Fprintln(w)
-	if s.MovesPaused {
-		fmt.Fprintln(w, "Moves are paused. To end the pause: holdfast resume")
+	for _, r := range s.Remarks {
+		fmt.Fprintln(w, r)
 	}
 	if len(s.Reasons) == 0 {
 		fmt.Fprintln(w, "Healthy: every partition has a primary, and all replicas are in sync.")

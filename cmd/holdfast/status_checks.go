@@ -11,7 +11,7 @@ import (
 
 // check fills Reasons with all faults of the cluster, and what to do about each.
 func (s *clusterStatus) check(partitions []mapjson.Partition) {
-	s.Reasons = []string{}
+	s.Reasons, s.Remarks = []string{}, []string{}
 	s.countReplicas(partitions)
 	s.findInsecureServers()
 	s.checkMap()
@@ -71,7 +71,7 @@ func (s *clusterStatus) checkMap() {
 	b := s.MapBehind
 	if b == nil {
 		if slices.ContainsFunc(s.Cluster.Coordinators, func(c mapjson.Coordinator) bool { return c.HTTPAddr != "" }) {
-			s.addReason("no coordinator answers over HTTP, so it is not known whether the partition map is frozen")
+			s.addReason("no coordinator answers over HTTP, so it is not known whether the partition map is frozen; if only a forwarded port leads to one, name it with --server")
 		}
 		return
 	}
@@ -92,7 +92,15 @@ func (s *clusterStatus) checkMap() {
 
 // checkIncarnations finds starts of nodes that wait for the operator, and nodes of other clusters.
 func (s *clusterStatus) checkIncarnations() {
+	moved := s.movedNodes()
+	if len(moved) > 1 {
+		s.addReason("%d nodes run at new addresses and wait for approval: %s. A copy of a cluster looks the same. If this is the original, and the earlier processes are stopped: holdfast accept-start --all",
+			len(moved), sortedNodes(moved))
+	}
 	for _, start := range s.UnsettledIncarnations {
+		if len(moved) > 1 && !start.Conflicting {
+			continue
+		}
 		why := fmt.Sprintf("it runs at a new address, %s, and no other live node has an in-sync replica of some of its partitions", start.PeerAddr)
 		if start.Conflicting {
 			why = "its data directory and the partition map have different histories"
@@ -106,6 +114,16 @@ func (s *clusterStatus) checkIncarnations() {
 	for _, n := range s.Cluster.ForeignNodes {
 		s.addReason("node %s belongs to another cluster, %s, and is refused: correct its --coordinators or its --data-dir", orDefault(n.Node, "without a name"), n.ClusterID)
 	}
+}
+
+// movedNodes returns the nodes that wait for approval only because their addresses have changed.
+func (s *clusterStatus) movedNodes() (nodes []partition.NodeID) {
+	for _, start := range s.UnsettledIncarnations {
+		if !start.Conflicting {
+			nodes = append(nodes, start.Node)
+		}
+	}
+	return nodes
 }
 
 func (s *clusterStatus) checkCoordinators() {
@@ -126,6 +144,10 @@ func (s *clusterStatus) checkCoordinators() {
 
 func (s *clusterStatus) checkNodes() {
 	for _, n := range s.Nodes {
+		if n.State != "live" && n.Membership == partition.Replaced && s.replicas[n.ID] == 0 {
+			s.Remarks = append(s.Remarks, fmt.Sprintf("Node %s is away, and other nodes have its replicas. If it will not return: holdfast remove %[1]s --lost", n.ID))
+			continue
+		}
 		if n.State != "live" {
 			s.addReason("node %s is %s", n.ID, n.State)
 		}
@@ -145,6 +167,17 @@ func (s *clusterStatus) checkNodes() {
 }
 
 func (s *clusterStatus) checkMoves() {
+	if s.MovesPaused {
+		s.Remarks = append(s.Remarks, "Moves are paused. To end the pause: holdfast resume")
+	}
+	if len(s.notReplaced) > 0 {
+		s.addReason("nodes %v are away together, and are not replaced automatically. If they are lost, and the others have room: holdfast remove, for each", s.notReplaced)
+	}
+	if text := fmt.Sprintf("no further replica fits on %v (--disk-headroom): delete keys, free disk space, or add a node", s.noRoom); len(s.noRoom) > 0 && len(s.UnderReplicated) > 0 {
+		s.addReason("repairs may wait for room: %s", text)
+	} else if len(s.noRoom) > 0 {
+		s.Remarks = append(s.Remarks, "Moves and repairs would wait for room: "+text)
+	}
 	for _, v := range s.StuckMoves[:min(len(s.StuckMoves), maxListed)] {
 		s.addReason("a move is stuck (%v): %s. It is cancelled after 10 minutes. To cancel it now: holdfast moves cancel %v", v.Move, v.StuckReason, v.Partition)
 	}

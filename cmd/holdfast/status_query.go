@@ -50,12 +50,13 @@ func (s *clusterStatus) queryCoordinators(ctx context.Context, f serverFlags) er
 	var moves *mapjson.Moves
 	var refusal error
 	var queries sync.WaitGroup
+	coordinators := f.statusCoordinators(ctx, &s.Cluster)
 	queries.Go(func() {
-		s.MapBehind, refusal = getFromAnyCoordinator[coordinator.MapRecovery](ctx, f, &s.Cluster, "/v1/recover-map")
+		s.MapBehind, refusal = getFromAnyCoordinator[coordinator.MapRecovery](ctx, coordinators, "/v1/recover-map")
 	})
-	queries.Go(func() { starts, _ = getFromAnyCoordinator[unsettledIncarnations](ctx, f, &s.Cluster, "/v1/overrides") })
-	queries.Go(func() { nodes, _ = getFromAnyCoordinator[mapjson.Nodes](ctx, f, &s.Cluster, "/v1/nodes") })
-	queries.Go(func() { moves, _ = getFromAnyCoordinator[mapjson.Moves](ctx, f, &s.Cluster, "/v1/moves") })
+	queries.Go(func() { starts, _ = getFromAnyCoordinator[unsettledIncarnations](ctx, coordinators, "/v1/overrides") })
+	queries.Go(func() { nodes, _ = getFromAnyCoordinator[mapjson.Nodes](ctx, coordinators, "/v1/nodes") })
+	queries.Go(func() { moves, _ = getFromAnyCoordinator[mapjson.Moves](ctx, coordinators, "/v1/moves") })
 	queries.Wait()
 	if refusal != nil {
 		return refusal
@@ -64,7 +65,7 @@ func (s *clusterStatus) queryCoordinators(ctx context.Context, f serverFlags) er
 		s.mergeNodeReports(nodes.Nodes)
 	}
 	if moves != nil {
-		s.MovesPaused = moves.Rebalance.Paused
+		s.MovesPaused, s.noRoom, s.notReplaced = moves.Rebalance.Paused, moves.NoRoom, moves.NotReplaced
 		for _, v := range moves.Moves {
 			if v.StuckReason != "" {
 				s.StuckMoves = append(s.StuckMoves, v)

@@ -27,7 +27,8 @@ func TestStatusReportsPartialFailures(t *testing.T) {
 		"a coordinator that lags":  {healthy, noMoves, "lagging", exitDegraded, "coordinator c2 lags behind the leader"},
 		"a stuck move": {healthy, `"rebalance":{},"moves":[{"partition":1,"from":"n1","to":"n3","step":"copy","stuck_reason":"no progress for 42s"}]`, "follower", exitDegraded,
 			"no progress for 42s. It is cancelled after 10 minutes. To cancel it now: holdfast moves cancel partition-1"},
-		"paused moves": {healthy, `"rebalance":{"paused":true},"moves":[]`, "follower", exitOK, "Moves are paused"},
+		"a replaced node that does not return": {healthy + `},{"id":"n0","state":"suspected"`, noMoves, "follower", exitOK, "holdfast remove n0 --lost"},
+		"paused moves":                         {healthy, `"rebalance":{"paused":true},"moves":[]`, "follower", exitOK, "Moves are paused"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -39,9 +40,13 @@ func TestStatusReportsPartialFailures(t *testing.T) {
 				leader := newFakeNode(t, answers, http.StatusOK)
 				cluster := fmt.Sprintf(clusterJSON, "c1", strings.TrimPrefix(leader, "http://"), c.second)
 				answers["GET /v1/cluster"] = cluster
+				away := ""
+				if strings.Contains(c.nodes, "n0") {
+					away = `{"id":"n0","state":"unreachable","membership":"replaced"},`
+				}
 				node := newFakeNode(t, map[string]string{
 					"GET /v1/cluster": cluster, "GET /v1/partitions": fmt.Sprintf(partitionsJSON, "n2", `"n1","n2","n3"`),
-					"GET /v1/nodes": `{"nodes":[{"id":"n1","state":"live"},{"id":"n2","state":"live"},{"id":"n3","peer_addr":"n3:7071","state":"live"}]}`,
+					"GET /v1/nodes": `{"nodes":[` + away + `{"id":"n1","state":"live"},{"id":"n2","state":"live"},{"id":"n3","peer_addr":"n3:7071","state":"live"}]}`,
 				}, http.StatusOK)
 				code, out, errOut := execute(t, "", "status", "--server", node)
 				if code != c.code || !strings.Contains(out, c.want) {

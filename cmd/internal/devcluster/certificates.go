@@ -8,6 +8,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/transport/certs"
 	"github.com/holdfast-io/holdfast/transport/certs/authority"
+	"github.com/holdfast-io/holdfast/transport/certs/certmetrics"
 )
 
 // clusterName is in all certificates of a development cluster.
@@ -49,10 +50,11 @@ func (c *Cluster) openCertificates(role certs.Role, name string, registry promet
 		return nil, nil
 	}
 	s, err := certs.Open(certs.Config{
-		Dir: certificatesPath(c.cfg.Dir, name), Cluster: clusterName, Role: role, Name: name, Logger: c.cfg.Logger, Registerer: registry,
+		Dir: certificatesPath(c.cfg.Dir, name), Cluster: clusterName, Role: role, Name: name, Logger: c.cfg.Logger,
 	})
 	if err == nil {
 		c.certificates = append(c.certificates, s)
+		registry.MustRegister(certmetrics.Collector(s))
 	}
 	return s, err
 }

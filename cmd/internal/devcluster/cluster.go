@@ -12,7 +12,6 @@ import (
 	"log/slog"
 	"path/filepath"
 	"sync"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -20,14 +19,9 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane"
 	"github.com/holdfast-io/holdfast/dataplane/memlimit"
 	"github.com/holdfast-io/holdfast/dataplane/storage"
-	"github.com/holdfast-io/holdfast/dataplane/supervisor"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
-
-// restartTimeout is how long a node may take to hand over its partitions before the supervisor
-// restarts it.
-const restartTimeout = 10 * time.Second
 
 // Config configures a Cluster. All fields but Secure are required.
 type Config struct {
@@ -101,7 +95,7 @@ func (c coordinatorCloser) Close() error {
 // startNodes starts all nodes at the same time, because each waits for the others.
 func (c *Cluster) startNodes(ctx context.Context, memoryLimit int64) error {
 	all := c.cfg.Layout.Nodes
-	nodes, errs := make([]*supervisor.Supervisor, len(all)), make([]error, len(all))
+	nodes, errs := make([]*dataplane.Node, len(all)), make([]error, len(all))
 	var starting sync.WaitGroup
 	for i, a := range all {
 		config := c.nodeConfig(a, memoryLimit)
@@ -109,7 +103,7 @@ func (c *Cluster) startNodes(ctx context.Context, memoryLimit int64) error {
 			continue
 		}
 		starting.Go(func() {
-			nodes[i], errs[i] = supervisor.Start(ctx, config, supervisor.Shutdown{Timeout: restartTimeout})
+			nodes[i], errs[i] = dataplane.Start(ctx, config)
 			if errs[i] != nil {
 				errs[i] = fmt.Errorf("node %s: %w", a.Name, errs[i])
 			}

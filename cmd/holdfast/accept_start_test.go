@@ -1,0 +1,53 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+
+	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+)
+
+// All nodes have new addresses, and only a forwarded port leads to a coordinator. status names one command, which
+// asks first, and leaves out a node with two histories.
+func TestAcceptAllStartsThroughForwardedPort(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		answers := map[string]string{
+			"/v1/cluster": fmt.Sprintf(clusterJSON, "c1", memhttp.FreeAddr(), "follower"), "/v1/partitions": `{"partitions":[]}`,
+			"/v1/nodes": `{"nodes":[]}`, "/v1/moves": `{"moves":[]}`, "/v1/recover-map": `{"behind":false}`,
+			"/v1/overrides": `{"unsettled_incarnations":[` + waitingStart("n1", 1, "address_changed") + "," + waitingStart("n2", 2, "address_changed") + "," + waitingStart("n3", 3, "conflicting") + `]}`,
+		}
+		var accepted []string
+		server := memhttp.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			w.Header().Set("Holdfast-Coordinator", "c1")
+			w.Header().Set("Holdfast-Operation-Id", r.Header.Get("Holdfast-Operation-Id"))
+			if r.Method != http.MethodPost {
+				io.WriteString(w, answers[r.URL.Path])
+				return
+			}
+			accepted = append(accepted, r.URL.Path)
+			io.WriteString(w, applied.body)
+		}))
+		defer server.Close()
+		_, out, _ := execute(t, "", "status", "--server", server.URL)
+		if strings.Count(out, "holdfast accept-start --all") != 1 || !strings.Contains(out, "holdfast accept-start n3") || strings.Contains(out, "no coordinator answers") {
+			t.Errorf("status: got %s, want one command for n1 and n2, and one for n3", out)
+		}
+		if code, _, errOut := execute(t, "no\n", "accept-start", "--all", "--server", server.URL); code != exitNotApplied || accepted != nil || !strings.Contains(errOut, "must be stopped") {
+			t.Errorf("not confirmed: got exit code %d, accepted %v: %s", code, accepted, errOut)
+		}
+		code, out, errOut := execute(t, "yes\n", "accept-start", "--all", "--server", server.URL)
+		if want := []string{"/v1/nodes/n1/accept-start", "/v1/nodes/n2/accept-start"}; code != exitOK || !slices.Equal(accepted, want) {
+			t.Errorf("got exit code %d, accepted %v, want %v: %s%s", code, accepted, want, out, errOut)
+		}
+	})
+}
+
+func waitingStart(node string, store int, why string) string {
+	return fmt.Sprintf(`{"node":%q,"store_id":"%016x","peer_addr":"10.0.0.9:7071",%q:true}`, node, store, why)
+}
