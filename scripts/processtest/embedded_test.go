@@ -5,6 +5,7 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"runtime/debug"
 	"strings"
 	"syscall"
 	"testing"
@@ -17,6 +18,10 @@ import (
 // embeddedCoordinator returns the configuration of a coordinator in this process, with its disk.
 func embeddedCoordinator(t *testing.T) (coordinator.Config, *powerfs.Faults) {
 	t.Helper()
+	// This process serves the file system, and maps a file of it. A goroutine in a page fault cannot be stopped,
+	// so a collection would wait for it, after it has stopped those that serve the page.
+	percent := debug.SetGCPercent(-1)
+	t.Cleanup(func() { debug.SetGCPercent(percent) })
 	disks := powerfs.MountForTest(t)
 	dir := filepath.Join(disks.Dir(), "c1")
 	must(t, os.Mkdir(dir, 0o700))
