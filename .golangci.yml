@@ -93,11 +93,28 @@ linters:
           list-mode: lax
           files: ["**/transport/*.go", "!$test"]
           deny: *project
-          allow: [github.com/holdfast-io/holdfast/transport/certs$]
+          allow:
+            - github.com/holdfast-io/holdfast/transport/certs$
+            - github.com/holdfast-io/holdfast/transport/resolver$
+        resolver:
+          list-mode: lax
+          files: ["**/transport/resolver/*.go", "!$test"]
+          deny: *project
         certs:
           list-mode: lax
           files: ["**/transport/certs/*.go", "!$test"]
           deny: *project
+          allow: [github.com/holdfast-io/holdfast/transport/resolver$]
+        certmetrics:
+          list-mode: lax
+          files: ["**/transport/certs/certmetrics/*.go", "!$test"]
+          deny: *project
+          allow: [github.com/holdfast-io/holdfast/transport/certs$]
+        lock:
+          list-mode: lax
+          files: ["**/dataplane/client/lock/*.go"]
+          deny: *project
+          allow: [github.com/holdfast-io/holdfast/dataplane/client]
         certs-authority:
           list-mode: lax
           files: ["**/transport/certs/authority/*.go", "!$test"]
@@ -301,6 +318,7 @@ linters:
             - github.com/holdfast-io/holdfast/transport/certs$
             - github.com/holdfast-io/holdfast/partition
             - github.com/holdfast-io/holdfast/transport/access$
+            - github.com/holdfast-io/holdfast/transport$
             - github.com/holdfast-io/holdfast/transport/httpguard$
             - github.com/holdfast-io/holdfast/transport/httpaccess$
             - github.com/holdfast-io/holdfast/transport/httpprofile$
@@ -318,6 +336,7 @@ linters:
           deny: *project
           allow:
             - github.com/holdfast-io/holdfast/transport/certs$
+            - github.com/holdfast-io/holdfast/transport/resolver$
             - github.com/holdfast-io/holdfast/partition
         # go mod tidy adds what these tests import to the go.sum of programs that use the client.
         dataplane-client-tests:
@@ -344,11 +363,6 @@ linters:
         memlimit:
           list-mode: lax
           files: ["**/dataplane/memlimit/*.go", "!$test"]
-          deny: *project
-          allow: [github.com/holdfast-io/holdfast/dataplane$]
-        supervisor:
-          list-mode: lax
-          files: ["**/dataplane/supervisor/*.go", "!$test"]
           deny: *project
           allow: [github.com/holdfast-io/holdfast/dataplane$]
         simulation:
@@ -455,6 +469,7 @@ linters:
             - github.com/holdfast-io/holdfast/transport/httpguard$
             - github.com/holdfast-io/holdfast/transport/httpaccess$
             - github.com/holdfast-io/holdfast/transport/httpprofile$
+            - github.com/holdfast-io/holdfast/transport/resolver$
             - github.com/holdfast-io/holdfast/coordinator
         # The protocol has no I/O: whatever these know of the world, they are told.
         pure:

@@ -176,9 +176,9 @@ paths:
           description: The key has no value now.
           headers:
             Holdfast-Existed:
-              description: Whether the key had a value.
+              description: Whether the key had a value; `unknown` to clients that may not read the key.
               required: true
-              schema: { type: boolean }
+              schema: { type: string, enum: ["true", "false", unknown] }
             Holdfast-Node: { $ref: "#/components/headers/Node" }
             Holdfast-Partition: { $ref: "#/components/headers/Partition" }
             Holdfast-Role: { $ref: "#/components/headers/Role" }
@@ -714,6 +714,16 @@ paths:
         content:
           application/json:
             schema: { $ref: "#/components/schemas/RebalanceChange" }
+      responses: *commandResponses
+
+  /v1/new-lineage:
+    parameters: *commandParameters
+    post:
+      operationId: newLineage
+      x-right: admin
+      summary: Give every partition a new lineage
+      description: For a cluster that was restored from a backup. Earlier ETags match nothing, and earlier cursors get `resync`.
+      tags: [coordinators]
       responses: *commandResponses
 
   /v1/moves/cancel:
@@ -1353,7 +1363,7 @@ components:
         Content-Encoding: { description: As sent with the value., schema: { type: string } }
         Holdfast-Content-Encoding: { description: The same. A response without it was encoded by a proxy., schema: { type: string } }
         Holdfast-Expires-In: { description: Seconds until the value expires; absent if it does not., schema: { type: number } }
-        Cache-Control: { description: A cache must ask with the ETag before each use., schema: { const: no-cache } }
+        Cache-Control: { description: "A cache must ask with the ETag before each use. With `wait`, it must not keep the value.", schema: { enum: [no-cache, no-store] } }
         Holdfast-Node: { $ref: "#/components/headers/Node" }
         Holdfast-Partition: { $ref: "#/components/headers/Partition" }
         Holdfast-Role: { $ref: "#/components/headers/Role" }
@@ -2114,6 +2124,8 @@ components:
         version: { type: integer, format: int64, description: Version of the partition map. }
         rebalance: { $ref: "#/components/schemas/RebalanceSettings" }
         moves: { type: array, items: { $ref: "#/components/schemas/ActiveMove" } }
+        no_room: { $ref: "#/components/schemas/NodeIDs", description: Live nodes on whose disks no further copy fits. }
+        not_replaced: { $ref: "#/components/schemas/NodeIDs", description: Nodes that are away in such numbers that only an operator replaces them. }
     RebalanceChange:
       type: object
       properties:

@@ -64,11 +64,7 @@ var commandMutants = []mutant{
 	{"a node uses a coordinator's directory as an empty one", "coordinator/datadir/datadir.go",
 		"		if exists(dir, other) {", "		if false {", ""},
 	{"recover changes partitions that have a primary", commandDir + "recover_all.go",
-		`if p.Primary != "" {`, "if false {", ""},
+		"if isLive[p.Primary] {", "if false {", ""},
 	{"status does not show what the coordinators know about a node", commandDir + "status_query.go",
 		"	if nodes != nil {", "	if false {", ""},
-	{"a fenced node is restarted", "dataplane/supervisor/supervisor.go",
-		"		if n.Fenced() != nil {", "		if false {", ""},
-	{"a node that asks for a restart does not leave the cluster first", "dataplane/supervisor/supervisor.go",
-		"		s.leave(s.ctx, n)\n", "", ""},
 }

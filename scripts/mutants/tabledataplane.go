@@ -3,8 +3,8 @@ package main
 const dataplaneDir = "dataplane/"
 
 var dataplaneMutants = []mutant{
-	{"a node ends although its damaged copy cannot be replaced", dataplaneDir + "quarantine.go",
-		"		if !n.isReplaceable(r.id) {\n", "		if false {\n", ""},
+	{"the file of a corrupt replica is not kept", dataplaneDir + "findings.go",
+		"		n.workers.Go(func() { n.quarantine(f.Partition) })\n", "", ""},
 	{"the read transaction of a sent snapshot stays open", dataplaneDir + "snapshot/transfer.go",
 		"		_ = t.snapshot.Close() // it was only read\n", "		_ = t.snapshot\n", ""},
 	{"the map's throttle does not reach snapshots", dataplaneDir + "cluster.go",
@@ -43,8 +43,6 @@ var dataplaneMutants = []mutant{
 		"		r.AbortInstall(in.meta)\n", "", ""},
 	{"the receiver is not informed that a snapshot was given up", dataplaneDir + "snapshot/sender.go",
 		"err != nil && t.parts > 0 && link != nil", "false && link != nil", ""},
-	{"a dropped copy still counts as damaged", dataplaneDir + "replicas.go",
-		"	n.published.Remove(id)\n	n.quarantine.forget(id)\n", "	n.published.Remove(id)\n", ""},
 	{"a partition without a primary counts as served", dataplaneDir + "executor/published.go",
 		"	return at.view.MayReadClean(now)\n", "	return true\n", ""},
 	{"slow nodes are not reported", dataplaneDir + "heartbeat.go",

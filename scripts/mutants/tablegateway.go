@@ -40,7 +40,7 @@ var gatewayMutants = []mutant{
 	{"small bodies wait behind large ones", gatewayDir + "budget.go",
 		"largeFull = largeFull || large > 0", "return", ""},
 	{"fast transfers are stopped to free memory", gatewayDir + "transfer.go",
-		"active > minAge && (rate < minRate || age-time.Duration(t.lastProgress.Load()) > maxStall)", "active > minAge", ""},
+		"active > minAge && rate < minRate", "active > minAge", ""},
 	{"the reserved memory of an upload is not recorded", gatewayDir + "body.go",
 		"	b.reserved += more\n", "", ""},
 	{"a web page of another origin can write", gatewayDir + "gateway.go",

@@ -281,13 +281,6 @@ func TestCorruptFileIsQuarantinedAndRebuilt(t *testing.T) {
 		_, err := os.Stat(filepath.Join(n2.Data, "quarantine", filepath.Base(file)))
 		return err
 	})
-	waitUntil(t, 30*time.Second, "the node has started again", func() error {
-		text, err := os.ReadFile(n2.Log)
-		if n := strings.Count(string(text), `msg="node started"`); n < 2 {
-			return fmt.Errorf("it has started %d times, %w", n, err)
-		}
-		return nil
-	})
 	waitForReplicas(t, c)
 	waitUntil(t, 30*time.Second, "every node serves all keys", func() error {
 		for _, n := range c.Nodes {

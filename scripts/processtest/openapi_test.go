@@ -208,6 +208,7 @@ func coordinatorExchanges(leader *cluster.Member, other string) []exchange {
 		{leader, "GET /v1/certificates", "", "", "", 200, nil},
 		{leader, "POST /v1/certificates/accept", "", "", `{"subject":"client/ci"}`, 200, nil},
 		{leader, "POST /v1/moves/cancel", "", "", `{"partitions":[5]}`, 409, nil},
+		{leader, "POST /v1/new-lineage", "", "", "", 200, nil},
 		{leader, "POST /v1/rebalance", "", "", `{"throttle":65536}`, 200, nil},
 		{leader, "POST /v1/rebalance", "", "", `{"throttle":"fast"}`, 400, nil},
 		{leader, "POST " + node + "drain", "n4", "?timeout=10s", "", 200, []string{"Holdfast-Operation-Id", "drain-n4"}},
