@@ -252,7 +252,7 @@ func (a *discoveryRequests) addMissing(answers map[string]protocol.DiscoveryResp
 }
 
 // discoveryAnswer returns what another coordinator needs to know to found or join the group. It
-// names the data directories that vote, or the founding ones until Raft runs.
+// names the data directories that vote, or the founding ones until Raft runs. Until then it has no token.
 func (c *Coordinator) discoveryAnswer(caller protocol.CoordinatorIdentity) protocol.DiscoveryResponse {
 	own := c.currentMember()
 	a := protocol.DiscoveryResponse{
@@ -262,8 +262,8 @@ func (c *Coordinator) discoveryAnswer(caller protocol.CoordinatorIdentity) proto
 	if len(a.Group) == 0 {
 		return a
 	}
-	a.RaftToken = own.groupToken()
 	if voters := c.voters(); len(voters) > 0 {
+		a.RaftToken = own.groupToken()
 		isFounder := own.Token == 0 && slices.Contains(a.Group, caller)
 		a.VoterVacant, a.VoterAssigned = voters[caller.ID] == 0, voters[caller.ID] == caller.Store && !isFounder
 		for i := range a.Group {

@@ -23,7 +23,7 @@ import (
 
 const (
 	memberFile    = "member.json"
-	memberFormat  = 1
+	memberFormat  = 2
 	raftFile      = "raft.db"
 	snapshotsPath = "snapshots"
 )

@@ -34,7 +34,8 @@ func (c *Coordinator) checkClusterOfPeers() {
 	}
 }
 
-// peersWithOtherVoter returns the members that know this coordinator with another data directory.
+// peersWithOtherVoter returns the members that know this coordinator with another data directory. A member
+// whose Raft does not run yet knows only the founding ones, and does not count.
 func (c *Coordinator) peersWithOtherVoter() (ids []string) {
 	own, answers := c.currentMember(), map[string]protocol.DiscoveryResponse{}
 	if len(own.Founders) == 0 {
@@ -42,7 +43,7 @@ func (c *Coordinator) peersWithOtherVoter() (ids []string) {
 	}
 	c.askPeers(protocol.CoordinatorIdentity{ID: own.ID, Store: own.Store}, answers)
 	for _, id := range slices.Sorted(maps.Keys(answers)) {
-		if a := answers[id]; !a.VoterVacant && slices.ContainsFunc(a.Group, func(g protocol.CoordinatorIdentity) bool { return g.ID == own.ID && g.Store != own.Store }) {
+		if a := answers[id]; a.RaftToken != 0 && !a.VoterVacant && slices.ContainsFunc(a.Group, func(g protocol.CoordinatorIdentity) bool { return g.ID == own.ID && g.Store != own.Store }) {
 			ids = append(ids, id)
 		}
 	}

@@ -20,7 +20,7 @@ func (p *plan) relieveFullNodes() []Move {
 		}
 		best := NodeID("")
 		for _, r := range c.Replicas {
-			if n, known := p.index[r.Node]; known && p.accepts[n] && (best == "" || primaryCounts[r.Node] < primaryCounts[best]) {
+			if n, known := p.index[r.Node]; known && p.mayLead[n] && (best == "" || primaryCounts[r.Node] < primaryCounts[best]) {
 				best = r.Node
 			}
 		}

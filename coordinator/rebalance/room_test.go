@@ -61,3 +61,17 @@ func TestLargeLossWaitsForOperator(t *testing.T) {
 		}
 	}
 }
+
+// Disks fill evenly. When the first one is full, the others have no room for copies, but for primary roles.
+func TestNodeWithoutRoomTakesPrimaries(t *testing.T) {
+	t.Parallel()
+	w := newTestCluster(t, 3, threeReplicas(8))
+	for id, h := range w.health {
+		h.FreeBytes, h.HeadroomBytes, h.DiskFull = 100, 500, id == nodeID(1)
+		w.health[id] = h
+	}
+	w.run(time.Minute)
+	if got := w.m.Map().PrimaryCounts()[nodeID(1)]; got != 0 {
+		t.Errorf("the full node has %d primaries, want none", got)
+	}
+}

@@ -10,7 +10,7 @@ import (
 )
 
 // If the primary has no room for a write, the client gets the error at once. But if an earlier
-// attempt may be in a log, the outcome is unknown.
+// attempt may be in a log, only the replica can say so.
 func TestPrimaryBackpressure(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -39,7 +39,10 @@ func TestPrimaryBackpressure(t *testing.T) {
 					done(replica.Answer{}, routing.MaybeSent)
 					return
 				}
-				done(replica.Answer{Outcome: c.outcome, Partition: op.Partition, Epoch: op.Epoch}, routing.Replied)
+				if op.Attempt < 2 {
+					t.Errorf("got attempt %d after one without an answer, want its number", op.Attempt)
+				}
+				done(replica.Answer{Outcome: c.outcome, Partition: op.Partition}, routing.Replied) // not from the replica
 			}
 			f.mu.Unlock()
 			n.do("PUT", "/v1/kv/a?timeout=50ms", "v").want(t, 504, "outcome-unknown")

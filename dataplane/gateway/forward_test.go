@@ -51,7 +51,7 @@ func TestForwardingOutcomes(t *testing.T) {
 		{"unknown at the primary", "DELETE", []attemptResult{answeredWith(replica.Unknown)}, 504, "outcome-unknown"},
 		{"never sent", "PUT", []attemptResult{neverSent}, 503, "unavailable"},
 		{"timed out at the primary", "DELETE", []attemptResult{answeredWith(replica.TimedOut)}, 503, "unavailable"},
-		{"maybe sent, then 412 in the same epoch", "PUT", []attemptResult{maybeSent, answeredWith(replica.PreconditionFailed)}, 504, "outcome-unknown"},
+		{"maybe sent, then 412 in the same epoch", "PUT", []attemptResult{maybeSent, answeredWith(replica.PreconditionFailed)}, 412, "precondition-failed"},
 		{"read, maybe sent", "GET", []attemptResult{maybeSent}, 503, "unavailable"},
 		{"read after an expired lease", "GET", []attemptResult{answeredWith(replica.LeaseExpired), answeredWith(replica.Found)}, 200, ""},
 		{"read with a failed disk", "GET", []attemptResult{answeredWith(replica.StorageFailed)}, 503, "unavailable"},

@@ -72,12 +72,12 @@ func (req *kvRequest) serveTransaction(t *transaction.Transaction) {
 	if req.idempotencyKey != "" {
 		f.op.Idempotency = newIdempotency(req.role, req.idempotencyKey, &f.op)
 	}
-	if !t.IsReadOnly() {
-		f.op.Request, f.op.LowestOpen = req.gateway.backend.OpenRequest()
-		defer req.gateway.backend.CloseRequest(f.op.Request)
-	}
 	req.trace.endPhase(phaseBody)
 	for {
+		if !t.IsReadOnly() { // a new ID each time: the primary may refuse first attempts of the last one (Q4)
+			f.op.Request, f.op.LowestOpen = req.gateway.backend.OpenRequest()
+			defer req.gateway.backend.CloseRequest(f.op.Request) //nolint:gocritic // few rounds
+		}
 		d := req.forward(f)
 		if d.Verdict != routing.Answered || d.Answer.OmittedSize == 0 {
 			req.respondVerdict(&d)

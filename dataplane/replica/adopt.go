@@ -97,8 +97,10 @@ func (r *replica) openState() {
 func (r *replica) adoptLineage() {
 	switch {
 	case r.lineage == r.conf.Lineage:
-	case r.conf.InSync(r.self()), r.isEligible():
+	case r.conf.InSync(r.self()) && len(r.conf.Replicas)+len(r.conf.Eligible) == 1: // nothing else is left
 		r.lineage, r.invalid, r.corruptReason = r.conf.Lineage, false, ""
+	case r.conf.InSync(r.self()), r.isEligible():
+		r.lineage = r.conf.Lineage
 	default:
 		r.invalid = true
 	}

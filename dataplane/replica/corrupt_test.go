@@ -217,7 +217,7 @@ func TestDamagedCopyIsReplaced(t *testing.T) {
 		if conf := c.m.Partitions[0]; conf.InSync(id) || len(conf.Replicas) != 2 || !c.status(conf.Primary).Serving {
 			t.Fatalf("%s is damaged: got %+v, want the two others to serve", id, conf)
 		}
-		if len(c.snapshotRequests) == 0 || !c.nodes[id].g.WantsSnapshot(SnapshotMeta{Lineage: 7}) {
+		if len(c.snapshotRequests) == 0 || !c.nodes[id].g.WantsSnapshot(SnapshotMeta{Lineage: 7, Epoch: c.m.Partitions[0].Epoch}) {
 			t.Errorf("%s is damaged: got snapshot requests %+v, want one that it accepts", id, c.snapshotRequests)
 		}
 	}
@@ -257,5 +257,21 @@ func TestCopyThatDiffersServesNothingAfterRestart(t *testing.T) {
 	}
 	if c.m.Partitions[0].InSync("n3") {
 		t.Error("n3 is in sync after 5 s")
+	}
+}
+
+// A learner is damaged while the primary adds it. A late snapshot must not replace what it has acknowledged.
+func TestLateSnapshotReplacesNoEntryOfDamagedLearner(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 4)
+	c.waitUntilServing("n1")
+	c.put("a")
+	c.acceptChanges = false
+	c.addLearner("n4")
+	c.advance(500 * time.Millisecond)
+	g := c.nodes["n4"].g
+	g.MarkDamaged(c.now, 0, "a bad sector")
+	if g.WantsSnapshot(SnapshotMeta{Lineage: 7, Epoch: c.m.Partitions[0].Epoch, Applied: entry.Position{Sequence: 1, Epoch: 1}}) {
+		t.Error("n4 wants a snapshot without the entry that it has acknowledged")
 	}
 }

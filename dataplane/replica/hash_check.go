@@ -25,9 +25,12 @@ type hashCheck struct {
 // checkHashes starts a check, or ends the one under way.
 func (r *replica) checkHashes() {
 	c, interval, now := &r.hashCheck, r.g.cfg.Timings.HashCheckInterval, r.g.now
+	// The first check is at once: only the last primary knew which copy differs. After it, the partitions of a
+	// node take turns.
+	if c.nextAt == 0 {
+		interval = interval / 64 * time.Duration(1+r.id%64)
+	}
 	switch {
-	case c.nextAt == 0: // the partitions of a node start at different times
-		c.nextAt = now.Add(interval / 64 * time.Duration(1+r.id%64))
 	case c.sequence != 0:
 		if now.Sub(c.startedAt) >= hashCheckTimeout || r.hasAllHashes() {
 			r.compareHashes()

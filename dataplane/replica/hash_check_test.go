@@ -2,6 +2,7 @@ package replica
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 	"time"
 
@@ -55,7 +56,7 @@ func TestHashesOfReplicasAreCompared(t *testing.T) {
 				t.Fatalf("got %+v from the primary, want kind %d, corrupt node %q", first, test.want, test.corrupt)
 			}
 			for id, n := range c.nodes {
-				marked := len(n.findings) > 0 && n.findings[len(n.findings)-1].Kind == CorruptReplica
+				marked := slices.ContainsFunc(n.findings, func(f Finding) bool { return f.Kind == CorruptReplica })
 				if marked != (id == test.corrupt) {
 					t.Errorf("%s: got findings %+v, want corrupt node %q", id, n.findings, test.corrupt)
 				}

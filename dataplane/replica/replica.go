@@ -90,6 +90,7 @@ type follower struct {
 	ackDueSince     Time
 	ackedSinceProbe bool           // it has sent an acknowledgement since the last Probe or Reject
 	hashRequest     entry.Position // the primary wants the hash of the state there; zero: no request
+	toldInvalid     bool           // it has told this epoch's primary that its copy is invalid
 	tellCorruptAt   Time           // when a corrupt secondary tells its primary next (C9)
 	grantUntil      Time           // the end of the read grant of this epoch's primary (L6); zero: none
 }

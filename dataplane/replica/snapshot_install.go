@@ -29,7 +29,11 @@ func (g *Group) WantsSnapshot(meta SnapshotMeta) bool {
 	if r.isEligible() && !r.invalid {
 		return false
 	}
-	return r.invalid || meta.Applied.Sequence > max(r.applied, r.accepted)
+	if !r.invalid {
+		return meta.Applied.Sequence > max(r.applied, r.accepted)
+	}
+	// A primary that has not heard of the corruption may still rely on what the copy has accepted.
+	return r.lineage != meta.Lineage || meta.Applied.Sequence >= r.accepted || r.toldInvalid && meta.Epoch == r.conf.Epoch
 }
 
 // StartSnapshotInstall reports whether the driver may replace the copy on disk with a snapshot. If

@@ -70,7 +70,7 @@ func (r *replica) onProbe(from Peer) {
 	if !r.isFollowing(from) {
 		return
 	}
-	r.ackedSinceProbe = false
+	r.ackedSinceProbe, r.toldInvalid = false, r.invalid
 	r.send(from.Node, Message{
 		Kind: ProbeReply, Last: r.log.last(), First: r.log.base.Sequence + 1,
 		Committed: r.committed, Mismatch: r.invalid,
@@ -104,6 +104,7 @@ func (r *replica) onAppend(from Peer, m *Message) {
 		return
 	}
 	if r.invalid {
+		r.toldInvalid = true
 		r.send(from.Node, Message{Kind: Reject, Mismatch: true})
 		return
 	}

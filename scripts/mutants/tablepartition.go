@@ -14,7 +14,7 @@ var partitionMutants = []mutant{
 	{"a partition that waits for an operator is moved", partitionDir + "plan.go",
 		"moves || len(c.Replicas) == 0 || c.Primary == \"\"", "moves || len(c.Replicas) == 0", ""},
 	{"a full node gets replicas", partitionDir + "plan.go",
-		"accepts := !full && (", "accepts := (", ""},
+		"mayLead := !full && (", "mayLead := (", ""},
 	{"a learner on a full node counts as a replica", partitionDir + "plan.go",
 		" && !(p.full[n] && c.IsLearner(r.Node))", "", ""},
 	{"an avoided node gets more than the missing replicas", partitionDir + "plan_missing.go",
