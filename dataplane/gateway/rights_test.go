@@ -368,6 +368,7 @@ func TestLargeValueEndsWithRight(t *testing.T) {
 			t.Fatal(err)
 		}
 		n.change(access.SetRole{Role: access.Role{Name: "read"}})
+		synctest.Wait() // in memory, the whole value may pass before another goroutine runs
 		if got, _ := io.Copy(io.Discard, c); got > size/2 {
 			t.Errorf("got %d bytes more, want that the value ends soon", got)
 		}
@@ -399,6 +400,7 @@ func TestLargeResultsEndWithRight(t *testing.T) {
 				t.Fatal(err)
 			}
 			n.change(access.SetRole{Role: access.Role{Name: "read"}})
+			synctest.Wait()
 			_ = c.SetReadDeadline(time.Now().Add(10 * time.Second))
 			if got, err := io.Copy(io.Discard, c); got > size || err != nil {
 				t.Errorf("%s: got %d bytes more, %v, want that the values end soon", path, got, err)
