@@ -356,11 +356,12 @@ func nodeHandshake(t *testing.T, c *processes.Cluster, from, to partition.NodeID
 	for _, n := range nodes.Nodes {
 		byID[n.ID] = n
 	}
-	b := codec.AppendString([]byte{3, wire.Version, replica.Shards, 1}, about.ID)
+	b := codec.AppendString([]byte{4, wire.Version, replica.Shards, 1}, about.ID)
 	b = codec.AppendString(b, from)
 	for _, v := range []uint64{uint64(byID[from].Store), byID[from].IncarnationNumber, uint64(byID[from].IncarnationID)} {
 		b = binary.LittleEndian.AppendUint64(b, v)
 	}
+	b = codec.AppendString(b, "") // only a newer incarnation needs its address
 	b = codec.AppendString(b, to)
 	return binary.LittleEndian.AppendUint64(b, uint64(byID[to].Store))
 }
