@@ -10,7 +10,7 @@ import (
 
 // drawProfile draws the schedule's profile and settings. Another order of the draws would give
 // every seed another schedule.
-func (w *world) drawProfile() {
+func (w *world) drawProfile(mayBeEphemeral bool) {
 	p := &w.profile
 	p.nodes = 3 + w.pick(5)
 	p.keys = 2 + w.pick(5)
@@ -24,7 +24,7 @@ func (w *world) drawProfile() {
 	if p.restoredCoordinators = w.chance(0.2) && !p.unsafeRecovery; p.restoredCoordinators {
 		p.faultWeights[kindCoordinatorsRestored] = max(1, p.faultWeights[kindCoordinatorsRestored])
 	}
-	if p.ephemeral = w.chance(0.15); p.ephemeral {
+	if p.ephemeral = w.chance(0.15) && mayBeEphemeral; p.ephemeral {
 		w.drawEphemeral()
 	}
 	p.dropImpossibleFaults()

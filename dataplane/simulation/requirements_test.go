@@ -42,7 +42,7 @@ func TestEveryFaultKindCanBeInjected(t *testing.T) {
 			}
 			w.profile.faultWeights = [faultKinds]float64{}
 			w.profile.faultWeights[kind] = 1
-			w.profile.rebalancing, w.profile.clockSkew = true, true
+			w.profile.rebalancing, w.profile.clockSkew, w.profile.newLineages = true, true, true
 			w.profile.unsafeRecovery, w.profile.restoredCoordinators = kind == kindAllInSyncLost, kind == kindCoordinatorsRestored
 			w.startFaults = func() { w.injectFault(0) }
 		})

@@ -90,7 +90,7 @@ func newWorld(o Options, adjust func(w *world)) *world {
 	w.callsByRequest, w.commands = map[entry.RequestID]*call{}, map[string]*adminCommand{}
 	w.removals, w.droppedCorrupt = map[removal]int{}, map[partition.ID]bool{}
 	w.trace.text = o.Trace
-	w.drawProfile()
+	w.drawProfile(adjust == nil) // tests expect nodes with disks, whatever the seed
 	w.startFaults, w.recoveryPeriod = w.scheduleFaults, recoveryTime
 	if w.profile.faultWeights[kindHashCorruption]+w.profile.faultWeights[kindDamagedFile] > 0 {
 		w.recoveryPeriod += replacementTime
