@@ -56,7 +56,16 @@ case "$kind" in
     ;;
   race)
     list=$(packages '.*' "$sequential|$planting|scripts/(documents|processtest)")
-    CGO_ENABLED=1 go_test -race -p 3 -timeout 15m "$@" $list
+    # The detector itself can crash when two goroutines run timers of one synctest bubble (golang/go#78156).
+    # Only then, and only without another failure, the package runs again: those that passed are cached.
+    out=$(mktemp)
+    trap 'rm -f "$out"' EXIT
+    race() { CGO_ENABLED=1 go_test -race -p 3 -timeout 15m "$@" $list; }
+    if ! race "$@" | tee "$out"; then
+      grep -q '^ThreadSanitizer: CHECK failed' "$out" || exit 1
+      ! grep -qE '^ *--- FAIL|DATA RACE|^panic:' "$out" || exit 1
+      race "$@"
+    fi
     ;;
   planted)
     list=$(packages "$planting" '')

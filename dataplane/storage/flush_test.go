@@ -328,7 +328,7 @@ func TestManyIdempotencyResults(t *testing.T) {
 	o := smallOptions(t.TempDir())
 	o.ScrubRate = -1
 	f := open(t, o)
-	p, n := f.CreatePartition(1, lineage), fullOrShort[uint64](maxForgottenPerFlush+1000, 10_000)
+	p, n := f.CreatePartition(1, lineage), fullOrShort[uint64](maxForgottenPerFlush+1000, 500)
 	for round := range uint64(2) {
 		for s := round*n + 1; s <= (round+1)*n; s++ {
 			e := put(s, "key", "value")
@@ -348,6 +348,9 @@ func TestManyIdempotencyResults(t *testing.T) {
 	})
 	if err != nil {
 		t.Fatal(err)
+	}
+	if testing.Short() {
+		return // too few results for several chunks
 	}
 	s, err := f.Snapshot(1)
 	if err != nil {
