@@ -194,10 +194,12 @@ func TestLateBeaconGrantsNothing(t *testing.T) { // L6
 	c.hold = func(_ partition.NodeID, e Envelope) bool {
 		return e.To == "n2" && e.Message.Kind == BeaconMessage && !late
 	}
-	c.advance(300 * time.Millisecond)
+	for len(c.held) == 0 {
+		c.advance(25 * time.Millisecond)
+	}
 	late = true
-	c.nodes["n1"].g.shuttingDown = true // its next beacons recall the grants
-	c.advance(300 * time.Millisecond)
+	c.nodes["n1"].g.BeginShutdown(c.now) // its next beacons recall the grants, long before the late one ends
+	c.advance(25 * time.Millisecond)
 	for _, d := range c.held {
 		c.deliver(d)
 	}
