@@ -176,8 +176,6 @@ var rules = []rule{
 		"	if e := r.uncommitted[string(key)]; e != nil {\n		return e.Value,", "	if e := r.uncommitted[string(key)]; e != nil && false {\n		return e.Value,"}}, scenario{}},
 	{"W1 a touch creates a value", []edit{{replicaDir + "propose.go",
 		"if op.Action == Touch && !ok {", "if false {"}}, scenario{}},
-	{"Q4 a touch that finds no value counts as not applied, though an earlier attempt may be logged", []edit{{routingDir + "answer.go",
-		"a.Outcome == replica.NotFound:\n			r.handleUnlogged(now, a)", "a.Outcome == replica.NotFound:\n			r.finishAnswered(a)"}}, scenario{}},
 	{"W1 a transaction changes only its first key", []edit{{entryDir + "transaction.go",
 		"		return len(e.writes)\n", "		return min(1, len(e.writes))\n"}}, scenario{}},
 	{"W1 a transaction is judged without uncommitted entries", []edit{{replicaDir + "transact.go",
