@@ -2,9 +2,9 @@ package replica
 
 import "github.com/holdfast-io/holdfast/dataplane/entry"
 
-// maxAttempts is how many requests in doubt a primary remembers. With more it proposes a higher epoch,
+// maxRequestsInDoubt is how many requests in doubt a primary remembers. With more it proposes a higher epoch,
 // which ends all their attempts.
-const maxAttempts = 10_000
+const maxRequestsInDoubt = 10_000
 
 // isEndedAttempt records the operation's attempt, and reports whether a later attempt of its request has
 // arrived in this epoch. Then it must not be logged: the later one may have been answered with "not

@@ -57,8 +57,8 @@ func (r *replica) maybeProposeChange() {
 		return
 	}
 	switch {
-	case r.role != Serving, r.avoidCorrupt():
-	case len(r.attempts) >= maxAttempts:
+	case r.avoidCorrupt(), r.role != Serving:
+	case len(r.attempts) >= maxRequestsInDoubt:
 		r.proposeChange(r.conf.Replicas, r.self(), "many writes are in doubt", false)
 	case r.move.successor != "":
 		r.handOver(r.move.successor, fmt.Sprintf("move: hand over to %s", r.move.successor))

@@ -237,6 +237,22 @@ func TestDamagedCopiesStayWithoutEnoughOthers(t *testing.T) {
 	c.want("put", Done)
 }
 
+// The partition needs a third replica to commit anything, and only an intact primary can seed it.
+func TestDamagedPrimaryHandsOverBelowMinInSync(t *testing.T) {
+	t.Parallel()
+	c := clusterWithGrants(t, 3)
+	for _, n := range c.nodes {
+		n.g.cfg.MinInSync = 3
+	}
+	c.kill("n1")
+	c.setPrimary("n2", "n2", "n3")
+	c.nodes["n2"].g.MarkDamaged(c.now, 0, "a bad sector")
+	c.advance(10 * time.Second)
+	if conf := c.m.Partitions[0]; conf.Primary != "n3" || len(conf.Replicas) != 2 {
+		t.Errorf("got %+v, want two replicas and primary n3", conf)
+	}
+}
+
 // The coordinators are away when a hash differs, and the replica forgets that with a restart.
 func TestCopyThatDiffersServesNothingAfterRestart(t *testing.T) {
 	t.Parallel()

@@ -20,11 +20,11 @@ func (r *replica) promotableLearners() []*progress {
 
 // isPromotable reports whether a learner may be added as soon as no read grant prevents it.
 func (r *replica) isPromotable(pr *progress) bool {
-	return r.isCaughtUp(pr) && r.isWelcome(pr)
+	return r.isCaughtUp(pr) && r.mayBeAdded(pr)
 }
 
-// isWelcome reports whether a learner may be added once it has caught up.
-func (r *replica) isWelcome(pr *progress) bool {
+// mayBeAdded reports whether a learner may be added once it has caught up.
+func (r *replica) mayBeAdded(pr *progress) bool {
 	return !pr.inSync && r.g.now < pr.lease.until && r.mayReturn(pr.node) && r.mayReadmit(pr.node) && r.isSteady(pr)
 }
 
@@ -49,7 +49,7 @@ func (r *replica) awaitLearners() {
 	mayAdd := r.role == Serving && r.change == nil && now >= r.nextChangeAt
 	for _, pr := range r.progress {
 		switch f := &pr.finish; {
-		case !mayAdd, pr.state != stateReplicate, !pr.knowsEpoch, !r.isWelcome(pr), r.g.beacons.lastReplies[pr.node].shuttingDown,
+		case !mayAdd, pr.state != stateReplicate, !pr.knowsEpoch, !r.mayBeAdded(pr), r.g.beacons.lastReplies[pr.node].shuttingDown,
 			f.until != 0 && now >= f.until:
 			waited := f.until != 0
 			if *f = (finish{}); waited {

@@ -317,7 +317,7 @@ func TestLaterAttemptEndsEarlierOnes(t *testing.T) {
 	c.do("n1", first)
 	c.want("first", TimedOut)
 
-	for i := range uint64(maxAttempts) {
+	for i := range uint64(maxRequestsInDoubt) {
 		second.Tag, second.Request.Counter, second.Action = fmt.Sprint(i), 2+i, Touch
 		c.nodes["n1"].g.Propose(c.now, second)
 	}

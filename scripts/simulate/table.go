@@ -249,6 +249,8 @@ var rules = []rule{
 	{"C9 a corrupt secondary stays in sync", []edit{{replicaDir + "tick.go", "		r.tellCorrupt()\n", ""}}, scenario{}},
 	{"C9 a corrupt primary does not hand over", []edit{{replicaDir + "corrupt.go",
 		"; at >= 0 {", "; at >= 0 && false {"}}, scenario{}},
+	{"C9 a corrupt primary hands over only while it serves", []edit{{replicaDir + "change.go",
+		"r.avoidCorrupt(), r.role != Serving", "r.role != Serving, r.avoidCorrupt()"}}, scenario{"dataplane/replica", "TestDamagedPrimaryHandsOverBelowMinInSync"}},
 	{"C9 a corrupt copy is removed below min-in-sync", []edit{{replicaDir + "corrupt.go",
 		"intact < r.g.cfg.MinInSync ||", "intact < 1 ||"}}, scenario{"dataplane/replica", "TestDamagedCopiesStayWithoutEnoughOthers"}},
 	{"C9 a restart makes a copy that differs intact", []edit{{replicaDir + "progress.go",
