@@ -58,7 +58,7 @@ func (w *world) damageFile(n *node) {
 // node, the replica learns of the damage a moment later.
 func (s *replicaState) readFile(key []byte) error {
 	p := s.owner
-	if !p.n.disk.copies[s.id].unreadable || len(key) > 0 && key[len(key)-1]%2 == 0 {
+	if !p.n.disk.copies[s.id].unreadable || isInIntactPart(key) {
 		return nil
 	}
 	p.later(0, func() {
@@ -67,6 +67,23 @@ func (s *replicaState) readFile(key []byte) error {
 		}
 	})
 	return errDamagedFile
+}
+
+func isInIntactPart(key []byte) bool { return len(key) > 0 && key[len(key)-1]%2 == 0 }
+
+// hasOnlyDamagedReplicas reports whether all in-sync replicas have damaged files. None can make a snapshot,
+// so the partition gets no further replica.
+func (w *world) hasOnlyDamagedReplicas(id partition.ID) bool {
+	inSync := w.raft.machine.Map().Partitions[id].Replicas
+	return len(inSync) > 0 && !slices.ContainsFunc(inSync, func(r partition.Replica) bool { return !w.machineOf(r.Node).disk.copies[id].unreadable })
+}
+
+// isStoppedByDamage reports whether a call needs a key that no replica can read, or a replica that the
+// partition cannot get. Below min-in-sync, reads may wait too (rule T3).
+func (w *world) isStoppedByDamage(c *call) bool {
+	id := c.key.partition
+	lacksReplica := len(w.raft.machine.Map().Partitions[id].Replicas) < w.settings.MinInSync
+	return w.hasOnlyDamagedReplicas(id) && (lacksReplica || !isInIntactPart(c.key.name))
 }
 
 // scrub reads all files, again and again.
@@ -133,5 +150,7 @@ func (w *world) hasCorruptCopy(id partition.ID) bool {
 // hadCorruptHash reports whether some copy of the partition has, or had, a wrong hash. A
 // primary that was paused may report the difference after the copy is gone.
 func (w *world) hadCorruptHash(id partition.ID) bool {
-	return w.hasCorruptCopy(id) || w.droppedCorrupt[id] || slices.ContainsFunc(w.lostDisks, func(d *disk) bool { return d.copies[id].hashCorruption != 0 })
+	has := func(d *disk) bool { return d != nil && d.copies[id].hashCorruption != 0 }
+	return w.droppedCorrupt[id] || slices.ContainsFunc(w.lostDisks, has) ||
+		slices.ContainsFunc(w.nodes, func(n *node) bool { return has(n.disk) || has(n.originalDisk) })
 }

@@ -98,7 +98,7 @@ func (w *world) checkExpiredRemoved() {
 	for i := range w.keys {
 		name, t := w.keys[i].name, w.truth[w.keys[i].partition]
 		k := t.key(name)
-		if n := len(k.versions); n > 0 && !w.dataLossExpected(t.id) && w.isOverdue(t, &k.versions[n-1], w.now) {
+		if n := len(k.versions); n > 0 && !w.dataLossExpected(t.id) && !w.hasOnlyDamagedReplicas(t.id) && w.isOverdue(t, &k.versions[n-1], w.now) {
 			w.fail("%s: the value of %q has not expired, though its TTL has passed", t.id, name)
 		}
 	}

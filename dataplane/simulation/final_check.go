@@ -26,7 +26,7 @@ func (w *world) checkFinalState() {
 		return
 	}
 	for _, c := range w.calls {
-		if c.probe && !w.dataLossExpected(c.key.partition) && (c.outcome == callUnknown || c.outcome == callNotApplied) {
+		if c.probe && !w.dataLossExpected(c.key.partition) && !w.isStoppedByDamage(c) && (c.outcome == callUnknown || c.outcome == callNotApplied) {
 			w.fail("NOT SERVING: %s through %s, %v after the last fault, ended with %q, want an answer; %s", c, c.node.id, w.recoveryPeriod, callOutcomeNames[c.outcome], w.describePartition(c.key.partition))
 			return
 		}
@@ -54,12 +54,9 @@ func (w *world) isRestoredBeforeData() bool {
 // With a min-in-sync of 1, the only in-sync replica's disk may be wiped before the
 // coordinators notice. A recovered map leaves a partition to unsafe-recover if its last
 // in-sync replica had not adopted the epoch that added it: its report looks like that of a
-// new copy. The only in-sync replica may have a damaged file.
+// new copy.
 func (w *world) dataLossExpected(id partition.ID) bool {
 	c := &w.raft.machine.Map().Partitions[id]
-	if len(c.Replicas) > 0 && !slices.ContainsFunc(c.Replicas, func(r partition.Replica) bool { return !w.machineOf(r.Node).disk.copies[id].unreadable }) {
-		return true // no snapshot can be made
-	}
 	if len(c.Replicas) > 0 || len(c.Eligible) > 0 {
 		return false
 	}
@@ -108,7 +105,7 @@ func (w *world) checkFullyReplicated() {
 	want := min(w.settings.ReplicationFactor, active)
 	for i := range m.Partitions {
 		c := &m.Partitions[i]
-		if len(c.Replicas) < want && !w.dataLossExpected(c.ID) && !w.isReadmissionDelayed(c) && !w.hasDelayedLearner(c) && w.now > w.corruptAt[c.ID].add(recoveryTime) {
+		if len(c.Replicas) < want && !w.dataLossExpected(c.ID) && !w.hasOnlyDamagedReplicas(c.ID) && !w.isReadmissionDelayed(c) && !w.hasDelayedLearner(c) && w.now > w.corruptAt[c.ID].add(recoveryTime) {
 			w.fail("NOT FULLY REPLICATED: %v after the last fault, %d replicas are in sync, want %d: %s", w.recoveryPeriod, len(c.Replicas), want, w.describePartition(c.ID))
 			return
 		}

@@ -74,8 +74,8 @@ type operatorProfile struct {
 	restoredCoordinators bool
 	// unsafeRecovery: all in-sync copies of a partition may be lost, and the operator then
 	// recovers another copy.
-	newLineages    bool // the operator gives new lineages, so clients use no ETags
 	unsafeRecovery bool
+	newLineages    bool // the operator gives new lineages, so clients use no ETags
 }
 
 type faultProfile struct {

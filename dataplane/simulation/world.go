@@ -72,7 +72,7 @@ type recovery struct {
 type checkState struct {
 	truth          []*groundTruth        // by partition
 	lostDisks      []*disk               // as they were when they were lost
-	droppedCorrupt map[partition.ID]bool // a corrupt copy was deleted or replaced
+	droppedCorrupt map[partition.ID]bool // a copy with a wrong hash was deleted or replaced
 	corruptAt      []instant             // when a copy was last found corrupt, by partition
 	configuredAt   []instant             // when the epoch changed last, by partition
 	removals       map[removal]int       // how often each replica was removed from an in-sync set
