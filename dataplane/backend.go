@@ -76,11 +76,6 @@ func (b backend) Send(to partition.NodeID, op replica.Operation, done func(repli
 	switch {
 	case !b.ready.Load() || int(op.Partition) >= len(b.published) || b.Fenced() != nil:
 		done(replica.Answer{}, routing.NeverSent)
-	case to == b.cfg.NodeID && b.published.IsCold(&op):
-		b.workers.Go(func() {
-			b.published.Warm(&op)
-			b.executors.Of(op.Partition).Submit(op, done)
-		})
 	case to == b.cfg.NodeID:
 		b.executors.Of(op.Partition).Submit(op, done)
 	default:

@@ -20,26 +20,24 @@ func (n peerNode) Deliver(executor int, c peer.Class, messages []peer.Message, b
 }
 
 // Operation implements peer.Node. The connection's next frames do not wait for a read from the disk.
+// The connection limits its unanswered requests, and so the goroutines.
 func (n peerNode) Operation(op replica.Operation, reply func(body []byte)) {
-	if !n.published.IsCold(&op) {
-		n.serveForwarded(op, reply)
-		return
+	switch {
+	case op.Action != replica.Get:
+		n.executors.Of(op.Partition).SubmitForwarded(op, reply)
+	case n.published.IsCold(&op):
+		cold := op // so that op stays on the stack
+		n.workers.Go(func() { n.readForwarded(cold, reply) })
+	default:
+		n.readForwarded(op, reply)
 	}
-	n.workers.Go(func() {
-		if op.Action != replica.Get { // serveForwarded reads that
-			n.published.Warm(&op)
-		}
-		n.serveForwarded(op, reply)
-	})
 }
 
-// serveForwarded answers a read without the executor if possible, as for the clients of this node.
-func (n peerNode) serveForwarded(op replica.Operation, reply func(body []byte)) {
-	if op.Action == replica.Get {
-		if a, read := n.published.Read(&op, n.cfg.Clock); read == metrics.ReadLocal && n.Fenced() == nil {
-			peer.Reply(reply, &a)
-			return
-		}
+// readForwarded answers a read without the executor if possible, as for the clients of this node.
+func (n peerNode) readForwarded(op replica.Operation, reply func(body []byte)) {
+	if a, read := n.published.Read(&op, n.cfg.Clock); read == metrics.ReadLocal && n.Fenced() == nil {
+		peer.Reply(reply, &a)
+		return
 	}
 	n.executors.Of(op.Partition).SubmitForwarded(op, reply)
 }

@@ -71,7 +71,7 @@ func (n *Node) createExecutors(s partition.Settings, earlierPromise time.Duratio
 
 func (n *Node) executorConfig() executor.Config {
 	return executor.Config{
-		InboxBytes: n.cfg.InboxBytes, Now: n.cfg.Clock, Metrics: n.metrics, Links: n.links,
+		InboxBytes: n.cfg.InboxBytes, Now: n.cfg.Clock, Metrics: n.metrics, Links: n.links, Published: n.published, Go: n.workers.Go,
 		Write: n.storage.Append, Propose: n.cluster.client().ProposeNotify, SendSnapshot: n.snapshots.sender.Send, OnFinding: n.onFinding,
 		Install:      n.published.Install,
 		Fenced:       func() bool { return n.Fenced() != nil },

@@ -30,7 +30,10 @@ type Config struct {
 	Now        func() replica.Time
 	Metrics    *metrics.Node
 	Links      *peer.Links
+	Published  Published
 
+	// Go runs a function that may wait for the disk. Unlike the others, it is called on any goroutine.
+	Go func(func())
 	// Write appends records to the log, in their order. It calls done when they are synced.
 	Write func(records []entry.Record, done func())
 	// Propose sends a change to the coordinators. It calls dropped if the change was never sent, and

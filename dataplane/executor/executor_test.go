@@ -215,3 +215,35 @@ func TestStatusCountsServedPartitions(t *testing.T) {
 		return s.Serving == 16 && s.NotServing == 0
 	})
 }
+
+// The disk does not answer the read of a cold operation. That delays no other one, but takes room in the inbox.
+func TestColdOperationDelaysNoOther(t *testing.T) {
+	t.Parallel()
+	e, stop := startExecutor(t, 10_000, &testDisk{})
+	defer stop()
+	reads := make(chan func(), 2)
+	e.Published, e.Go = make(Published, 1), func(read func()) { reads <- read }
+	e.Published.Install(0, openStorage(t).CreatePartition(0, 1))
+	submit := func(op replica.Operation) <-chan result {
+		end := make(chan result, 1)
+		op.Epoch, op.Key, op.Deadline = 1, []byte("k"), clock.Now().Add(time.Minute)
+		e.Submit(op, func(a replica.Answer, d routing.Delivery) { end <- result{a, d} })
+		return end
+	}
+	cold := replica.Operation{Action: replica.Put, Value: make([]byte, 6_000), Idempotency: &entry.Idempotency{}}
+	first, second := submit(cold), submit(cold)
+	if len(reads) != 1 {
+		t.Fatalf("got %d reads from the disk, want one for the operation that fits", len(reads))
+	}
+	if got := <-second; got.answer.Outcome != replica.Overloaded {
+		t.Errorf("cold write above the limit: got %+v, want Overloaded", got)
+	}
+	if got := <-submit(replica.Operation{Action: replica.Get, Partition: 1}); got.delivery != routing.Replied {
+		t.Errorf("read behind the cold write: got %+v, want an answer", got)
+	}
+	stop()
+	(<-reads)()
+	if got := <-first; got.delivery != routing.NeverSent || e.held.Load() != 0 {
+		t.Errorf("cold write after stop: got %+v and %d held bytes, want NeverSent and 0", got, e.held.Load())
+	}
+}

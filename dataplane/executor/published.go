@@ -145,16 +145,15 @@ func lookup(state *storage.Partition, op *replica.Operation) (a replica.Answer, 
 	return a, entry.Version{}, true
 }
 
-// IsCold reports whether an operation may have to read the partition's file. The caller then calls Warm first.
+// IsCold reports whether an operation may have to read the partition's file.
 func (p Published) IsCold(op *replica.Operation) bool {
 	state := p.stateOf(op.Partition)
 	return state != nil && (op.Transaction != nil || op.Idempotency != nil || !state.IsInMemory(op.Key))
 }
 
-// Warm reads from storage what an operation needs, and drops it. So the executor, which must not wait for
-// the disk, finds it in the memory of the operating system. Warm may block. The executor gets the same
-// errors, and reports them.
-func (p Published) Warm(op *replica.Operation) {
+// warm reads what an operation needs into the page cache, so that the executor does not wait for the disk.
+// It may block. It ignores errors: the executor gets the same ones, and reports them.
+func (p Published) warm(op *replica.Operation) {
 	state := p.stateOf(op.Partition)
 	if state == nil {
 		return

@@ -35,7 +35,8 @@ func (e *Executor) SubmitForwarded(op replica.Operation, reply func(body []byte)
 	e.submit(op, &request{reply: reply, maxSize: op.MaxValueSize})
 }
 
-// submit rejects the operation at once if too many bytes wait already.
+// submit rejects the operation at once if too many bytes wait already. A cold operation reaches the inbox
+// after another goroutine has waited for the disk.
 func (e *Executor) submit(op replica.Operation, r *request) {
 	r.size = operationSize(&op)
 	op.Tag = r
@@ -44,9 +45,21 @@ func (e *Executor) submit(op replica.Operation, r *request) {
 		e.held.Add(-r.size)
 		e.Metrics.OperationsRefused[metrics.RefusedByInbox].Inc()
 		r.rejectOverloaded(&op)
-	case !e.inbox.addOperation(&op):
+	case e.Published.IsCold(&op):
+		cold := op // so that op stays on the stack
+		e.Go(func() {
+			e.Published.warm(&cold)
+			e.enqueue(&cold, r)
+		})
+	default:
+		e.enqueue(&op, r)
+	}
+}
+
+func (e *Executor) enqueue(op *replica.Operation, r *request) {
+	if !e.inbox.addOperation(op) {
 		e.held.Add(-r.size)
-		r.reject(&op)
+		r.reject(op)
 	}
 }
 
