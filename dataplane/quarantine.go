@@ -21,8 +21,11 @@ func (n *Node) onCorruption(id partition.ID, err error) {
 	})
 }
 
-// quarantine keeps the file of a corrupt replica for inspection, after a snapshot has replaced it.
+// quarantine keeps the file of a corrupt replica, so that it can be inspected after its replacement.
 func (n *Node) quarantine(id partition.ID) {
+	if n.Fenced() != nil {
+		return // another process may use the data directory
+	}
 	n.metrics.ReplicasCorrupted.Inc()
 	if err := n.storage.Quarantine(id); err != nil {
 		n.cfg.Logger.Warn("file of a corrupt replica not kept in the quarantine; the replica is replaced all the same",

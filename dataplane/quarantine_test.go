@@ -2,6 +2,7 @@ package dataplane
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"net/http"
 	"os"
@@ -170,5 +171,18 @@ func TestOnlyReplicaIsKeptWhenDamaged(t *testing.T) {
 		}
 		eventually(t, "three corrupt replicas in heartbeats", func() bool { return len(n.heartbeat().CorruptReplicas) == 3 })
 		c.checkAll(0, 20, "n1")
+	})
+}
+
+func TestFencedNodeQuarantinesNothing(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, 8)
+		n := c.nodes["n1"]
+		n.setFenced(errors.New("another process has this ID"))
+		n.quarantine(0)
+		if c.isQuarantined("n1") {
+			t.Error("a fenced node has quarantined a replica")
+		}
 	})
 }
