@@ -12,7 +12,8 @@ import (
 )
 
 // refusals remembers the last registration of each store that must wait for an operator. The node repeats it
-// each second, with up to 1.2 MB. While nothing has changed, it gets the same reply, and Raft's log no entry.
+// each second, with up to 1.2 MB. While nothing has changed, it is answered from here, without an entry in
+// Raft's log.
 type refusals struct {
 	mu   sync.Mutex
 	last map[partition.StoreID]refusedRegistration

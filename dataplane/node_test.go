@@ -2,6 +2,8 @@ package dataplane
 
 import (
 	"errors"
+	"fmt"
+	"net/http"
 	"os"
 	"testing"
 	"testing/synctest"
@@ -117,6 +119,22 @@ func TestExistingDirectoryIsClosedToOtherUsers(t *testing.T) {
 		newConfiguredCluster(t, 1, 1, func(c *Config) { c.DataDir = dir })
 		if info, err := os.Stat(dir); err != nil || info.Mode().Perm() != 0o700 {
 			t.Errorf("got mode %v, %v, want 0700", info.Mode(), err)
+		}
+	})
+}
+
+// The coordinators begin a copy only where it fits, by these figures.
+func TestHeartbeatReportsRoom(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newConfiguredCluster(t, 1, 4, smallLimits)
+		for i := range 200 {
+			c.do("n1", http.MethodPut, fmt.Sprint("big-", i), make([]byte, 2000))
+		}
+		n := c.node("n1")
+		eventually(t, "partition files in a heartbeat", func() bool { return n.heartbeat().Load.StoredBytes > 0 })
+		if load := n.heartbeat().Load; load.HeadroomBytes <= uint64(max(0, n.cfg.DiskReserve)) || load.HeadroomBytes >= load.FreeBytes+load.StoredBytes {
+			t.Errorf("got %+v, want a headroom above the reserve, and below the usable space", load)
 		}
 	})
 }

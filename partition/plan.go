@@ -10,8 +10,8 @@ type PlanOptions struct {
 	// IsFull reports whether a node's disk is full. Such a node gets no replicas, and its
 	// primary roles go to other nodes.
 	IsFull func(NodeID) bool
-	// LacksRoom reports whether no further replica fits on a node. It still takes primary roles.
-	LacksRoom func(NodeID) bool
+	// HasNoRoom reports whether no further replica fits on a node. It still takes primary roles.
+	HasNoRoom func(NodeID) bool
 	// ShouldAvoid reports whether a node should get a replica only if a partition lacks one
 	// and no other node can take it.
 	ShouldAvoid func(NodeID) bool
@@ -61,18 +61,18 @@ func Plan(m *Map, o PlanOptions) []Move {
 // plan is a placement under construction. It numbers the active nodes and their zones;
 // other nodes have no number.
 type plan struct {
-	m         *Map
-	nodes     []*Node
-	index     map[NodeID]int // number of each active node
-	weights   []int
-	zone      []int  // zone of each node
-	zoneLimit int    // maximum number of a partition's replicas in one zone
-	factor    int    // replicas of each partition
-	mayLead   []bool // whether the node may get primary roles
-	accepts   []bool // whether the node may get replicas
-	full      []bool // whether the node's disk is full
-	avoided   []int  // nodes for which ShouldAvoid is true
-	allAccept bool   // every active node may get primary roles, and none is avoided
+	m          *Map
+	nodes      []*Node
+	index      map[NodeID]int // number of each active node
+	weights    []int
+	zone       []int  // zone of each node
+	zoneLimit  int    // maximum number of a partition's replicas in one zone
+	factor     int    // replicas of each partition
+	mayLead    []bool // whether the node may get primary roles
+	accepts    []bool // whether the node may get replicas
+	full       []bool // whether the node's disk is full
+	avoided    []int  // nodes for which ShouldAvoid is true
+	allMayLead bool   // every active node may get primary roles, and none is avoided
 
 	current      [][]int // nodes of each partition, with the moves in progress completed
 	planned      [][]int // nodes of each partition in the new placement
@@ -83,7 +83,7 @@ type plan struct {
 }
 
 func newPlan(m *Map, o PlanOptions) *plan {
-	p := &plan{m: m, index: map[NodeID]int{}, allAccept: true}
+	p := &plan{m: m, index: map[NodeID]int{}, allMayLead: true}
 	zones := map[string]int{}
 	var sizes []int
 	for i := range m.Nodes {
@@ -104,13 +104,13 @@ func newPlan(m *Map, o PlanOptions) *plan {
 		p.zone = append(p.zone, z)
 		full := o.IsFull != nil && o.IsFull(n.ID)
 		mayLead := !full && (o.IsLive == nil || o.IsLive(n.ID))
-		accepts := mayLead && (o.LacksRoom == nil || !o.LacksRoom(n.ID))
+		accepts := mayLead && (o.HasNoRoom == nil || !o.HasNoRoom(n.ID))
 		p.mayLead, p.accepts, p.full = append(p.mayLead, mayLead), append(p.accepts, accepts), append(p.full, full)
 		avoid := o.ShouldAvoid != nil && o.ShouldAvoid(n.ID)
 		if accepts && avoid {
 			p.avoided = append(p.avoided, len(p.nodes)-1)
 		}
-		p.allAccept = p.allAccept && mayLead && !avoid
+		p.allMayLead = p.allMayLead && mayLead && !avoid
 	}
 	p.factor = min(m.Settings.ReplicationFactor, len(p.nodes))
 	p.zoneLimit = smallestZoneLimit(sizes, p.factor)

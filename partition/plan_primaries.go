@@ -9,7 +9,7 @@ import (
 // few as possible. It returns none while a partition moves or has a learner, or while an
 // active node cannot take replicas: the next plan would undo them.
 func (p *plan) balancePrimaries() []Move {
-	if !p.allAccept || len(p.m.Moves) > 0 {
+	if !p.allMayLead || len(p.m.Moves) > 0 {
 		return nil
 	}
 	sets, current := make([][]int, len(p.planned)), make([]int, len(p.planned))

@@ -62,6 +62,19 @@ func TestConnectionLimits(t *testing.T) {
 	}
 }
 
+func TestPeersGetQuarterOfFiles(t *testing.T) {
+	t.Parallel()
+	files := OpenFileLimit()
+	l, err := New(memnet.New().Host("server")).Listen("server:0", Options{MaxConns: files})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	if got := l.(*listener).byAddress.total; got != files/4 {
+		t.Errorf("got a limit of %d connections with %d files, want a quarter", got, files)
+	}
+}
+
 // Sources that take all slots that they can get leave some to the next one.
 func TestSourcesShareSlots(t *testing.T) {
 	t.Parallel()

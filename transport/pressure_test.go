@@ -108,6 +108,12 @@ func TestUnreadRepliesDoNotStopMessages(t *testing.T) {
 			t.Fatal(err)
 		}
 		eventually(t, "the message behind the requests", hasMessage.Load)
+		server := p.serverSide.lastConn().(*conn)
+		server.mu.Lock()
+		if server.backlog() > 500_000 {
+			t.Errorf("%d bytes are queued, want at most 500000", server.backlog())
+		}
+		server.mu.Unlock()
 		release()
 		var answered int64
 		for range asked {

@@ -171,12 +171,15 @@ func (s *clusterStatus) checkMoves() {
 		s.Remarks = append(s.Remarks, "Moves are paused. To end the pause: holdfast resume")
 	}
 	if len(s.notReplaced) > 0 {
-		s.addReason("nodes %v are away together, and are not replaced automatically. If they are lost, and the others have room: holdfast remove, for each", s.notReplaced)
+		s.addReason("nodes %v are away together, so they are not replaced automatically. If they are lost and the others have room, remove each: holdfast remove NODE", s.notReplaced)
 	}
-	if text := fmt.Sprintf("no further replica fits on %v (--disk-headroom): delete keys, free disk space, or add a node", s.noRoom); len(s.noRoom) > 0 && len(s.UnderReplicated) > 0 {
-		s.addReason("repairs may wait for room: %s", text)
-	} else if len(s.noRoom) > 0 {
-		s.Remarks = append(s.Remarks, "Moves and repairs would wait for room: "+text)
+	const noRoom = "no further replica fits on %v (--disk-headroom): delete keys, free disk space, or add a node"
+	switch {
+	case len(s.noRoom) == 0:
+	case len(s.UnderReplicated) > 0:
+		s.addReason("repairs may wait for room: "+noRoom, s.noRoom)
+	default:
+		s.Remarks = append(s.Remarks, fmt.Sprintf("Moves and repairs would wait for room: "+noRoom, s.noRoom))
 	}
 	for _, v := range s.StuckMoves[:min(len(s.StuckMoves), maxListed)] {
 		s.addReason("a move is stuck (%v): %s. It is cancelled after 10 minutes. To cancel it now: holdfast moves cancel %v", v.Move, v.StuckReason, v.Partition)

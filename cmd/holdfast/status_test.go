@@ -93,3 +93,26 @@ func TestStatus(t *testing.T) {
 		t.Errorf("no server: got exit code %d, want %d: %s", code, exitNotApplied, errOut)
 	}
 }
+
+func TestStatusSaysWhatRepairsWaitFor(t *testing.T) {
+	t.Parallel()
+	for want, c := range map[string]struct {
+		replicas, moves string
+		code            int
+	}{
+		"would wait for room: no further replica fits on [n3]": {`"n1","n2","n3"`, `{"no_room":["n3"]}`, exitOK},
+		"repairs may wait for room":                            {`"n1","n2"`, `{"no_room":["n3"]}`, exitDegraded},
+		"nodes [n2 n3] are away together":                      {`"n1","n2","n3"`, `{"not_replaced":["n2","n3"]}`, exitDegraded},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			leader := newFakeNode(t, map[string]string{"GET /v1/moves": c.moves, "GET /v1/recover-map": "{}"}, 200)
+			server := newFakeNode(t, map[string]string{
+				"GET /v1/cluster": fmt.Sprintf(clusterJSON, "c1", strings.TrimPrefix(leader, "http://"), "follower"),
+				"GET /v1/nodes":   fmt.Sprintf(nodesJSON, "live"), "GET /v1/partitions": fmt.Sprintf(partitionsJSON, "n2", c.replicas),
+			}, 200)
+			if code, out, _ := execute(t, "", "status", "--server", server); code != c.code || !strings.Contains(out, want) {
+				t.Errorf("got exit code %d and status\n%s\nwant %d, and %q in it", code, out, c.code, want)
+			}
+		})
+	}
+}

@@ -106,7 +106,7 @@ func (r *Rebalancer) beginMoves(now time.Duration, m *partition.Map, health Node
 		if health[id].State == liveness.Unknown {
 			return nil // its state is known soon, and changes the plan
 		}
-		allAccept = allAccept && options.IsLive(id) && !options.IsFull(id) && !options.LacksRoom(id) && !options.ShouldAvoid(id)
+		allAccept = allAccept && options.IsLive(id) && !options.IsFull(id) && !options.HasNoRoom(id) && !options.ShouldAvoid(id)
 	}
 	if allAccept && r.idleMap == m {
 		return nil
@@ -121,10 +121,10 @@ func (r *Rebalancer) beginMoves(now time.Duration, m *partition.Map, health Node
 
 // planOptions returns which nodes a plan may use. The result is immutable.
 func (r *Rebalancer) planOptions(now time.Duration, m *partition.Map, health NodeHealth, room room) partition.PlanOptions {
-	live, lacksRoom, avoided := map[partition.NodeID]bool{}, map[partition.NodeID]bool{}, map[partition.NodeID]bool{}
+	live, hasNoRoom, avoided := map[partition.NodeID]bool{}, map[partition.NodeID]bool{}, map[partition.NodeID]bool{}
 	for id, h := range health {
 		live[id] = h.State == liveness.Live && now >= r.avoided.afterFailure[id]
-		lacksRoom[id] = !room.fits(id)
+		hasNoRoom[id] = !room.fits(id)
 		// A slow node has handed its primaries over. It gets its share again when no node reports it as slow.
 		avoided[id] = now < r.avoided.byOperator[id] || len(h.ReportedSlowBy) > 0
 	}
@@ -136,7 +136,7 @@ func (r *Rebalancer) planOptions(now time.Duration, m *partition.Map, health Nod
 	return partition.PlanOptions{
 		IsLive:      func(id partition.NodeID) bool { return live[id] },
 		IsFull:      func(id partition.NodeID) bool { return health[id].DiskFull },
-		LacksRoom:   func(id partition.NodeID) bool { return lacksRoom[id] },
+		HasNoRoom:   func(id partition.NodeID) bool { return hasNoRoom[id] },
 		ShouldAvoid: func(id partition.NodeID) bool { return avoided[id] },
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/liveness"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -59,6 +60,18 @@ func TestLargeLossWaitsForOperator(t *testing.T) {
 		if got := w.membership(id) == partition.Replaced; got != test.isReplaced || waits == got {
 			t.Errorf("%s: replaced: %t, waits for an operator: %t", name, got, waits)
 		}
+	}
+}
+
+// Two of ten nodes are no more than a fifth.
+func TestSmallZoneIsLargeLoss(t *testing.T) {
+	t.Parallel()
+	m := &partition.Map{}
+	for i, zone := range "aabbbbcccc" {
+		m.Nodes = append(m.Nodes, partition.Node{ID: nodeID(i), Zone: string(zone), Membership: partition.Active})
+	}
+	if away := (liveness.Health{State: liveness.Suspected}); !isLargeLoss(m, NodeHealth{nodeID(0): away, nodeID(1): away}, "a") {
+		t.Error("the nodes of a whole zone would be replaced without an operator")
 	}
 }
 

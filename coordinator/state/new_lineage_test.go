@@ -23,3 +23,11 @@ func TestReplicasOutliveNewLineage(t *testing.T) {
 		t.Errorf("got %+v, want another lineage, and three replicas in sync", got)
 	}
 }
+
+func TestNewLineageIsRefused(t *testing.T) {
+	t.Parallel()
+	newCluster(t, partition.Settings{Partitions: 1, ReplicationFactor: 3, MinInSync: 2, ExpectNodes: 3}, 3).mustRefuse(NewLineage{Mask: 8}, ErrNotPlaced)
+	c := threeReplicas(t, 3)
+	c.mustRefuse(NewLineage{}, ErrInvalid)                                      // the same lineage
+	c.mustRefuse(NewLineage{Mask: c.m.Map().Partitions[0].Lineage}, ErrInvalid) // lineage 0
+}

@@ -11,7 +11,8 @@ import (
 const maxWait = 20 * time.Second
 
 // Wait waits until the key's value has another ETag than the given one, and returns the new value. With ""
-// it waits until the key has a value. With "*" it waits until the key has none. If the value is deleted, the error wraps ErrNotFound.
+// it waits until the key has a value. With "*" it waits until the key has none.
+// If the value is deleted, the error wraps ErrNotFound.
 //
 // Wait goes on until ctx ends. It hides failures of nodes, but returns an error that wraps ErrUnavailable if
 // no node answers for some time, at least Config.Timeout. If the key has not changed when ctx ends, the error

@@ -48,6 +48,9 @@ func TestWaitForChange(t *testing.T) {
 						if r.StatusCode != test.status || method == "GET" && test.body != "" && string(r.body) != test.body {
 							t.Errorf("%s at %s: got %d %s, want %d %s", method, self, r.StatusCode, r.body, test.status, test.body)
 						}
+						if got := r.Header.Get("Cache-Control"); got != "no-store" {
+							t.Errorf("%s at %s: got Cache-Control %q, want no-store", method, self, got)
+						}
 						if r.Header.Get("Holdfast-Partition") == "" || r.StatusCode < 400 && r.Header.Get("ETag") == "" {
 							t.Errorf("%s at %s: got header %v, want that of an ordinary response", method, self, r.Header)
 						}

@@ -79,8 +79,8 @@ type openWatch struct {
 // end ends the watch. The client learns the reason.
 func (w *openWatch) end(why *watchEnd) { w.cancel(why) }
 
-// begin adds a watch of the client at addr. Its context ends with end, or with ctx. If there can be no new watch, begin returns
-// the reason.
+// begin adds a watch of the client at addr. Its context ends with end, or with ctx.
+// If there can be no new watch, begin returns the reason.
 func (s *watches) begin(ctx context.Context, addr string) (context.Context, *openWatch, *watchEnd) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

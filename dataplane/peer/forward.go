@@ -17,14 +17,18 @@ import (
 // answers at the deadline, and the answer takes time to arrive.
 const replyGrace = 500 * time.Millisecond
 
+// classOf returns the link of an operation. Entries must not wait behind a large request or reply.
+func classOf(op *replica.Operation) Class {
+	if wire.IsLarge(op.Value) || op.MaxValueSize > replica.LargeValue {
+		return Large
+	}
+	return Data
+}
+
 // Forward sends an operation to another node. It calls done once, on any goroutine: with the
 // answer, or with what is known about the operation.
 func (l *Links) Forward(to partition.NodeID, op *replica.Operation, done func(replica.Answer, routing.Delivery)) {
-	class := Data
-	if wire.IsLarge(op.Value) || op.MaxValueSize > replica.LargeValue { // entries must not wait behind a large reply
-		class = Large
-	}
-	link := l.Get(to, class)
+	link := l.Get(to, classOf(op))
 	remaining := op.Deadline.Sub(l.Now())
 	if link == nil || remaining <= 0 {
 		done(replica.Answer{}, routing.NeverSent)

@@ -78,11 +78,10 @@ func decodeHandshake(b []byte) (h handshake, err error) {
 	return h, nil
 }
 
-// verifyDialer checks the handshake of a node that dialed this one. It accepts an incarnation that
-// is newer than the map's, because the next map may name it, but only at the map's address. At another
-// one it may belong to a copy of the cluster, whose coordinators have accepted it, and whose epochs would
-// make the replicas here refuse their own primaries. An incarnation's ID is random, so the map's proves that
-// this cluster's coordinators have accepted it.
+// verifyDialer checks the handshake of a node that dialed this one. The incarnation in the map is accepted
+// at any address: its ID is random, so no other cluster has it. A newer one may be in the next map, and is
+// accepted at the map's address only. At another address it may belong to a copy of the cluster, whose
+// epochs would make the replicas here refuse their own primaries.
 func verifyDialer(h *handshake, cluster Cluster, self replica.Peer) error {
 	m := cluster.Map()
 	if cluster.ID() == "" || m == nil {

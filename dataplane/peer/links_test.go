@@ -253,3 +253,13 @@ type testConn struct {
 	transport.Conn
 	_ byte // so that two have different addresses
 }
+
+// Log entries must not wait behind a large reply.
+func TestLargeReadTakesLargeLink(t *testing.T) {
+	t.Parallel()
+	for size, want := range map[int]Class{100: Data, 8 << 20: Large} {
+		if got := classOf(&replica.Operation{Action: replica.Get, MaxValueSize: size}); got != want {
+			t.Errorf("read of up to %d bytes: got the %v link, want %v", size, got, want)
+		}
+	}
+}

@@ -22,7 +22,7 @@ var partitionMutants = []mutant{
 	{"a zone's limit prevents a missing replica", partitionDir + "plan_missing.go",
 		"	p.addWhere(p.isUnderReplicated, p.addBeyondZoneLimit)\n", "", ""},
 	{"primaries are planned while replicas move", partitionDir + "plan_primaries.go",
-		"!p.allAccept || len(p.m.Moves) > 0", "!p.allAccept", ""},
+		"!p.allMayLead || len(p.m.Moves) > 0", "!p.allMayLead", ""},
 	{"an in-sync replica is removed before a learner", partitionDir + "plan_balance.go",
 		"p.isInSync(id, a), p.isInSync(id, b); x != y {\n		return y", "p.isInSync(id, a), p.isInSync(id, b); x != y {\n		return x", ""},
 	{"the primary is moved although another replica would do", partitionDir + "plan_balance.go",

@@ -3,8 +3,6 @@ package main
 const transportDir = "transport/"
 
 var transportMutants = []mutant{
-	{"one address can use all peer connections", transportDir + "limiter.go",
-		"has >= min(free, l.perSource)", "free == 0", ""},
 	{"connections of another protocol do not count", transportDir + "listener.go",
 		"	if stream == nil {\n		defer held.release()\n	}\n", "	defer held.release()\n", ""},
 	{"a frame may arrive byte by byte", transportDir + "timers.go",

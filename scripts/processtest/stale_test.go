@@ -84,6 +84,9 @@ func TestClientsNoticeRestoredCluster(t *testing.T) {
 	if r, err := c.Nodes[0].Do(t.Context(), http.MethodPut, "/v1/kv/k", "v", "If-Match", lost.Header.Get("ETag")); err != nil || r.Status != http.StatusPreconditionFailed {
 		t.Errorf("If-Match with the ETag of the lost write: got %+v, %v, want 412", r, err)
 	}
+	if r, err := c.Nodes[0].Do(t.Context(), http.MethodGet, "/v1/kv/k", "", "If-None-Match", lost.Header.Get("ETag")); err != nil || r.Body != "other" {
+		t.Errorf("If-None-Match with the ETag of the lost write: got %+v, %v, want the value", r, err)
+	}
 	waitUntil(t, 30*time.Second, "the mirror has the value of the restored cluster", func() error {
 		if v, _ := mirror.View().Get("k"); string(v.Value) != "other" {
 			return fmt.Errorf("it has %q", v.Value)

@@ -1,6 +1,7 @@
 // Package httpguard protects an HTTP port: from web pages of other origins, from clients that open too
-// many connections, from requests that waited while the process was paused, and from handlers that panic. With certificates it adds TLS, and says whose a
-// request is. Data nodes and coordinators use it. The package serves no routes.
+// many connections, from requests that waited while the process was paused, and from handlers that panic.
+// With certificates it adds TLS, and says who sent a request.
+// Data nodes and coordinators use it. The package serves no routes.
 package httpguard
 
 import (

@@ -116,6 +116,9 @@ func TestHalfOfFilesIsLeft(t *testing.T) {
 		if l := NewListener(nil, files, steadyClock(), nil); l.Limit()+l.maxSpare != files/2 {
 			t.Errorf("got %d and %d spare connections with %d files, want half as many together", l.Limit(), l.maxSpare, files)
 		}
+		if got := NewListener(nil, 3, steadyClock(), nil).Limit(); got != 3 {
+			t.Errorf("got a limit of %d, want the 3 that were asked for", got)
+		}
 	})
 }
 

@@ -1,6 +1,6 @@
 // Package resolver dials host names, and remembers their last addresses. So processes that have reached
-// each other once do so again while the name server is silent. Every connection of the servers and of the
-// Go client is dialed here. Addresses are remembered in memory only.
+// each other once do so again while the name server is silent. Coordinators, data nodes and the Go client
+// dial with it. Addresses are remembered in memory only.
 package resolver
 
 import (

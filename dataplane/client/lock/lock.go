@@ -80,10 +80,14 @@ type Lock struct {
 // Acquire waits until it has the lock, or until ctx ends. ctx limits only the wait. Acquire hides failures
 // of nodes, but returns errors that no repetition changes. Call Release at the end.
 func Acquire(ctx context.Context, c *client.Client, name string, o Options) (*Lock, error) {
+	k, err := keysOf(name)
+	if err != nil {
+		return nil, err
+	}
 	for {
 		l, err := TryAcquire(ctx, c, name, o)
 		if errors.Is(err, ErrLocked) {
-			_, err = c.Wait(ctx, "{"+name+"}lock", "*") // it ends when the key has no value
+			_, err = c.Wait(ctx, k.lock, "*") // it ends when the key has no value
 		}
 		switch {
 		case l != nil:
