@@ -1,6 +1,8 @@
 package replica
 
 import (
+	"fmt"
+
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -11,6 +13,25 @@ func (r *replica) adopt(c *partition.Configuration) {
 	if r.conf != nil && c.Epoch <= r.conf.Epoch || c.Epoch < r.adopted || r.g.sealedVersion != 0 {
 		return // if the map is behind the disk, the partition waits for an operator
 	}
+	r.switchTo(c)
+}
+
+// followMap adopts the map's configuration. If this replica has another one in the same epoch, that one
+// came from a copy of the cluster, and so may its entries (C9). The replica then refuses its real primary,
+// until the map no longer relies on it and it can wait for a snapshot.
+func (r *replica) followMap(c *partition.Configuration) {
+	if r.conf == nil || r.state == nil || c.Epoch != r.conf.Epoch || c.Equal(r.conf) {
+		r.adopt(c)
+		return
+	}
+	r.noteCorrupt(r.applied, fmt.Sprintf("it has followed another configuration of epoch %d than the map's; stop any copy of this cluster that has the same addresses", c.Epoch))
+	if _, eligible := partition.FindReplica(c.Eligible, r.self()); c.IsLearner(r.self()) && !eligible {
+		r.switchTo(c)
+	}
+}
+
+// switchTo takes the role that a configuration gives this replica.
+func (r *replica) switchTo(c *partition.Configuration) {
 	old := r.conf
 	c = c.Clone() // a pointer into the map would keep the whole map in memory
 	r.conf = c

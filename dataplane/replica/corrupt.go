@@ -68,16 +68,9 @@ func (pr *progress) isIntact() bool { return pr.inSync && !pr.corrupt && !pr.sus
 // handed over sooner, two corrupt copies could take turns as primary.
 const corruptReportTime = time.Second
 
-// intactSuccessor returns the replica that this primary hands over to because its own copy is corrupt;
-// nil if there is none.
-func (r *replica) intactSuccessor() *progress {
-	if r.corruptReason == "" || r.g.now.Sub(r.tookOverAt) < corruptReportTime {
-		return nil
-	}
-	if at := slices.IndexFunc(r.progress, (*progress).isIntact); at >= 0 {
-		return r.progress[at]
-	}
-	return nil
+// hasIntactSuccessor reports whether this primary's copy is corrupt, and another replica can take over.
+func (r *replica) hasIntactSuccessor() bool {
+	return r.corruptReason != "" && r.g.now.Sub(r.tookOverAt) >= corruptReportTime && slices.ContainsFunc(r.progress, (*progress).isIntact)
 }
 
 // corruptSecondary returns a corrupt secondary, if enough intact replicas stay in sync without it;
@@ -99,8 +92,12 @@ func (r *replica) corruptSecondary() (found *progress) {
 
 // avoidCorrupt proposes the next step for a corrupt copy. It reports whether there is one.
 func (r *replica) avoidCorrupt() bool {
-	if pr := r.intactSuccessor(); pr != nil {
-		r.handOver(pr.node, fmt.Sprintf("corrupt copy on %s: hand over to %s", r.self(), pr.node))
+	if r.hasIntactSuccessor() {
+		for _, pr := range r.progress {
+			if r.change == nil { // the first replica that is ready takes over
+				r.handOver(pr.node, fmt.Sprintf("corrupt copy on %s: hand over to %s", r.self(), pr.node))
+			}
+		}
 		return true
 	}
 	if pr := r.corruptSecondary(); pr != nil {

@@ -223,6 +223,40 @@ func TestDamagedCopyIsReplaced(t *testing.T) {
 	}
 }
 
+// A replica that has just started cannot take over, so the next one does.
+func TestDamagedPrimaryHandsOverToReadyReplica(t *testing.T) {
+	t.Parallel()
+	c := clusterWithGrants(t, 3)
+	c.advance(corruptReportTime)
+	c.nodes["n2"].g.cfg.EarlierPromise = time.Minute
+	c.nodes["n1"].g.MarkDamaged(c.now, 0, "a bad sector")
+	c.advance(3 * time.Second)
+	if conf := c.m.Partitions[0]; conf.Primary != "n3" {
+		t.Errorf("got %+v, want primary n3", conf)
+	}
+}
+
+// A copy of the cluster has made n3 follow n2, or lead, in the epoch in which the map removes n3.
+func TestReplicaOfForeignConfigurationIsReplaced(t *testing.T) { // C9
+	t.Parallel()
+	for _, primary := range []partition.NodeID{"n2", "n3"} {
+		c := clusterWithGrants(t, 3)
+		c.acceptChanges = false
+		n3, foreign := c.nodes["n3"], c.m.Partitions[0].Clone()
+		foreign.Epoch, foreign.Primary = foreign.Epoch+1, primary
+		c.deliver(delivery{c.nodes["n2"].self, Envelope{To: "n3", Message: Message{Kind: Probe, Epoch: foreign.Epoch, Configuration: foreign}}})
+		c.setPrimary("n1", "n1", "n2")
+		c.advance(3 * time.Second)
+		if f := n3.findings; len(f) != 1 || f[0].Kind != CorruptReplica || c.status("n3").CorruptReason != f[0].Reason {
+			t.Errorf("foreign primary %s: got findings %+v, want CorruptReplica, also in the status", primary, f)
+		}
+		if len(c.snapshotRequests) == 0 || !n3.g.WantsSnapshot(SnapshotMeta{Lineage: 7, Epoch: foreign.Epoch}) {
+			t.Errorf("foreign primary %s: got snapshot requests %+v, want one that n3 accepts", primary, c.snapshotRequests)
+		}
+		c.put("with n3 as learner")
+	}
+}
+
 // With two damaged copies of three, both stay, and the intact one is primary.
 func TestDamagedCopiesStayWithoutEnoughOthers(t *testing.T) {
 	t.Parallel()

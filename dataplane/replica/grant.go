@@ -61,7 +61,7 @@ func (r *replica) mayGrant(pr *progress) bool {
 		return false // the keys of entries that it lacks would look clean (R1)
 	case r.g.shuttingDown, r.g.beacons.lastReplies[pr.node].shuttingDown:
 		return false
-	case r.recallingGrants, r.move.successor != "", r.move.outgoing == pr.node, r.g.delays.disk.slow, r.mayRemoveSlow(pr), r.intactSuccessor() != nil:
+	case r.recallingGrants, r.move.successor != "", r.move.outgoing == pr.node, r.g.delays.disk.slow, r.mayRemoveSlow(pr), r.hasIntactSuccessor():
 		return false // the change that is planned would wait for the grant
 	}
 	// The grants of an earlier incarnation, at another address, must end first.

@@ -46,7 +46,7 @@ func (g *Group) SetMap(now Time, m *partition.Map) {
 		if r == nil {
 			r = g.replica(c.ID)
 		}
-		r.adopt(c)
+		r.followMap(c)
 		r.applyMove(m)
 		r.tryDrop()
 	}

@@ -248,7 +248,7 @@ var rules = []rule{
 		scenario{"dataplane/replica", "TestReplicaRemovedTwiceBacksOff"}},
 	{"C9 a corrupt secondary stays in sync", []edit{{replicaDir + "tick.go", "		r.tellCorrupt()\n", ""}}, scenario{}},
 	{"C9 a corrupt primary does not hand over", []edit{{replicaDir + "corrupt.go",
-		"; at >= 0 {", "; at >= 0 && false {"}}, scenario{}},
+		"	if r.hasIntactSuccessor() {", "	if false {"}}, scenario{}},
 	{"C9 a corrupt primary hands over only while it serves", []edit{{replicaDir + "change.go",
 		"r.avoidCorrupt(), r.role != Serving", "r.role != Serving, r.avoidCorrupt()"}}, scenario{"dataplane/replica", "TestDamagedPrimaryHandsOverBelowMinInSync"}},
 	{"C9 a corrupt copy is removed below min-in-sync", []edit{{replicaDir + "corrupt.go",
