@@ -52,6 +52,7 @@ type commandLine struct {
 	UnsafeRecover unsafeRecoverCommand `cmd:"" group:"recovery" help:"Promote the best replica left of a partition. May lose acknowledged writes."`
 	RecoverMap    recoverMapCommand    `cmd:"" group:"recovery" help:"Rebuild the partition map from the nodes after coordinators were restored from a backup."`
 	NewLineage    newLineageCommand    `cmd:"" group:"recovery" help:"Make earlier ETags and cursors invalid, after the whole cluster was restored from a backup."`
+	Fork          forkCommand          `cmd:"" group:"recovery" help:"Make copied data directories a cluster of their own, which the original refuses."`
 	AcceptStart   acceptStartCommand   `cmd:"" group:"recovery" help:"Accept a node's data directory that the coordinators cannot verify."`
 	Coordinators  coordinatorsCommand  `cmd:"" group:"recovery" help:"List the coordinators, or replace one."`
 

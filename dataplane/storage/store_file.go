@@ -116,23 +116,27 @@ type identityFile struct {
 // store.
 func readIdentity(dir string, node partition.NodeID) (f *identityFile, found bool, err error) {
 	f = &identityFile{path: filepath.Join(dir, storeFile)}
-	b, err := os.ReadFile(f.path)
-	if errors.Is(err, os.ErrNotExist) {
+	switch err := f.read(); {
+	case errors.Is(err, os.ErrNotExist):
 		f.state = storeState{FormatVersion: formatVersion, NodeID: node, StoreID: partition.StoreID(randomID())}
 		return f, false, nil
+	case err != nil:
+		return nil, false, err
+	case f.state.NodeID != node:
+		return nil, false, fmt.Errorf("data directory %s %w: its node is %q, this one is %q", dir, ErrWrongNode, f.state.NodeID, node)
 	}
-	if err != nil {
-		return nil, false, fmt.Errorf("read store identity: %w", err)
-	}
-	s, err := decodeStoreState(b)
-	if err != nil {
-		return nil, false, fmt.Errorf("store identity %s: %w", f.path, err)
-	}
-	if s.NodeID != node {
-		return nil, false, fmt.Errorf("data directory %s %w: its node is %q, this one is %q", dir, ErrWrongNode, s.NodeID, node)
-	}
-	f.state = s
 	return f, true, nil
+}
+
+func (f *identityFile) read() error {
+	b, err := os.ReadFile(f.path)
+	if err != nil {
+		return fmt.Errorf("read store identity: %w", err)
+	}
+	if f.state, err = decodeStoreState(b); err != nil {
+		return fmt.Errorf("store identity %s: %w", f.path, err)
+	}
+	return nil
 }
 
 func (f *identityFile) get() storeState {

@@ -275,3 +275,46 @@ func TestEmptyCoordinatorsCreateNoNewCluster(t *testing.T) {
 	checkKeys(t, c, append(written, writeKeys(t, c, "new-coordinators")...))
 	mustRun(t, c.Coordinators, "status")
 }
+
+// A forked copy has the data of its time, runs beside the original, and cannot join the original.
+func TestForkedCopyIsClusterOfItsOwn(t *testing.T) {
+	t.Parallel()
+	options := cluster.Options{Nodes: 3, Partitions: recoverable}
+	original := start(t, options)
+	written := writeKeys(t, original, "before")
+	options.CoordinatorFlags = []string{"--cluster-id", "staging"}
+	copied := newCluster(t, options)
+	killAll(t, original.Nodes...)
+	fork := []string{"fork", "--cluster-id", "staging"}
+	for i, n := range copied.Nodes {
+		must(t, os.CopyFS(n.Data, os.DirFS(original.Nodes[i].Data)), os.Chmod(n.Data, 0o700))
+		fork = append(fork, n.Data)
+	}
+	must(t, original.Start())
+	waitForReplicas(t, original)
+	for dir, want := range map[string]string{original.Nodes[0].Data: "stop that process", original.Coordinators[0].Data: "not the data directory of a node"} {
+		if code, out := holdfast(t, nil, append(slices.Clone(fork), dir)...); code == 0 || !strings.Contains(out, want) {
+			t.Errorf("fork with %s: got exit code %d, %s; want %q", dir, code, out, want)
+		}
+	}
+	mustRun(t, nil, fork...) // it would refuse if the failed commands had changed the directories
+	if code, out := holdfast(t, nil, fork...); code == 0 || !strings.Contains(out, "already") {
+		t.Errorf("fork into the same cluster: got exit code %d, %s; want a refusal", code, out)
+	}
+
+	must(t, copied.Start())
+	waitForExitCode(t, copied.Coordinators, 0, nil, "recover-map", "--yes")
+	waitForReplicas(t, copied)
+	checkKeys(t, copied, slices.Concat(written, writeKeys(t, copied, "copy")))
+
+	// The copy's n1 takes the place of the original's, with its addresses and coordinators.
+	n1 := original.Nodes[0]
+	killAll(t, n1, copied.Nodes[0])
+	must(t, n1.Wipe(), os.Rename(copied.Nodes[0].Data, n1.Data), n1.Start())
+	waitUntil(t, time.Minute, "the original refuses the forked node", func() error {
+		if log := n1.LogTail(20); n1.Running() || !strings.Contains(log, "staging") {
+			return errors.New(log)
+		}
+		return nil
+	})
+}
