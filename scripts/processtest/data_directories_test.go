@@ -6,11 +6,13 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/scripts/internal/powerfs"
+	"github.com/holdfast-io/holdfast/scripts/internal/wait"
 )
 
 // copyNode returns a process on a copy of a node's data directory, at other addresses. The
@@ -90,15 +92,22 @@ func TestCopiedDataDirectoryReplacesSilentNode(t *testing.T) {
 	waitForReplicas(t, c)
 	l.waitForWrites(t, 200)
 	must(t, n3.Resume())
+	// A fenced process ends after 2 s. On a busy machine, that is too short for one request after another.
+	var asking sync.WaitGroup
 	for _, path := range []string{"/readyz", "/v1/kv/key-1", "/v1/kv/key-1?consistency=stale", "/v1/partitions"} {
-		waitUntil(t, 5*time.Second, path+" of the old process returns 503 with the reason", func() error {
-			r, err := n3.Do(t.Context(), http.MethodGet, path, "")
-			if err == nil && (r.Status != http.StatusServiceUnavailable || !strings.Contains(r.Body, "another incarnation")) {
-				err = fmt.Errorf("%d %s", r.Status, r.Body)
+		asking.Go(func() {
+			var last string
+			for n3.Running() && wait.Sleep(t.Context(), 20*time.Millisecond) {
+				r, err := n3.Do(t.Context(), http.MethodGet, path, "")
+				if err == nil && r.Status == http.StatusServiceUnavailable && strings.Contains(r.Body, "another incarnation") {
+					return
+				}
+				last = fmt.Sprintf("%+v, %v", r, err)
 			}
-			return err
+			t.Errorf("%s of the old process: got %s at last, want 503 with the reason", path, last)
 		})
 	}
+	t.Cleanup(asking.Wait)
 	waitForExit(t, n3, 7, "another incarnation")
 	l.waitForWrites(t, 100)
 	l.finish(t, 0, c.Nodes...)

@@ -143,14 +143,16 @@ func TestBatchWithoutSomePrimaries(t *testing.T) {
 		operations = append(operations, client.PutOp(key, []byte("1"), client.IfAbsent()))
 		lines = append(lines, fmt.Sprintf(`{"key":%q,"value":"2"}`, key))
 	}
-	existing, large := slices.Index(isLost, false), slices.Index(isLost, true)-1
-	if large < 0 || isLost[large] || large == existing {
-		large = existing + 1 + slices.Index(isLost[existing+1:], false)
+	// The large value has a batch of its own: a batch that waits until its deadline has no time for a slow upload.
+	existing := slices.Index(isLost, false)
+	results, err := newClient(t, client.Config{Timeout: time.Minute}, c.Nodes...).Batch(t.Context(),
+		[]client.Op{client.PutOp("large", make([]byte, 8<<20+1)), client.PutOp(fmt.Sprintf("batch-%d", existing), nil)})
+	var tooLarge *client.Error
+	if len(results) != 2 || !errors.As(results[0].Err, &tooLarge) || tooLarge.Status != 413 || results[1].Err != nil {
+		t.Fatalf("a batch with a value that is too large: got %+v, %v, want 413 for that value only", results, err)
 	}
-	_, err = user.Put(t.Context(), fmt.Sprintf("batch-%d", existing), nil)
-	must(t, err, c.Member(lost).Kill())
-	operations[large] = client.PutOp(fmt.Sprintf("batch-%d", large), make([]byte, 8<<20+1))
-	results, err := user.Batch(t.Context(), operations)
+	must(t, c.Member(lost).Kill())
+	results, err = user.Batch(t.Context(), operations)
 	var failed *client.BatchError
 	if !errors.As(err, &failed) || len(results) != len(operations) {
 		t.Fatalf("got %d results and error %v, want 1000 and the failed operations", len(results), err)
@@ -159,8 +161,8 @@ func TestBatchWithoutSomePrimaries(t *testing.T) {
 		var e *client.Error
 		errors.As(result.Err, &e)
 		switch {
-		case isLost[i] && (e == nil || e.Status != 503 && e.Status != 504), i == existing && (e == nil || e.Status != 412), i == large && (e == nil || e.Status != 413),
-			!isLost[i] && i != existing && i != large && e != nil:
+		case isLost[i] && (e == nil || e.Status != 503 && e.Status != 504), i == existing && (e == nil || e.Status != 412),
+			!isLost[i] && i != existing && e != nil:
 			t.Errorf("operation %d: got error %v; its partition has no primary: %t", i, e, isLost[i])
 		}
 	}
