@@ -2,6 +2,7 @@ package replica
 
 import (
 	"fmt"
+	"math"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/partition"
@@ -26,6 +27,9 @@ func (r *replica) followMap(c *partition.Configuration) {
 	}
 	r.noteCorrupt(r.applied, fmt.Sprintf("it has followed another configuration of epoch %d than the map's; stop any copy of this cluster that has the same addresses", c.Epoch))
 	if _, eligible := partition.FindReplica(c.Eligible, r.self()); c.IsLearner(r.self()) && !eligible {
+		// Another lineage on disk keeps the copy invalid after a restart. No lineage is zero.
+		r.lineage, r.adoptedConf = c.Lineage%math.MaxUint32+1, c.Clone()
+		r.persistAdoption()
 		r.switchTo(c)
 	}
 }

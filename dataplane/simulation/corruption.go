@@ -18,7 +18,7 @@ const scrubInterval = 2 * time.Second
 
 var errDamagedFile = errors.New("the file is damaged")
 
-func (c *diskCopy) isCorrupt() bool { return c.hashCorruption != 0 || c.unreadable }
+func (c *diskCopy) isCorrupt() bool { return c.hashCorruption != 0 || c.unreadable || c.foreign != nil }
 
 // pickIntactCopy returns a copy of the node that may become corrupt; nil if none may. One copy at a time is
 // corrupt, and only while another disk has everything.
@@ -51,6 +51,34 @@ func (w *world) damageFile(n *node) {
 	if c := w.pickIntactCopy(n, "a damaged file"); c != nil {
 		w.coverage[faultDamagedFile]++
 		c.unreadable = true
+	}
+}
+
+// hearCopy lets a copy of the cluster reach the node just before a map does, if that fault is pending. The
+// map makes the node a learner. The copy's configuration of that epoch has no primary: with two primaries
+// in one epoch, no promise would hold.
+func (p *process) hearCopy(m *partition.Map) {
+	n, w := p.n, p.n.w
+	if !n.hearsCopy || w.healed || !p.isRegistered() {
+		return
+	}
+	for _, c := range m.Partitions {
+		_, eligible := partition.FindReplica(c.Eligible, n.id)
+		d := &n.disk.copies[c.ID]
+		if !n.hearsCopy || !c.IsLearner(n.id) || eligible || c.Primary == "" || !d.exists || d.adopted >= c.Epoch {
+			continue
+		}
+		foreign := c.Clone()
+		foreign.Primary, foreign.Replicas, foreign.Unavailable = "", nil, c.Replicas
+		sender, _ := m.Node(c.Primary)
+		n.hearsCopy, d.foreign = false, foreign
+		w.coverage[faultForeignConfiguration]++
+		w.logf("%s hears from a copy of the cluster: %s", n.id, describeConfiguration(foreign))
+		p.shard(c.ID).input(func(g *replica.Group, now replica.Time) {
+			g.Step(now, replica.Peer{Node: sender.ID, Store: sender.Store, Incarnation: sender.Incarnation()},
+				&replica.Message{Kind: replica.WrongEpoch, Partition: c.ID, Epoch: c.Epoch, Configuration: foreign})
+			g.SetMap(now, m) // before the replica can pass the configuration on
+		})
 	}
 }
 

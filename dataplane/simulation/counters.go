@@ -17,6 +17,7 @@ const (
 	faultAllInSyncLost
 	faultHashCorruption
 	faultDamagedFile
+	faultForeignConfiguration
 	faultNewLineage
 	faultSlowDisk
 	faultSlowNode

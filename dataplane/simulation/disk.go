@@ -40,11 +40,12 @@ type diskCopy struct {
 	adopted partition.Epoch
 	// configuration is that of the adopted epoch.
 	configuration  *partition.Configuration
-	file           *replicaState  // never changes
-	log            []*entry.Entry // without gaps; may begin before the end of file
-	matched        uint64         // this copy is known to equal the committed log up to here
-	unreadable     bool           // a part of the file is damaged: see damageFile
-	hashCorruption uint64         // changes the rolling hash by XOR; 0: the hash is right
+	file           *replicaState            // never changes
+	log            []*entry.Entry           // without gaps; may begin before the end of file
+	matched        uint64                   // this copy is known to equal the committed log up to here
+	unreadable     bool                     // a part of the file is damaged: see damageFile
+	foreign        *partition.Configuration // adopted from a copy of the cluster; nil: none
+	hashCorruption uint64                   // changes the rolling hash by XOR; 0: the hash is right
 }
 
 func (w *world) newDisk() *disk {
@@ -240,7 +241,9 @@ func (d *disk) write(r *pendingRecord) {
 		*c = diskCopy{exists: true, file: &replicaState{w: d.w, id: r.Partition, lineage: r.Lineage}}
 	}
 	c.lineage = r.Lineage
-	if r.Adopted > 0 && r.Adopted >= c.adopted {
+	// A foreign configuration is left out. If a crash made it the last record, the next start would freeze
+	// the map, and only schedules with restored coordinators have an operator for that.
+	if r.Adopted > 0 && r.Adopted >= c.adopted && (c.foreign == nil || !c.foreign.Equal(r.Configuration)) {
 		c.adopted, c.configuration = r.Adopted, r.Configuration
 	}
 	if r.Entry != nil {

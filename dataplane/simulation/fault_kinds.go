@@ -29,6 +29,7 @@ const (
 	kindBackpressure
 	kindHashCorruption
 	kindDamagedFile
+	kindForeignConfiguration
 	kindNewLineage
 	kindDrain
 	kindRemove
@@ -81,6 +82,8 @@ var faultTable = [faultKinds]faultKind{
 	kindSlowDisk:       {name: "slow disk", atNode: (*world).injectSlowDisk},
 	kindSlowNode:       {name: "slow node", atNode: func(w *world, n *node) { w.slowNode(n, w.between(4*time.Second, 15*time.Second)) }},
 	kindBackpressure:   {name: "backpressure", atNode: (*world).applyBackpressure},
+
+	kindForeignConfiguration: {name: "configuration from a copy of the cluster", atNode: func(_ *world, n *node) { n.hearsCopy = true }},
 
 	kindRestoredDirectory: {name: "restored data directory", atNode: (*world).restoreDirectory},
 	kindMovedDirectory:    {name: "data directory moved to another address", atNode: (*world).moveDirectory},

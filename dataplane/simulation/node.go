@@ -27,6 +27,7 @@ type node struct {
 
 	replacedPID  uint64 // the process whose node ID was given to a second process
 	pendingCrash func() // runs soon after the next write, mostly before its sync
+	hearsCopy    bool   // a copy of the cluster reaches the node when it next becomes a learner
 	backpressure replica.Backpressure
 	throttle     learnerThrottle // of the link to learners on this node
 }

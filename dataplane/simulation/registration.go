@@ -160,6 +160,7 @@ func (p *process) adoptMap(m *partition.Map) {
 		p.n.disk.incarnations.acceptLatest(m.Version) // synced before the replicas get the map
 	}
 	p.detectSuperseded(m)
+	p.hearCopy(m)
 	p.forEachShard(func(g *replica.Group, now replica.Time) { g.SetMap(now, m) })
 	p.abandonRequests()
 	p.disconnectMoved()

@@ -21,7 +21,7 @@ var requirements = []requirement{
 	{[]int{kindCoordinatorsRestored}, func(p *profile) bool { return p.restoredCoordinators }, "restored coordinators"},
 	{
 		// These need a map that is up to date, or an operator who knows the true one.
-		[]int{kindRestoredDirectory, kindMovedDirectory, kindClonedDirectory, kindDuplicateNode, kindHashCorruption, kindDamagedFile, kindCoordinatorDiskLost, kindRemove},
+		[]int{kindRestoredDirectory, kindMovedDirectory, kindClonedDirectory, kindDuplicateNode, kindHashCorruption, kindDamagedFile, kindForeignConfiguration, kindCoordinatorDiskLost, kindRemove},
 		func(p *profile) bool { return !p.restoredCoordinators }, "no restored coordinators",
 	},
 }

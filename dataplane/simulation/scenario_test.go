@@ -30,6 +30,7 @@ var scenarios = []scenario{
 	{"a clone replaces a paused node", only(kindClonedDirectory, kindLongPause), processesReplacedByClone},
 	{"a data directory moves to another address", only(kindMovedDirectory, kindCutOneWay), faultMovedDirectory},
 	{"a superseded process keeps acting as the node", only(kindDuplicateNode, kindCutOneWay, kindMovePrimary), processesFenced},
+	{"a replica follows a copy of its cluster", only(kindForeignConfiguration, kindFalseSuspicion, kindCrash), faultForeignConfiguration},
 	{"a retry is applied twice", only(kindReset, kindCutOneWay, kindMovePrimary), callsOutcomeUnknown},
 	{"an update of the map is lost", only(kindLeaderChange, kindCoordinatorCrash, kindCoordinatorOutage, kindCrash), leadersElected},
 	{"a replaced leader keeps leading", only(kindStaleLeader, kindCrash, kindMovePrimary), staleProposals},

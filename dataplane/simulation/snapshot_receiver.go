@@ -122,7 +122,7 @@ func (p *process) installSnapshot(meta replica.SnapshotMeta, image *replicaState
 	p.n.disk.neutralizeRecords(meta.Partition, meta.Lineage)
 	c.file = image
 	c.log = nil
-	c.hashCorruption, c.unreadable = 0, false
+	c.hashCorruption, c.unreadable, c.foreign = 0, false, nil
 	c.matched = min(c.matched, meta.Applied.Sequence)
 	w.coverage[snapshotsInstalled]++
 	w.logf("%s installs a snapshot of %s at sequence %d epoch %d", p.n.id, meta.Partition, meta.Applied.Sequence, meta.Applied.Epoch)

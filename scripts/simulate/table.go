@@ -253,6 +253,7 @@ var rules = []rule{
 		"r.avoidCorrupt(), r.role != Serving", "r.role != Serving, r.avoidCorrupt()"}}, scenario{"dataplane/replica", "TestDamagedPrimaryHandsOverBelowMinInSync"}},
 	{"C9 a corrupt copy is removed below min-in-sync", []edit{{replicaDir + "corrupt.go",
 		"intact < r.g.cfg.MinInSync ||", "intact < 1 ||"}}, scenario{"dataplane/replica", "TestDamagedCopiesStayWithoutEnoughOthers"}},
+	{"C9 a replica that followed a copy of the cluster refuses its primary", []edit{{replicaDir + "set_map.go", "r.followMap(c)", "r.adopt(c)"}}, scenario{}},
 	{"C9 a restart makes a copy that differs intact", []edit{{replicaDir + "progress.go",
 		"= pr.suspect, pr.lease", "= false, pr.lease"}}, scenario{"dataplane/replica", "TestCopyThatDiffersServesNothingAfterRestart"}},
 	{"Q4 an earlier attempt is logged after a later one was refused", []edit{{replicaDir + "attempts.go",
