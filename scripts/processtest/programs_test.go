@@ -17,18 +17,25 @@ import (
 // documentedNode is the node that the documents name.
 const documentedNode = "127.0.0.1:7070"
 
+// startClientShell starts a shell whose holdfast commands go to a server.
+func startClientShell(t *testing.T, server string) *shell {
+	t.Helper()
+	binary, err := cluster.Binary()
+	must(t, err)
+	s := startShell(t, t.TempDir())
+	s.run(shownCommand{text: "export HOLDFAST_SERVER=" + server + "; holdfast() { '" + binary + "' \"$@\"; }"})
+	return s
+}
+
 // The commands of these documents work, and print what is shown.
 func TestDocumentedRequestsWork(t *testing.T) {
 	plainOnly(t)
 	t.Parallel()
 	c := start(t, cluster.Options{Nodes: 3})
-	binary, err := cluster.Binary()
-	must(t, err)
 	for _, name := range []string{"clients.md", "recipes.md"} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			s := startShell(t, t.TempDir())
-			s.run(shownCommand{text: "export HOLDFAST_SERVER=" + c.Nodes[0].HTTP + "; holdfast() { '" + binary + "' \"$@\"; }"})
+			s := startClientShell(t, c.Nodes[0].HTTP)
 			commands := shownCommands(t, filepath.Join("../../docs", name))
 			if len(commands) < 10 {
 				t.Fatalf("found only %d commands", len(commands))
