@@ -98,14 +98,14 @@ func (t *txn) planRecovery(lostNodes []partition.NodeID) (RecoveryPlan, error) {
 	if b.Since == 0 {
 		return RecoveryPlan{}, ErrMapNotFrozen
 	}
-	v := &recoveryPlanner{txn: t, lostNodes: map[partition.NodeID]bool{}, unapproved: map[partition.NodeID]bool{}}
+	v := &recoveryPlanner{txn: t, reportOf: map[partition.NodeID]*RecoveryReport{}, lostNodes: map[partition.NodeID]bool{}, unapproved: map[partition.NodeID]bool{}}
 	for _, id := range lostNodes {
 		v.lostNodes[id] = true
 	}
 	p := RecoveryPlan{ReportsRevision: b.ReportsRevision, Version: max(b.HighestVersion, t.old.Version, t.index) + recoveryVersionGap, LostNodes: slices.Sorted(maps.Keys(v.lostNodes))}
 	for i := range b.Reports {
 		if r := &b.Reports[i]; v.counts(r.Node.ID) {
-			v.reports = append(v.reports, r)
+			v.reports, v.reportOf[r.Node.ID] = append(v.reports, r), r
 		}
 	}
 	p.result.nodes = v.planNodes()
@@ -114,6 +114,7 @@ func (t *txn) planRecovery(lostNodes []partition.NodeID) (RecoveryPlan, error) {
 		return RecoveryPlan{}, err
 	}
 	p.MissingNodes = v.missingNodes(sources)
+	p.Partitions, p.result.partitions = slices.Grow(p.Partitions, len(sources)), slices.Grow(p.result.partitions, len(sources))
 	primaries := map[partition.NodeID]int{}
 	for i := range sources {
 		s := &sources[i]

@@ -15,6 +15,8 @@ type recoveryPlanner struct {
 	*txn
 	lostNodes map[partition.NodeID]bool // the operator named them lost
 	reports   []*RecoveryReport         // those of the other nodes
+	// reportOf has the same reports by node. A plan looks up several for each partition.
+	reportOf map[partition.NodeID]*RecoveryReport
 	// unapproved are the nodes that have the only replicas of a partition, and have moved to
 	// another address.
 	unapproved map[partition.NodeID]bool
@@ -27,10 +29,8 @@ func (v *recoveryPlanner) counts(id partition.NodeID) bool {
 
 // report returns a node's report, if it counts.
 func (v *recoveryPlanner) report(id partition.NodeID) (*RecoveryReport, bool) {
-	if !v.counts(id) {
-		return nil, false
-	}
-	return v.bookkeeping.frozen.report(id)
+	r, counts := v.reportOf[id]
+	return r, counts
 }
 
 // planNodes returns the nodes of the new map: those that have reported, as they run now, and the
@@ -93,7 +93,7 @@ func (v *recoveryPlanner) findSources() ([]partitionSource, error) {
 				continue
 			}
 			s.highestEpoch = max(s.highestEpoch, have.Epoch)
-			if v.counts(r.Node.ID) {
+			if _, counts := v.report(r.Node.ID); counts {
 				v.considerReplica(s, have)
 			}
 		}
