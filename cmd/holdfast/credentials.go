@@ -12,6 +12,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/resolver"
 )
 
 // tokenVariable is the environment variable with the text of a token. There is no such flag, because
@@ -42,7 +43,7 @@ func credentialsWith(certificates *certs.Store, token *client.Token, transport h
 	if certificates != nil {
 		connections = &http.Transport{DisableKeepAlives: true, DialTLSContext: certificates.DialHTTP}
 	} else if transport == nil {
-		connections = &http.Transport{DisableKeepAlives: true}
+		connections = &http.Transport{DisableKeepAlives: true, DialContext: resolver.Dial}
 	}
 	c := &credentials{certificates: certificates, token: token, transport: transport, http: &http.Client{
 		Transport:     connections,

@@ -17,6 +17,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+
+	"github.com/holdfast-io/holdfast/transport/resolver"
 )
 
 const (
@@ -58,11 +60,21 @@ type HTTPForwarder struct {
 	// error only if it has not answered: usually the error of [Client.Write]. Then HTTPForwarder
 	// repeats the request at the next primary, or answers itself.
 	Handler func(w http.ResponseWriter, r *http.Request, p *Partition) error
-	// Transport sends the forwarded requests. Default: http.DefaultTransport. If nodes have host names, give it
-	// resolver.Dial as DialContext: then forwarding goes on while the name server is silent.
+	// Transport sends the forwarded requests. The default uses no proxy, and dials with resolver.Dial, so
+	// forwarding goes on while the name server is silent.
 	Transport http.RoundTripper
 	// RetryTimeout limits the time in which a request is repeated. Default: DefaultRetryTimeout.
 	RetryTimeout time.Duration
+}
+
+// defaultTransport is the default of HTTPForwarder.Transport. It has the timeouts of http.DefaultTransport.
+var defaultTransport http.RoundTripper = &http.Transport{
+	DialContext: func(ctx context.Context, network, address string) (net.Conn, error) {
+		ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+		defer cancel()
+		return resolver.Dial(ctx, network, address)
+	},
+	ForceAttemptHTTP2: true, TLSHandshakeTimeout: 10 * time.Second, IdleConnTimeout: 90 * time.Second,
 }
 
 var (
@@ -197,7 +209,7 @@ func (f HTTPForwarder) forward(w http.ResponseWriter, r *http.Request, route Rou
 	ctx, end := sent.watch(r.Context())
 	defer end()
 	proxy := httputil.ReverseProxy{
-		Transport: f.Transport,
+		Transport: cmp.Or(f.Transport, defaultTransport),
 		ErrorLog:  slog.NewLogLogger(f.Client.log.Handler(), slog.LevelDebug),
 		Rewrite: func(p *httputil.ProxyRequest) {
 			p.SetURL(target)

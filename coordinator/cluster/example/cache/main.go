@@ -26,6 +26,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/resolver"
 )
 
 // stopTimeout limits the time in which a server hands its partitions over before it ends.
@@ -42,7 +43,7 @@ func main() {
 	config := cluster.Config{NodeID: partition.NodeID(*id), Coordinators: strings.Split(*coordinators, ","), Logger: logger}
 	listener, err := (&net.ListenConfig{}).Listen(ctx, "tcp", *addr)
 	if err == nil {
-		err = run(ctx, config, listener, &http.Transport{MaxIdleConnsPerHost: 64})
+		err = run(ctx, config, listener, &http.Transport{DialContext: resolver.Dial, MaxIdleConnsPerHost: 64})
 	}
 	if err != nil {
 		logger.Error("server failed", "err", err)

@@ -25,6 +25,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/resolver"
 )
 
 func main() {
@@ -41,7 +42,7 @@ func main() {
 	}
 	listener, err := (&net.ListenConfig{}).Listen(ctx, "tcp", *addr)
 	if err == nil {
-		err = run(ctx, config, *dir, listener, &http.Transport{MaxIdleConnsPerHost: 64})
+		err = run(ctx, config, *dir, listener, &http.Transport{DialContext: resolver.Dial, MaxIdleConnsPerHost: 64})
 	}
 	if err != nil {
 		logger.Error("server failed", "err", err)
