@@ -94,6 +94,7 @@ type Timings struct {
 	RequestTimeout       time.Duration // how long a request waits for a leader; default 5 s
 	ReplaceAfter         time.Duration // how long a node is away before others get its replicas; default 5 min
 	DiskStallTimeout     time.Duration // how long a write of Raft's log may take before the leader gives up leadership; default 1 s
+	HTTPIdleTimeout      time.Duration // how long an HTTP connection stays open without a request; default 2 min
 	// FoundingDelay is how long coordinators with empty directories wait for nodes of an existing
 	// cluster to call, before they create a new one. It ends early when enough nodes without a cluster
 	// have called. Default 1.5 s; a negative value means no wait.
@@ -112,6 +113,7 @@ func (t Timings) withDefaults() Timings {
 		{&t.RequestTimeout, 5 * time.Second},
 		{&t.ReplaceAfter, 5 * time.Minute},
 		{&t.DiskStallTimeout, time.Second},
+		{&t.HTTPIdleTimeout, 2 * time.Minute},
 		{&t.FoundingDelay, 1500 * time.Millisecond},
 	} {
 		if *f.field == 0 {

@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"strconv"
+	"time"
 )
 
 // addressFlags are what other processes use to reach a server. AllowedHosts keeps out web pages that
@@ -14,13 +15,16 @@ type addressFlags struct {
 	AdvertiseHTTPAddr string   `name:"advertise-http-addr" placeholder:"HOST:PORT" computed:"the address of --http-addr" help:"HTTP address that other processes use for this server. Required if --http-addr listens on all interfaces."`
 	AdvertisePeerAddr string   `placeholder:"HOST:PORT" computed:"the address of --peer-addr" help:"Peer address that other processes use for this server. Required if --peer-addr listens on all interfaces."`
 	AllowedHosts      []string `placeholder:"HOST" help:"Host names that HTTP clients may use for this server, such as the name of a load balancer. IP addresses, localhost and the advertised name are always allowed. * allows every name."`
+
+	HTTPIdleTimeout time.Duration `name:"http-idle-timeout" placeholder:"DURATION" default:"2m" limit:"above 0" help:"Time after which this server closes an idle HTTP connection. It must be longer than the idle timeout of a load balancer."`
 }
 
-// validate reports all faults of the addresses.
+// validate reports all faults of the flags.
 func (f addressFlags) validate(http, peer string) error {
 	return errors.Join(
 		validateAddressPair("http-addr", http, "advertise-http-addr", f.AdvertiseHTTPAddr),
-		validateAddressPair("peer-addr", peer, "advertise-peer-addr", f.AdvertisePeerAddr))
+		validateAddressPair("peer-addr", peer, "advertise-peer-addr", f.AdvertisePeerAddr),
+		checkAboveZero("http-idle-timeout", f.HTTPIdleTimeout))
 }
 
 func validateAddressPair(listenFlag, listen, advertiseFlag, advertise string) error {

@@ -116,6 +116,7 @@ func TestLimitsOfFlagsAreEnforced(t *testing.T) {
 		{node, "--disk-resume", "511MiB"},
 		{node, "--expiry-rate", "-1"}, {node, "--expiry-rate", "0"}, {node, "--hash-check-interval", "0"},
 		{node, "--max-watches", "0"}, {node, "--max-initial-reads", "0"},
+		{node, "--http-idle-timeout", "0"}, {coordinator, "--http-idle-timeout", "0"},
 		{coordinator, "--replace-after", "0"},
 		{coordinator, "--partitions", "32768"}, {coordinator, "--partitions", "600"},
 		{coordinator, "--replication-factor", "-1"},

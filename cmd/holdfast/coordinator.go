@@ -97,7 +97,7 @@ func (c *coordinatorCommand) config(log *slog.Logger) coordinator.Config {
 		Authorization: c.settings(), AllowedHosts: c.AllowedHosts, Insecure: c.Insecure, InitialCluster: c.InitialCluster, Application: c.Application, ClusterID: c.ClusterID,
 		Settings: partition.Settings{Partitions: c.Partitions, ReplicationFactor: c.ReplicationFactor,
 			MinInSync: c.MinInSync, ExpectNodes: c.ExpectNodes, Ephemeral: c.Ephemeral},
-		Timings:    coordinator.Timings{ReplaceAfter: c.ReplaceAfter, LeaderTimeout: coordinator.DedicatedLeaderTimeout},
+		Timings:    coordinator.Timings{ReplaceAfter: c.ReplaceAfter, LeaderTimeout: coordinator.DedicatedLeaderTimeout, HTTPIdleTimeout: c.HTTPIdleTimeout},
 		Registerer: registry, Gatherer: registry, Logger: log,
 	}
 }

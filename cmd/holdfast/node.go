@@ -19,13 +19,12 @@ import (
 )
 
 type nodeCommand struct {
-	ID              string        `name:"id" required:"" placeholder:"ID" limit:"at most 255 letters, digits, '.', '_' and '-'" help:"Name of this node, such as n1."`
-	DataDir         directory     `required:"" placeholder:"DIR" help:"Directory for the data. It is created if it does not exist."`
-	HTTPAddr        string        `name:"http-addr" placeholder:"HOST:PORT" default:"127.0.0.1:7070" help:"Address for HTTP clients, status and metrics."`
-	PeerAddr        string        `placeholder:"HOST:PORT" default:"127.0.0.1:7071" help:"Address for the other nodes and the coordinators."`
-	Coordinators    []string      `required:"" placeholder:"HOST:PORT" help:"Peer addresses of the coordinators."`
-	Zone            string        `placeholder:"NAME" limit:"at most 255 bytes" help:"Zone of this node, such as a rack. Replicas of a partition are kept in different zones."`
-	HTTPIdleTimeout time.Duration `name:"http-idle-timeout" placeholder:"DURATION" default:"2m" limit:"above 0" help:"Time after which the node closes an idle HTTP connection. It must be longer than the idle timeout of a load balancer."`
+	ID           string    `name:"id" required:"" placeholder:"ID" limit:"at most 255 letters, digits, '.', '_' and '-'" help:"Name of this node, such as n1."`
+	DataDir      directory `required:"" placeholder:"DIR" help:"Directory for the data. It is created if it does not exist."`
+	HTTPAddr     string    `name:"http-addr" placeholder:"HOST:PORT" default:"127.0.0.1:7070" help:"Address for HTTP clients, status and metrics."`
+	PeerAddr     string    `placeholder:"HOST:PORT" default:"127.0.0.1:7071" help:"Address for the other nodes and the coordinators."`
+	Coordinators []string  `required:"" placeholder:"HOST:PORT" help:"Peer addresses of the coordinators."`
+	Zone         string    `placeholder:"NAME" limit:"at most 255 bytes" help:"Zone of this node, such as a rack. Replicas of a partition are kept in different zones."`
 
 	addressFlags       `group:"addresses"`
 	securityFlags      `group:"security"`
@@ -71,7 +70,7 @@ type shutdownFlags struct {
 // Run runs the node until ctx ends, its disk fails, or the coordinators refuse it.
 func (c *nodeCommand) Run(ctx context.Context, t *terminal) error {
 	err := errors.Join(c.validate(c.HTTPAddr, c.PeerAddr), checkAboveZero("expiry-rate", c.ExpiryRate), checkAboveZero("hash-check-interval", c.HashCheckInterval),
-		checkAboveZero("max-watches", c.MaxWatches), checkAboveZero("max-initial-reads", c.MaxInitialReads), checkAboveZero("http-idle-timeout", c.HTTPIdleTimeout))
+		checkAboveZero("max-watches", c.MaxWatches), checkAboveZero("max-initial-reads", c.MaxInitialReads))
 	if err != nil {
 		return usageError(err)
 	}

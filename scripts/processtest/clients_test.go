@@ -323,3 +323,24 @@ func TestIdleConnectionsDoNotExhaustDescriptors(t *testing.T) {
 	}
 	must(t, c.UnexpectedExit(), c.FullyReplicated(t.Context()))
 }
+
+// Nodes and coordinators close a connection after --http-idle-timeout, long before the default.
+func TestIdleConnectionsAreClosed(t *testing.T) {
+	plainOnly(t)
+	t.Parallel()
+	c := newCluster(t, cluster.Options{Nodes: 3, Partitions: 4})
+	for _, m := range c.Members() {
+		m.Args = append(m.Args, "--http-idle-timeout=100ms")
+	}
+	must(t, c.Start())
+	waitForReplicas(t, c)
+	for _, m := range c.Members() {
+		conn := dial(t, m.HTTP)
+		_, err := io.WriteString(conn, "GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n")
+		must(t, err, conn.SetDeadline(time.Now().Add(30*time.Second)))
+		if response, err := io.ReadAll(conn); err != nil || !bytes.HasPrefix(response, []byte("HTTP/1.1 200")) {
+			t.Errorf("%s: got %q, %v, want a response and then the end of the connection", m.Name, response, err)
+		}
+		conn.Close()
+	}
+}
