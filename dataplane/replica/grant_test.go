@@ -231,3 +231,17 @@ func TestLearnerIsAddedAfterGrantsAreRecalled(t *testing.T) { // L7
 		t.Error("n2 or n4 has no grant 1 s after the learner was added")
 	}
 }
+
+// Writes wait for the grant of a failed secondary, so a grant is no longer than its beacons need.
+func TestWritesResumeSoonAfterSecondaryFails(t *testing.T) { // C3
+	t.Parallel()
+	for phase := time.Duration(0); phase < 250*time.Millisecond; phase += 25 * time.Millisecond {
+		c := newCluster(t, 3)
+		c.waitUntilServing("n1")
+		c.advance(2*time.Second + phase)
+		c.kill("n3")
+		c.do("n1", c.operation("put", Put, "k", "v"))
+		c.advance(750 * time.Millisecond)
+		c.want("put", Done)
+	}
+}
