@@ -18,20 +18,36 @@ func (r *replica) adopt(c *partition.Configuration) {
 }
 
 // followMap adopts the map's configuration. If this replica has another one in the same epoch, that one
-// came from a copy of the cluster, and so may its entries (C9). The replica then refuses its real primary,
-// until the map no longer relies on it and it can wait for a snapshot.
+// came from a copy of the cluster, and so may its entries (C9). The replica keeps its role until the map
+// no longer relies on it, or has a higher epoch.
 func (r *replica) followMap(c *partition.Configuration) {
 	if r.conf == nil || r.state == nil || c.Epoch != r.conf.Epoch || c.Equal(r.conf) {
 		r.adopt(c)
 		return
 	}
-	r.noteCorrupt(r.applied, fmt.Sprintf("it has followed another configuration of epoch %d than the map's; stop any copy of this cluster that has the same addresses", c.Epoch))
-	if _, eligible := partition.FindReplica(c.Eligible, r.self()); c.IsLearner(r.self()) && !eligible {
-		// Another lineage on disk keeps the copy invalid after a restart. No lineage is zero.
-		r.lineage, r.adoptedConf = c.Lineage%math.MaxUint32+1, c.Clone()
-		r.persistAdoption()
+	r.foreign = true
+	r.noteCorrupt(r.applied, fmt.Sprintf("it has followed another configuration of epoch %d than the map's: "+
+		"a copy of this cluster has the same addresses, or the coordinators were restored without mark-restored", c.Epoch))
+	if r.isDispensableIn(c) {
 		r.switchTo(c)
 	}
+}
+
+// isDispensableIn reports whether the configuration has this replica as a learner that is not eligible (C5).
+func (r *replica) isDispensableIn(c *partition.Configuration) bool {
+	_, eligible := partition.FindReplica(c.Eligible, r.self())
+	return c.IsLearner(r.self()) && !eligible
+}
+
+// disownForeign gives a foreign copy that is dispensable another lineage than the map's, and reports whether
+// it did. So the copy is invalid until a snapshot replaces it, also after a restart.
+func (r *replica) disownForeign() bool {
+	if !r.foreign || !r.isDispensableIn(r.conf) {
+		return false
+	}
+	r.lineage, r.invalid = r.conf.Lineage%math.MaxUint32+1, true // no lineage is zero
+	r.foreign = r.installingSnapshot                             // that snapshot may be foreign too
+	return true
 }
 
 // switchTo takes the role that a configuration gives this replica.
@@ -39,13 +55,14 @@ func (r *replica) switchTo(c *partition.Configuration) {
 	old := r.conf
 	c = c.Clone() // a pointer into the map would keep the whole map in memory
 	r.conf = c
+	mayRelease := !r.foreign // a takeover in another cluster has ended no lease of this one (L4)
 	r.refuseUnlogged()
 	r.follower = follower{}
 	r.change, r.attempts = nil, nil // decided by the higher epoch (C1, Q4)
 	if c.InSync(r.self()) || c.IsLearner(r.self()) {
 		r.openState()
 		r.adoptLineage()
-		if c.Epoch > r.adopted {
+		if r.disownForeign() || c.Epoch > r.adopted {
 			r.adopted, r.adoptedConf = c.Epoch, r.conf
 			r.persistAdoption()
 		}
@@ -53,7 +70,7 @@ func (r *replica) switchTo(c *partition.Configuration) {
 	if c.Primary == r.self() && c.InSync(r.self()) {
 		r.adoptAsPrimary(old)
 	} else {
-		r.adoptAsFollower(old)
+		r.adoptAsFollower(old, mayRelease)
 	}
 	r.publish()
 	r.retryQueue()
@@ -80,7 +97,7 @@ func (r *replica) adoptAsPrimary(old *partition.Configuration) {
 
 // adoptAsFollower takes the role that the configuration gives this node. A former primary releases
 // its successor from the promises to it.
-func (r *replica) adoptAsFollower(old *partition.Configuration) {
+func (r *replica) adoptAsFollower(old *partition.Configuration, mayRelease bool) {
 	wasPrimary := r.isPrimary()
 	if wasPrimary || r.role == Waiting {
 		r.stepDown()
@@ -94,7 +111,7 @@ func (r *replica) adoptAsFollower(old *partition.Configuration) {
 	default:
 		r.role = Idle
 	}
-	if wasPrimary {
+	if wasPrimary && mayRelease {
 		r.release.lastEpoch = old.Epoch
 	}
 	if wasPrimary || r.release.pending {

@@ -236,24 +236,74 @@ func TestDamagedPrimaryHandsOverToReadyReplica(t *testing.T) {
 	}
 }
 
-// A copy of the cluster has made n3 follow n2, or lead, in the epoch in which the map removes n3.
+// A copy of the cluster has made n3 follow n2, or lead, in an epoch that the map uses too.
 func TestReplicaOfForeignConfigurationIsReplaced(t *testing.T) { // C9
 	t.Parallel()
-	for _, primary := range []partition.NodeID{"n2", "n3"} {
-		c := clusterWithGrants(t, 3)
-		c.acceptChanges = false
-		n3, foreign := c.nodes["n3"], c.m.Partitions[0].Clone()
-		foreign.Epoch, foreign.Primary = foreign.Epoch+1, primary
-		c.deliver(delivery{c.nodes["n2"].self, Envelope{To: "n3", Message: Message{Kind: Probe, Epoch: foreign.Epoch, Configuration: foreign}}})
-		c.setPrimary("n1", "n1", "n2")
-		c.advance(3 * time.Second)
-		if f := n3.findings; len(f) != 1 || f[0].Kind != CorruptReplica || c.status("n3").CorruptReason != f[0].Reason {
-			t.Errorf("foreign primary %s: got findings %+v, want CorruptReplica, also in the status", primary, f)
+	for _, test := range []struct {
+		name                  string
+		primary               partition.NodeID
+		staysInSync, installs bool // in that epoch of the map; a foreign snapshot
+	}{
+		{name: "secondary", primary: "n2"},
+		{name: "primary", primary: "n3"},
+		{name: "removed later", primary: "n2", staysInSync: true},
+		{name: "installs a snapshot", primary: "n2", installs: true},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			t.Parallel()
+			c := clusterWithGrants(t, 3)
+			c.acceptChanges = false
+			n3, foreign := c.nodes["n3"], c.m.Partitions[0].Clone()
+			foreign.Epoch, foreign.Primary = foreign.Epoch+1, test.primary
+			if test.installs {
+				foreign.Replicas, foreign.Learners = foreign.Replicas[:2], foreign.Replicas[2:]
+			}
+			c.deliver(delivery{c.nodes["n2"].self, Envelope{To: "n3", Message: Message{Kind: Probe, Epoch: foreign.Epoch, Configuration: foreign}}})
+			snapshot := SnapshotMeta{Lineage: 7, Epoch: foreign.Epoch, Applied: entry.Position{Sequence: 100, Epoch: foreign.Epoch}}
+			if test.installs && !n3.g.StartSnapshotInstall(snapshot) {
+				t.Fatal("n3 refuses the foreign snapshot")
+			}
+			if test.staysInSync {
+				c.setPrimary("n1", "n1", "n2", "n3")
+			}
+			c.setPrimary("n1", "n1", "n2")
+			if test.installs {
+				n3.g.FinishSnapshotInstall(c.now, snapshot, newTestState())
+			}
+			c.advance(3 * time.Second)
+			if f := n3.findings; len(f) != 1 || f[0].Kind != CorruptReplica || !c.status("n3").Invalid {
+				t.Errorf("got findings %+v, want CorruptReplica, and an invalid copy", f)
+			}
+			if last := n3.disk[len(n3.disk)-1]; last.Lineage == 7 || !last.Configuration.Equal(&c.m.Partitions[0]) {
+				t.Errorf("got %+v on disk, want the map's configuration and another lineage", last)
+			}
+			if len(c.snapshotRequests) == 0 || !n3.g.WantsSnapshot(SnapshotMeta{Lineage: 7, Epoch: c.m.Partitions[0].Epoch}) {
+				t.Errorf("got snapshot requests %+v, want one that n3 accepts", c.snapshotRequests)
+			}
+			c.put("with n3 as learner")
+		})
+	}
+}
+
+// n3 has taken over in a copy of the cluster. That ends no promise to the real n1.
+func TestForeignPrimaryReleasesNoPromiseToOthers(t *testing.T) { // L4
+	t.Parallel()
+	c := clusterWithGrants(t, 3)
+	c.acceptChanges = false
+	c.hold = func(from partition.NodeID, _ Envelope) bool { return from == "n3" }
+	n3, foreign := c.nodes["n3"], c.m.Partitions[0].Clone()
+	foreign.Epoch, foreign.Primary = foreign.Epoch+1, "n3"
+	c.deliver(delivery{c.nodes["n2"].self, Envelope{To: "n3", Message: Message{Kind: Probe, Epoch: foreign.Epoch, Configuration: foreign}}})
+	c.advance(3 * time.Second)
+	if !n3.g.replicas[0].isPrimary() {
+		t.Fatal("n3 has not taken over")
+	}
+	c.setPrimary("n2", "n1", "n2")
+	c.advance(3 * time.Second)
+	for _, d := range c.held {
+		if m := d.env.Message; m.Kind == ReleasePromise && m.Last.Epoch != 0 {
+			t.Fatalf("got %+v, want no release of promises to earlier primaries", m)
 		}
-		if len(c.snapshotRequests) == 0 || !n3.g.WantsSnapshot(SnapshotMeta{Lineage: 7, Epoch: foreign.Epoch}) {
-			t.Errorf("foreign primary %s: got snapshot requests %+v, want one that n3 accepts", primary, c.snapshotRequests)
-		}
-		c.put("with n3 as learner")
 	}
 }
 

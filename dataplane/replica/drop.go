@@ -19,7 +19,7 @@ func (r *replica) tryDrop() {
 	r.g.cfg.Drop(r.id)
 	r.clearDirtyKeys(r.applied + 1)
 	r.log.reset(entry.Position{})
-	r.state, r.lineage, r.invalid, r.corruptReason = nil, 0, false, ""
+	r.state, r.lineage, r.invalid, r.corruptReason, r.foreign = nil, 0, false, "", false
 	r.durable, r.committed, r.applied, r.flushed, r.accepted = 0, 0, 0, 0, 0
 	r.clock = loggedClock{}
 	r.follower = follower{}

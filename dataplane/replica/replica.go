@@ -69,6 +69,7 @@ type localData struct {
 
 	invalid            bool   // unusable until a snapshot replaces the copy, or an unsafe recovery chooses it
 	corruptReason      string // why the copy is corrupt; "": it is not known to be
+	foreign            bool   // the copy may have entries from a copy of the cluster: see followMap
 	installingSnapshot bool   // storage is replacing the copy
 }
 

@@ -71,6 +71,7 @@ func (g *Group) FinishSnapshotInstall(now Time, meta SnapshotMeta, state State) 
 	g.unsynced = slices.DeleteFunc(g.unsynced, func(u unsynced) bool { return u.replica == r && u.adopted == 0 })
 	if r.conf != nil {
 		r.adoptLineage()
+		r.disownForeign()
 		r.persistAdoption() // the record of the adopted epoch on disk has the old copy's lineage
 	}
 	r.view = nil // makes publish hand out a view although it may be equal: readers need the new state
