@@ -7,6 +7,7 @@ import (
 	"text/tabwriter"
 
 	"github.com/holdfast-io/holdfast/coordinator"
+	"github.com/holdfast-io/holdfast/coordinator/datadir"
 	"github.com/holdfast-io/holdfast/dataplane/client"
 )
 
@@ -78,6 +79,9 @@ type coordinatorsMarkRestoredCommand struct {
 
 // Run marks the directory. It asks no server.
 func (c *coordinatorsMarkRestoredCommand) Run(_ context.Context, t *terminal) error {
+	if err := datadir.CheckUser(string(c.DataDir), datadir.Coordinator); err != nil {
+		return err
+	}
 	marked, err := coordinator.MarkRestored(string(c.DataDir))
 	if err != nil {
 		return err

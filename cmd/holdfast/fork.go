@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/holdfast-io/holdfast/coordinator/datadir"
 	"github.com/holdfast-io/holdfast/dataplane/storage"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -22,6 +23,9 @@ func (c *forkCommand) Run(_ context.Context, t *terminal) error {
 	}
 	var dirs []string
 	for _, dir := range c.Dirs {
+		if err := datadir.CheckUser(string(dir), datadir.Node); err != nil {
+			return err
+		}
 		dirs = append(dirs, string(dir))
 	}
 	nodes, err := storage.Fork(c.ClusterID, dirs)

@@ -25,7 +25,7 @@ var commandMutants = []mutant{
 		"!named && n < 1<<20", "!named && n < 1", ""},
 	{"a space in a list belongs to a name", commandDir + "run.go",
 		"	if ctx.Value.IsSlice() {", "	if false {", ""},
-	{"other users can read the log and snapshots", "coordinator/datadir/umask_unix.go",
+	{"other users can read the log and snapshots", "coordinator/datadir/system_unix.go",
 		"syscall.Umask(0o077)", "syscall.Umask(0o022)", ""},
 	{"an existing data directory stays readable for other users", "coordinator/datadir/permissions.go",
 		"info.Mode().Perm()&0o077 == 0 ||", "info.Mode().Perm() != 0 ||", ""},

@@ -2,8 +2,19 @@
 
 package datadir
 
-import "syscall"
+import (
+	"os"
+	"syscall"
+)
 
 // setPrivateUmask makes new files and directories private to the process's user. The libraries
 // that write logs and snapshots would create them readable for everyone.
 func setPrivateUmask() { syscall.Umask(0o077) }
+
+// userOf returns the ID of the user who owns a file.
+func userOf(info os.FileInfo) int {
+	if stat, ok := info.Sys().(*syscall.Stat_t); ok {
+		return int(stat.Uid)
+	}
+	return os.Geteuid()
+}

@@ -1,0 +1,11 @@
+//go:build !unix
+
+package datadir
+
+import "os"
+
+// setPrivateUmask does nothing: other systems have no umask.
+func setPrivateUmask() {}
+
+// userOf returns the process's user: other systems have no user IDs.
+func userOf(os.FileInfo) int { return os.Geteuid() }
