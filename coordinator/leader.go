@@ -72,6 +72,10 @@ func (c *Coordinator) becomeLeader(g *raftGroup) {
 			c.sleep(leaderRetryInterval)
 			continue
 		}
+		// This wait may last until an operator acts, and each barrier is an entry of Raft's log.
+		for c.fsm.Map().ClusterID == "" && !c.canCreateCluster() && g.raft.State() == raft.Leader && c.ctx.Err() == nil {
+			c.sleep(leaderRetryInterval)
+		}
 		c.liveness.Lock()
 		c.liveness.detector.BecameLeader(c.now())
 		c.liveness.Unlock()

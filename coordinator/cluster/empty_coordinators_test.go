@@ -89,6 +89,9 @@ func TestEmptyCoordinatorsRespectOldCluster(t *testing.T) {
 		if n.ClusterID() == old {
 			t.Error("the node is in the old cluster, want a new one")
 		}
+		if version := n.Map().Version; version > 20 {
+			t.Errorf("got map version %d: the leader has written to Raft's log while it waited", version)
+		}
 		if blocked := clusterSeenBy(t, g.Leader()).BootstrapBlocked; blocked != "" {
 			t.Errorf("BootstrapBlocked = %q after the cluster was created", blocked)
 		}
