@@ -123,7 +123,7 @@ func (c *Client) registration(current *partition.Map, replicas []StoredReplica) 
 		SupersededMapVersion: c.supersededAt.Load(), MapStamp: current.Stamp(),
 		Stateless: o.CurrentReplicas == nil, AnswersAddressChecks: o.AnswersAddressChecks, StartsEmpty: o.startsEmpty,
 	}
-	if current.ClusterID != "" {
+	if current.Placed() { // the empty map of recreated coordinators only repeats their flags, which may be wrong
 		m.Settings = current.Settings
 	}
 	return m

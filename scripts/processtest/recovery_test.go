@@ -292,7 +292,7 @@ func TestForkedCopyIsClusterOfItsOwn(t *testing.T) {
 	}
 	must(t, original.Start())
 	waitForReplicas(t, original)
-	for dir, want := range map[string]string{original.Nodes[0].Data: "stop that process", original.Coordinators[0].Data: "not the data directory of a node"} {
+	for dir, want := range map[string]string{original.Nodes[0].Data: "fork only a copy", original.Coordinators[0].Data: "not the data directory of a node"} {
 		if code, out := holdfast(t, nil, append(slices.Clone(fork), dir)...); code == 0 || !strings.Contains(out, want) {
 			t.Errorf("fork with %s: got exit code %d, %s; want %q", dir, code, out, want)
 		}
@@ -302,7 +302,17 @@ func TestForkedCopyIsClusterOfItsOwn(t *testing.T) {
 		t.Errorf("fork into the same cluster: got exit code %d, %s; want a refusal", code, out)
 	}
 
+	// Coordinators with other settings than the nodes' would give the keys to other partitions.
+	for _, m := range copied.Coordinators {
+		m.Args = append(m.Args, "--partitions", "4")
+	}
 	must(t, copied.Start())
+	waitForExitCode(t, copied.Coordinators, 3, []string{"--partitions 8"}, "recover-map", "--yes")
+	killAll(t, copied.Coordinators...)
+	for _, m := range copied.Coordinators {
+		m.Args = m.Args[:len(m.Args)-2]
+		must(t, m.Wipe(), m.Start())
+	}
 	waitForExitCode(t, copied.Coordinators, 0, nil, "recover-map", "--yes")
 	waitForReplicas(t, copied)
 	checkKeys(t, copied, slices.Concat(written, writeKeys(t, copied, "copy")))
