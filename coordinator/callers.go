@@ -124,13 +124,17 @@ func (c *Coordinator) allForeignCallers(answers map[string]protocol.DiscoveryRes
 }
 
 // errForeignCallers returns why coordinators with empty directories create no cluster.
-func errForeignCallers(list []protocol.ForeignNode) error {
+func (c *Coordinator) errForeignCallers(list []protocol.ForeignNode) error {
 	first := "a follower of the map"
 	if list[0].Node != "" {
 		first = "node " + list[0].Node
 	}
 	if more := len(list) - 1; more > 0 {
 		first += fmt.Sprintf(" (and %d more)", more)
+	}
+	if given := c.config.ClusterID; given != "" {
+		return fmt.Errorf("the coordinators have --cluster-id %s, but %s belongs to cluster %s, so no cluster is created. "+
+			"Correct the flag, or stop the node. If the node's directory is a copy: holdfast fork --cluster-id %[1]s DIR", given, first, list[0].ClusterID)
 	}
 	return fmt.Errorf("the coordinators' data directories are empty, but %s belongs to cluster %s, so no new cluster is created. "+
 		"Put the coordinators' directories back. If they are lost: start all coordinators with empty directories and --cluster-id %s, "+
@@ -168,7 +172,7 @@ func (c *Coordinator) canFoundCluster(answers map[string]protocol.DiscoveryRespo
 // setBootstrapBlockers remembers why no cluster is created, and logs it if it has changed.
 func (c *Coordinator) setBootstrapBlockers(list []protocol.ForeignNode) {
 	if last := c.bootstrap.blockers.Swap(&list); len(list) > 0 && (last == nil || !slices.Equal(*last, list)) {
-		c.log.Error("no cluster is created", "err", errForeignCallers(list))
+		c.log.Error("no cluster is created", "err", c.errForeignCallers(list))
 	}
 }
 
@@ -178,10 +182,10 @@ func (c *Coordinator) bootstrapBlocked() error {
 		return nil
 	}
 	if list := c.foreignCallers(); len(list) > 0 {
-		return errForeignCallers(list)
+		return c.errForeignCallers(list)
 	}
 	if list := c.bootstrap.blockers.Load(); list != nil && len(*list) > 0 {
-		return errForeignCallers(*list)
+		return c.errForeignCallers(*list)
 	}
 	return nil
 }

@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 
 	"github.com/holdfast-io/holdfast/coordinator/datadir"
@@ -18,8 +17,8 @@ type forkCommand struct {
 
 // Run gives the directories the new cluster ID. It asks no server.
 func (c *forkCommand) Run(_ context.Context, t *terminal) error {
-	if c.ClusterID == "" {
-		return usageError(errors.New("--cluster-id is empty: give a name such as staging-1"))
+	if !partition.NodeID(c.ClusterID).IsValid() {
+		return usageError(fmt.Errorf("--cluster-id %q: want 1 to %d letters, digits, '.', '_' and '-'", c.ClusterID, partition.MaxNameSize))
 	}
 	var dirs []string
 	for _, dir := range c.Dirs {
@@ -28,20 +27,21 @@ func (c *forkCommand) Run(_ context.Context, t *terminal) error {
 		}
 		dirs = append(dirs, string(dir))
 	}
-	nodes, err := storage.Fork(c.ClusterID, dirs)
+	s, err := storage.Fork(c.ClusterID, dirs)
 	if err != nil {
 		return err
 	}
 	if c.JSON {
 		return printJSON(t.out, struct {
 			ClusterID string             `json:"cluster_id"`
-			Nodes     []partition.NodeID `json:"nodes"`
-		}{c.ClusterID, nodes})
+			Settings  partition.Settings `json:"settings"`
+		}{c.ClusterID, s})
 	}
-	_, err = fmt.Fprintf(t.out, `Forked %[2]s into cluster %[1]s. When all nodes are forked:
-  1. Start new coordinators, with empty directories, the original's settings, and --cluster-id %[1]s
+	_, err = fmt.Fprintf(t.out, `Forked %s into cluster %s. When all nodes are forked:
+  1. Start new coordinators with empty directories and
+     --cluster-id %[2]s --partitions %d --replication-factor %d --min-in-sync %d
   2. Start the nodes.
-  3. Run: holdfast recover-map
-`, c.ClusterID, plural(len(nodes), "node", "nodes"))
+  3. Run holdfast recover-map, with --server at a new coordinator.
+`, plural(len(dirs), "node", "nodes"), c.ClusterID, s.Partitions, s.ReplicationFactor, s.MinInSync)
 	return err
 }

@@ -70,6 +70,8 @@ func (s *clusterStatus) print(w io.Writer) {
 	c := s.Cluster
 	if s.isUnknown() {
 		fmt.Fprint(w, "The coordinator that answered does not know the cluster's state, because no coordinator leads.\n\n")
+	} else if c.ID == "" {
+		fmt.Fprint(w, "No cluster has been created yet.\n\n")
 	} else {
 		fmt.Fprintf(w, "Cluster %s, application %s, map version %d\n\n", c.ID, c.Application, c.Version)
 	}

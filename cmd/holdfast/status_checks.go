@@ -78,7 +78,7 @@ func (s *clusterStatus) checkMap() {
 	if !b.Behind {
 		return
 	}
-	s.addReason("the partition map is frozen, because the coordinators went back to an old version. To see what is missing: holdfast recover-map --dry-run. To continue: holdfast recover-map")
+	s.addReason("the partition map is frozen, because the coordinators were restored, or started with --cluster-id. To see what is missing: holdfast recover-map --dry-run. To continue: holdfast recover-map")
 	if n := len(b.Frozen); n > 0 {
 		s.addReason("%s frozen, because nodes have a newer configuration than the map: %s", plural(n, "partition is", "partitions are"), partitionList(b.Frozen))
 	}

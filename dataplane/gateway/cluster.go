@@ -68,7 +68,7 @@ func (g *Gateway) getLocation(w http.ResponseWriter, r *http.Request) {
 	writeJSON(w, location)
 }
 
-const noMapReason = "this node has not received the partition map from the coordinators yet"
+const noMapReason = "this node has not received the partition map from the coordinators yet; to see why, run holdfast status with --server at a coordinator"
 
 // requireMap returns the newest map. If there is none, or the node is fenced, it responds with
 // the reason and returns nil.

@@ -3,6 +3,7 @@ package storage
 import (
 	"crypto/rand"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -72,46 +73,48 @@ func (e *Engine) BindCluster(id string, settings partition.Settings) error {
 	})
 }
 
-// Fork gives data directories another cluster ID, durably. It returns their nodes. No process may use the
-// directories, and all must belong to one cluster; after an interrupted call, some may have the new ID.
+// Fork gives data directories another cluster ID, durably. It returns the cluster's settings. No process
+// may use the directories, and all must belong to one cluster; after an interrupted call, some may have the new ID.
 // Otherwise Fork changes nothing.
-func Fork(clusterID string, dirs []string) ([]partition.NodeID, error) {
+func Fork(clusterID string, dirs []string) (settings partition.Settings, err error) {
 	var files []*identityFile
-	var nodes []partition.NodeID
 	from := ""
 	for _, dir := range dirs {
 		if _, err := os.Stat(filepath.Join(dir, storeFile)); err != nil { // before lockDir creates a file
-			return nil, fmt.Errorf("%s is not the data directory of a node: %w", dir, err)
+			return settings, fmt.Errorf("%s is not the data directory of a node; leave out those of coordinators: %w", dir, err)
 		}
 		lock, err := lockDir(dir)
+		if errors.Is(err, ErrLocked) {
+			return settings, fmt.Errorf("data directory %s is %w: fork only a copy, before its node starts", dir, ErrLocked)
+		}
 		if err != nil {
-			return nil, err
+			return settings, err
 		}
 		defer lock.Unlock() //nolint:errcheck // the lock ends with the process at the latest
 		f := &identityFile{path: filepath.Join(dir, storeFile), releaseReserve: func() bool { return false }}
 		if err := f.read(); err != nil {
-			return nil, err
+			return settings, err
 		}
 		switch id := f.state.ClusterID; {
 		case id == "":
-			return nil, fmt.Errorf("data directory %s has never joined a cluster: leave it out", dir)
+			return settings, fmt.Errorf("data directory %s has never joined a cluster: leave it out", dir)
 		case id == clusterID:
 		case from == "" || from == id:
 			from = id
 		default:
-			return nil, fmt.Errorf("data directory %s %w: its cluster is %q, that of the others is %q", dir, ErrWrongCluster, id, from)
+			return settings, fmt.Errorf("data directory %s %w: its cluster is %q, that of the others is %q", dir, ErrWrongCluster, id, from)
 		}
-		files, nodes = append(files, f), append(nodes, f.state.NodeID)
+		files, settings = append(files, f), f.state.Settings
 	}
 	if from == "" {
-		return nil, fmt.Errorf("the directories belong to cluster %q already: give an ID that no cluster has", clusterID)
+		return settings, fmt.Errorf("the directories belong to cluster %q already: either they are forked, or this is the original's ID", clusterID)
 	}
 	for _, f := range files {
 		if err := f.update(func(s *storeState) error { s.ClusterID = clusterID; return nil }); err != nil {
-			return nil, err
+			return settings, err
 		}
 	}
-	return nodes, nil
+	return settings, nil
 }
 
 // PersistPromise records durably that this incarnation may give promises of up to d. The recorded
