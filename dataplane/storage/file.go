@@ -21,8 +21,8 @@ type partitionFile struct {
 	pageSize int
 	db       atomic.Pointer[bbolt.DB]
 	stats    atomic.Pointer[dataStats]
-	sums     bucketSums // as in the meta record; used by the writer
-	mapSize  int        // size of db's memory map, in bytes; used by the writer
+	meta     fileMeta // the last committed meta record; used by the writer
+	mapSize  int      // size of db's memory map, in bytes; used by the writer
 
 	// committedTx is the ID of the last committed transaction. A read transaction with a lower ID
 	// sees replaced data: see checkCurrent.
@@ -99,10 +99,10 @@ func openExistingFile(path string) (f *partitionFile, m fileMeta, err error) {
 	return f, m, nil
 }
 
-// setMeta keeps the sums and statistics of the meta record.
+// setMeta keeps the meta record for the writer, and its statistics for readers.
 func (f *partitionFile) setMeta(m *fileMeta) {
 	stats := m.stats
-	f.sums = m.sums
+	f.meta = *m
 	f.stats.Store(&stats)
 }
 

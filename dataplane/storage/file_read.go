@@ -108,7 +108,7 @@ func (f *partitionFile) loadDedupTable() (dedupTable, error) {
 		if err != nil {
 			return err
 		}
-		return f.sums.verify(dedupKind, sum)
+		return f.meta.sums.verify(dedupKind, sum)
 	})
 	return r, err
 }

@@ -15,33 +15,13 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// flushBatch is the content of a flush.
-type flushBatch struct {
-	meta        fileMeta
-	keys        []string                // of entries, sorted
-	entries     map[string]*entry.Entry // by key
-	sessions    map[partition.StoreID][]byte
-	idempotency idempotencyResults
-	retry       bool // an earlier flush of it has failed
-	// nextExpiry is when the first value of the file expires; set by write.
-	nextExpiry entry.LoggedTime
-}
-
-// size returns about how many bytes the batch adds to the file.
-func (b *flushBatch) size() (bytes int64) {
-	for _, e := range b.entries {
-		bytes += memtableCost(e)
-	}
-	return bytes
-}
-
-// write writes a batch in one synced transaction. After an error that wraps errTransient, the
-// caller may write the same batch again. After any other error, the file may have the batch or not.
-func (f *partitionFile) write(b *flushBatch) error {
+// writeStep writes a step in one synced transaction. After an error that wraps errTransient, the
+// file is unchanged. After any other error, the file may have the step or not.
+func (f *partitionFile) writeStep(step *flushStep) error {
 	for {
-		err := f.commit(b)
+		err := f.commit(step)
 		if errors.Is(err, bboltErrors.ErrMaxSizeReached) {
-			if err := f.growMap(b.size()); err != nil {
+			if err := f.growMap(step.bytes); err != nil {
 				return err
 			}
 			continue
@@ -53,15 +33,15 @@ func (f *partitionFile) write(b *flushBatch) error {
 	}
 }
 
-// commit is write for a batch that fits into the file's memory map.
-func (f *partitionFile) commit(b *flushBatch) error {
+// commit is writeStep for a step that fits into the file's memory map.
+func (f *partitionFile) commit(step *flushStep) error {
 	var a *announcedFlush
 	var txID int
 	compactionChanges := f.compactionChanges.Load()
-	w := &bucketWriter{sums: f.sums, stats: *f.stats.Load(), recordChanges: compactionChanges != nil || f.scrubScan.Load() != nil}
+	w := &bucketWriter{sums: f.meta.sums, stats: *f.stats.Load(), recordChanges: compactionChanges != nil || f.scrubScan.Load() != nil}
 	err := f.update(func(tx *bbolt.Tx) error {
 		w.tx = tx
-		if err := b.put(w); err != nil {
+		if err := step.put(w); err != nil {
 			return err
 		}
 		txID = tx.ID()
@@ -76,7 +56,7 @@ func (f *partitionFile) commit(b *flushBatch) error {
 		}
 		return err
 	}
-	f.setMeta(&b.meta)
+	f.setMeta(&step.meta)
 	f.committedTx.Store(int64(txID))
 	f.metaPagesValid.Store(true) // one was valid before, and the commit has written the other
 	if a != nil {
@@ -86,29 +66,6 @@ func (f *partitionFile) commit(b *flushBatch) error {
 		compactionChanges.add(w.changes)
 	}
 	return nil
-}
-
-// put writes everything in the batch, and the meta record.
-func (b *flushBatch) put(w *bucketWriter) (err error) {
-	if _, err := w.ensureBucket(dataKind); err != nil {
-		return err
-	}
-	for _, k := range b.keys {
-		if err := putEntry(w, b.entries[k]); err != nil {
-			return err
-		}
-	}
-	if err := putSessions(w, b.sessions); err != nil {
-		return err
-	}
-	if err := putIdempotency(w, b.idempotency, b.meta.loggedTime); err != nil {
-		return err
-	}
-	if b.nextExpiry, err = nextExpiry(w.tx); err != nil {
-		return err
-	}
-	b.meta.sums, b.meta.stats = w.sums, w.stats
-	return putMeta(w.tx, &b.meta)
 }
 
 func putEntry(w *bucketWriter, e *entry.Entry) error {

@@ -5,13 +5,12 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// flush writes a partition's memtable to its file, in one synced transaction. force creates the
+// flush writes a partition's memtable to its file, in synced transactions. force creates the
 // file even if nothing was applied. After an error that wraps errTransient the same flush must be
 // retried. Corruption and ErrNoReplica concern this replica only. After any other error the engine
 // is closed or has failed.
@@ -49,8 +48,7 @@ func (e *Engine) writeFlush(h *partitionHandle, p *Partition, b *flushBatch) (er
 	}
 	meta, _ := e.manifest.get(p.id)
 	b.meta.store, b.meta.lineage, b.meta.logEnd = e.identity.get().StoreID, meta.lineage, e.writer.durable.Load()
-	b.keys = sortedKeys(b)
-	err = f.write(b)
+	err = f.write(b, e.options.flushStepBytes)
 	if err == nil && created {
 		err = e.syncPartitions()
 	}
@@ -64,7 +62,7 @@ func (e *Engine) writeFlush(h *partitionHandle, p *Partition, b *flushBatch) (er
 	if p.finishFlush(f, b) && created {
 		return f.Close()
 	}
-	e.metrics.flushDone(len(b.keys), time.Since(start))
+	e.metrics.flushDone(b.keys, time.Since(start))
 	done := flushDone{id: p.id, generation: p.generation, sequence: b.meta.applied.Sequence}
 	e.writer.append(appendRequest{
 		internal: &record{kind: flushedRecord, partition: p.id, generation: p.generation, applied: b.meta.applied},
@@ -133,12 +131,3 @@ func (e *Engine) createFile(h *partitionHandle, id partition.ID) (*partitionFile
 func (e *Engine) syncPartitions() error { return e.options.syncPartitionsDir(e.partitionsDir()) }
 
 func (e *Engine) partitionsDir() string { return filepath.Join(e.options.Dir, "partitions") }
-
-func sortedKeys(b *flushBatch) []string {
-	keys := make([]string, 0, len(b.entries))
-	for k := range b.entries {
-		keys = append(keys, k)
-	}
-	slices.Sort(keys)
-	return keys
-}

@@ -35,7 +35,7 @@ func TestModel(t *testing.T) {
 		}
 		m := &machine{t: t, o: smallOptions(dir), models: map[partition.ID]*model{}}
 		m.o.LogRetention = 32 << 10 // truncates the log often
-		m.o.MemtableSize = 1 << 40
+		m.o.MemtableSize, m.o.flushStepBytes = 1<<40, 16<<10
 		m.open(rt)
 		defer func() {
 			if err := m.e.Close(); err != nil {

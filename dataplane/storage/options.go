@@ -68,6 +68,8 @@ type Options struct {
 	LogFiles types.VFS
 	// syncPartitionsDir makes the names in partitions/ durable. Default: syncDir.
 	syncPartitionsDir func(dir string) error
+	// flushStepBytes limits the pages that one transaction of a flush changes. Default 32 MiB.
+	flushStepBytes int64
 }
 
 const (
@@ -78,6 +80,7 @@ const (
 	defaultScrubRate       = 2 << 20
 	defaultCompactRate     = 16 << 20
 	defaultQuarantineLimit = 1 << 30
+	defaultFlushStepBytes  = 32 << 20
 )
 
 // withDefaults fills in the defaults. Its error lists everything that is wrong.
@@ -96,6 +99,7 @@ func (o Options) withDefaults() (Options, error) {
 	}{
 		{"memtable size", &o.MemtableSize, defaultMemtableSize},
 		{"log retention", &o.LogRetention, defaultLogRetention},
+		{"size of a flush step", &o.flushStepBytes, defaultFlushStepBytes},
 		{"disk reserve", &o.DiskReserve, defaultDiskReserve},
 		{"quarantine limit", &o.QuarantineLimit, defaultQuarantineLimit},
 	} {

@@ -51,6 +51,7 @@ type Partition struct {
 type memtable struct {
 	entries     map[string]*entry.Entry     // the latest entry of each key; keys alias the entries
 	sorted      *btree.BTreeG[*entry.Entry] // the same by key, for scans; nil: see sort
+	log         []*entry.Entry              // all applied entries, in order, for the steps of a flush
 	bytes       int64                       // memory of entries and idempotency results
 	idempotency idempotencyResults
 	expiries    expiryHeap
@@ -280,11 +281,12 @@ func (p *Partition) apply(entries []*entry.Entry) {
 		p.applied, p.loggedTime = e.Position, max(p.loggedTime, e.LoggedAt)
 		p.hash = nextHash(p.hash, e)
 		p.dedup.record(e)
-		grown += p.mutable.rememberResult(e)
+		grown += p.mutable.idempotency.remember(e)
 		for i := range e.WriteCount() {
 			grown += p.mutable.put(e.Write(i))
 		}
 	}
+	p.mutable.log = append(p.mutable.log, entries...)
 	p.loggedSince = time.Now()
 	p.mutable.bytes += grown
 	if !p.retired {

@@ -27,10 +27,10 @@ func (p *Partition) beginFlush(force bool) (b flushBatch, ok bool) {
 	}
 	p.immutable, p.mutable = p.mutable, memtable{entries: map[string]*entry.Entry{}}
 	return flushBatch{
-		meta:        fileMeta{partition: p.id, generation: p.generation, applied: p.applied, loggedTime: p.loggedTime, hash: p.hash},
-		entries:     p.immutable.entries,
-		sessions:    p.dedup.takeDirty(),
-		idempotency: p.immutable.idempotency,
+		meta:     fileMeta{partition: p.id, generation: p.generation, applied: p.applied, loggedTime: p.loggedTime, hash: p.hash},
+		log:      p.immutable.log,
+		sessions: p.dedup.takeDirty(),
+		keys:     len(p.immutable.entries),
 	}, true
 }
 
