@@ -73,7 +73,7 @@ func addAll(set map[partition.ID]bool, ids []partition.ID) {
 // partitions returns the partitions of a request; none if it concerns the whole log.
 func (r *appendRequest) partitions() (ids []partition.ID) {
 	switch {
-	case r.rewrite || r.newInterval:
+	case r.rewrite != nil || r.newInterval:
 	case r.internal != nil && r.internal.kind.hasPartition():
 		return []partition.ID{r.internal.partition}
 	}

@@ -27,7 +27,7 @@ func TestSmallAppendsOvertakeLargeAppends(t *testing.T) {
 			case 1:
 				r.internal, r.newInterval = &record{kind: idleRecord}, rapid.Bool().Draw(t, "new interval")
 			case 2:
-				r.internal, r.rewrite = &record{partition: partition.ID(rapid.IntRange(0, 4).Draw(t, "partition"))}, true
+				r.rewrite = &rewriteProgress{partition: partition.ID(rapid.IntRange(0, 4).Draw(t, "partition"))}
 			case 3: // a barrier
 			default:
 				for range rapid.IntRange(1, 2).Draw(t, "records") {

@@ -18,6 +18,8 @@ const (
 	// maxRestFactor is the rest after a flush at minFlushPressure, as a multiple of the flush's
 	// duration. At pressure 1 there is no rest.
 	maxRestFactor = 6
+	// rewritePressure is the pressure of the log from which entries that cannot be flushed are rewritten.
+	rewritePressure = 2
 	// rewriteInterval is the rest after unflushed entries were rewritten.
 	rewriteInterval = 100 * time.Millisecond
 	// flushRetryDelay is the time before a flush that failed for lack of space is retried.
@@ -31,7 +33,6 @@ type flusher struct {
 	residency    residency
 	notBefore    time.Time                  // no flush of any partition before
 	retryAt      map[partition.ID]time.Time // no flush of the partition before
-	warnedStuck  bool                       // it was logged that the log cannot be truncated
 	logCorrupt   chan struct{}              // has a token if a log repair was requested
 	repairBefore uint64                     // a log repair removes the batches before this one; 0: none is running
 
@@ -132,10 +133,10 @@ func (f *flusher) flushNext() (flushed bool, err error) {
 		return false, nil
 	}
 	id, found := partition.ID(0), false
-	if log >= memory {
+	if log >= min(memory, rewritePressure) {
 		_, holders := f.engine.retention.oldestHolders()
-		if id, found = f.largestHolder(holders); !found && log >= 2 {
-			f.rewriteUnflushed()
+		if id, found = f.largestHolder(holders); !found && log >= rewritePressure {
+			f.rewriteOldest()
 		}
 	}
 	if !found && memory >= minFlushPressure {
@@ -148,7 +149,7 @@ func (f *flusher) flushNext() (flushed bool, err error) {
 	if flushed, err := f.flush(id); !flushed {
 		return false, err
 	}
-	f.notBefore = time.Now().Add(time.Duration(float64(time.Since(start)) * maxRestFactor * max(0, 1-pressure) / (1 - minFlushPressure)))
+	f.restFor(time.Duration(float64(time.Since(start)) * maxRestFactor * max(0, 1-pressure) / (1 - minFlushPressure)))
 	return true, nil
 }
 
@@ -162,7 +163,7 @@ func (f *flusher) flush(id partition.ID) (flushed bool, err error) {
 			f.engine.options.Logger.Warn("flush failed; retrying until it succeeds", "partition", id.String(), "err", err)
 		}
 		f.retryAt[id] = time.Now().Add(flushRetryDelay)
-		f.notBefore = time.Now().Add(rewriteInterval) // a smaller partition may fit
+		f.restFor(rewriteInterval) // a smaller partition may fit
 		return false, nil
 	case errors.Is(err, ErrClosed), errors.Is(err, ErrNoReplica), isCorruption(err):
 		return false, nil // corruption was reported already
@@ -173,35 +174,8 @@ func (f *flusher) flush(id partition.ID) (flushed bool, err error) {
 	return true, nil
 }
 
-// rewriteUnflushed writes entries that cannot be flushed, because they are not committed, again
-// at the end of the log. Otherwise a partition without enough replicas would keep the whole log
-// for as long as that lasts.
-//
-// It waits until the log is twice as large as those entries. So the log takes at most three times
-// their size, or twice LogRetention, and each entry is written twice on average.
-func (f *flusher) rewriteUnflushed() {
-	_, holders := f.engine.retention.oldestHolders()
-	var total, largest int64
-	for id := range holders {
-		_, bytes := f.engine.retention.unflushedEntries(id)
-		total, largest = total+bytes, max(largest, bytes)
-	}
-	// One partition's entries must fit into one batch.
-	if largest > maxBatch && !f.warnedStuck {
-		f.engine.options.Logger.Warn("log cannot be truncated: the uncommitted entries of a partition are too large to rewrite; the log grows until they are committed", "bytes", largest, "limit", maxBatch)
-	}
-	if f.warnedStuck = largest > maxBatch; f.warnedStuck || total > max(f.engine.options.LogRetention, f.engine.retention.bytes())/2 {
-		f.notBefore = time.Now().Add(rewriteInterval)
-		return
-	}
-	for id := range holders {
-		f.engine.writer.append(appendRequest{internal: &record{partition: id}, rewrite: true})
-	}
-	f.notBefore = time.Now().Add(rewriteInterval)
-	if f.engine.writer.barrier() {
-		f.truncateLog()
-	}
-}
+// restFor delays the next flush of any partition.
+func (f *flusher) restFor(d time.Duration) { f.notBefore = time.Now().Add(d) }
 
 // largestHolder returns the partition with the largest memtable among those whose flush helps to
 // remove the oldest log interval. holders is the result of retention.oldestHolders.

@@ -12,6 +12,7 @@ import (
 
 func exampleRecords() []record {
 	return []record{
+		{kind: copyRecord, partition: 3, lineage: lineage, entry: put(1, "key", "value")},
 		{kind: entryRecord, partition: 3, lineage: lineage, entry: put(1, "key", "value")},
 		{kind: adoptedRecord, partition: 3, lineage: lineage, epoch: 9},
 		{kind: adoptedRecord, partition: 3, lineage: lineage, epoch: 9, configuration: exampleConfiguration(3, 9)},
@@ -87,7 +88,7 @@ func FuzzDecodeStore(f *testing.F) {
 		f.Fatal(err)
 	}
 	f.Add(whole)
-	f.Add([]byte(`{"format_version":9}`))
+	f.Add([]byte(`{"format_version":99}`))
 	f.Add([]byte(`{`))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		s, err := decodeStoreState(b)

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
-	"github.com/holdfast-io/holdfast/partition"
 )
 
 // The delay before the log writer retries a write that failed for lack of space doubles from the
@@ -33,7 +32,9 @@ func (w *logWriter) add(r record) {
 	switch w.manifest.apply(&r) {
 	case noEffect:
 	case addsEntry:
-		w.retention.add(r.partition, r.entry)
+		if r.kind != copyRecord { // retention learns of copies when their rewrite has finished
+			w.retention.add(r.partition, r.entry)
+		}
 	case discardsEntries:
 		w.retention.beginGeneration(r.partition, r.generation)
 	}
@@ -47,25 +48,11 @@ func (w *logWriter) addInternal(r *appendRequest) error {
 		}
 		w.intervalStarted = w.intervalStarted && !r.newInterval
 	}
-	if r.rewrite {
-		return w.rewriteUnflushed(r.internal.partition)
+	if r.rewrite != nil {
+		w.addCopies(r.rewrite)
 	}
 	if r.internal != nil {
 		w.add(*r.internal)
-	}
-	return nil
-}
-
-// rewriteUnflushed adds a partition's unflushed entries again, so that older intervals need not
-// be kept for them. All of them must be in one batch, because the first one replaces the others.
-func (w *logWriter) rewriteUnflushed(id partition.ID) error {
-	if err := w.commit(); err != nil {
-		return err
-	}
-	meta, _ := w.manifest.get(id)
-	entries, _ := w.retention.unflushedEntries(id)
-	for _, e := range entries {
-		w.add(record{kind: entryRecord, partition: id, lineage: meta.lineage, entry: e})
 	}
 	return nil
 }

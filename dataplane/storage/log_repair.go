@@ -40,6 +40,6 @@ func (f *flusher) continueLogRepair() error {
 		_, err := f.flush(id)
 		return err
 	}
-	f.rewriteUnflushed()
+	f.rewriteOldest()
 	return nil
 }

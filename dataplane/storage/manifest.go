@@ -117,7 +117,7 @@ func (m *manifest) apply(r *record) effect {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	switch r.kind {
-	case entryRecord:
+	case entryRecord, copyRecord:
 		if f := m.replicas[r.partition]; f.exists && f.lineage == r.lineage {
 			return addsEntry
 		}

@@ -22,9 +22,6 @@ import (
 const (
 	batchHeaderSize  = 8 + 8 + 4 + 4
 	recordHeaderSize = 4 + 4
-	// maxBatch limits the uncommitted entries of a partition that rewriteUnflushed writes again, in
-	// bytes. They must be in one batch.
-	maxBatch = 32 << 20
 )
 
 type recordKind uint8
@@ -48,6 +45,9 @@ const (
 	// flushedRecord says that the partition's file exists and has all entries up to a position.
 	// Fields: generation uvarint, that position.
 	flushedRecord
+	// copyRecord repeats an entry that the partition's log has, for a rewrite. It replaces no
+	// entry. Fields: as for entryRecord.
+	copyRecord
 	// checkpointRecord has the state of all replicas, as all records before it describe it. It is
 	// the first record of every log interval. Fields: count uvarint, replicas (see replicaMeta).
 	checkpointRecord
@@ -114,7 +114,7 @@ func (r *record) appendBody(dst []byte) []byte {
 		dst = binary.AppendUvarint(dst, uint64(r.partition))
 	}
 	switch r.kind {
-	case entryRecord:
+	case entryRecord, copyRecord:
 		dst = binary.LittleEndian.AppendUint32(dst, r.lineage)
 		dst = r.entry.AppendTo(dst)
 	case adoptedRecord:
@@ -166,7 +166,7 @@ func (r *record) decodeBody(body []byte) error {
 		r.partition = readPartition(&b)
 	}
 	switch r.kind {
-	case entryRecord:
+	case entryRecord, copyRecord:
 		r.lineage = b.Uint32("lineage")
 		if b.Err() == nil {
 			return r.decodeEntry(&b)

@@ -43,7 +43,7 @@ func (r *replay) batch(index uint64, b []byte) error {
 		switch r.manifest.apply(&rec) {
 		case noEffect:
 		case addsEntry:
-			r.add(rec.partition, rec.entry)
+			r.add(rec.partition, rec.entry, rec.kind == copyRecord)
 		case discardsEntries:
 			r.retention.forget(rec.partition)
 			delete(r.logs, rec.partition)
@@ -56,8 +56,9 @@ func (r *replay) batch(index uint64, b []byte) error {
 	return nil
 }
 
-// add adds an entry to a replica's log. It replaces all entries from its sequence on.
-func (r *replay) add(id partition.ID, e *entry.Entry) {
+// add adds an entry to a replica's log. It replaces all entries from its sequence on, unless it is a
+// copy.
+func (r *replay) add(id partition.ID, e *entry.Entry, isCopy bool) {
 	l := r.logs[id]
 	if l == nil {
 		l = &recoveredLog{}
@@ -67,8 +68,10 @@ func (r *replay) add(id partition.ID, e *entry.Entry) {
 	base := r.applied(id, meta.generation)
 	end := base + uint64(len(l.entries))
 	switch {
+	case isCopy && e.Sequence <= end:
+		return
 	case e.Sequence > end+1:
-		// The log lacks the entries in between. If rewriteUnflushed wrote them again before they
+		// The log lacks the entries in between. If a rewrite copied them before they
 		// were truncated, they follow later in the log, together with this one. Otherwise the gap
 		// stays, and the replica is lost.
 		if l.gap == 0 {

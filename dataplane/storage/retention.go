@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"sort"
 	"sync"
 	"sync/atomic"
 
@@ -157,6 +158,35 @@ func (r *retention) unflushedEntries(id partition.ID) (entries []*entry.Entry, b
 		bytes += int64(e.Size())
 	}
 	return entries, bytes
+}
+
+// entriesFrom returns a partition's unflushed entries from a sequence on, until they take maxBytes.
+// more is true if there are later ones.
+func (r *retention) entriesFrom(id partition.ID, sequence uint64, maxBytes int) (entries []*entry.Entry, more bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	u := r.unflushed[id]
+	if u == nil {
+		return nil, false
+	}
+	i := sort.Search(len(u.entries), func(i int) bool { return u.entries[i].Sequence >= sequence })
+	for bytes := 0; i < len(u.entries) && bytes < maxBytes; i++ {
+		entries = append(entries, u.entries[i])
+		bytes += u.entries[i].Size()
+	}
+	return entries, i < len(u.entries)
+}
+
+// rewritten records that the log has all unflushed entries of a partition in the intervals from
+// first on.
+func (r *retention) rewritten(id partition.ID, first uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if u := r.unflushed[id]; u != nil {
+		for i := range u.spans {
+			u.spans[i].interval = max(u.spans[i].interval, first)
+		}
+	}
 }
 
 // firstNeeded returns the index of the first batch that must be kept; 0 for an empty log.

@@ -55,13 +55,13 @@ type logWriter struct {
 // appendRequest is what one call of append writes: either records or internal.
 type appendRequest struct {
 	records     []entry.Record
-	valueBytes  int     // size of the records' values
-	large       bool    // small appends of other partitions may overtake it
-	internal    *record // a record of storage itself
-	rewrite     bool    // instead of internal, write all unflushed entries of its partition again
-	newBatch    bool    // internal begins a batch
-	newInterval bool    // internal begins a log interval
-	done        func()  // called once everything is synced; may be nil
+	valueBytes  int              // size of the records' values
+	large       bool             // small appends of other partitions may overtake it
+	internal    *record          // a record of storage itself
+	rewrite     *rewriteProgress // instead of internal, copy its next entries
+	newBatch    bool             // internal begins a batch
+	newInterval bool             // internal begins a log interval
+	done        func()           // called once everything is synced; may be nil
 	queuedAt    time.Time
 }
 
