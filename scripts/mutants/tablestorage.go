@@ -53,6 +53,10 @@ var storageMutants = []mutant{
 		"time.Since(c.lastFlush) >= fullDiskFlushInterval {\n					c.flushAll()\n", "time.Since(c.lastFlush) >= fullDiskFlushInterval {\n", ""},
 	{"a read that met a compacted file is not repeated", storageDir + "partition.go",
 		"	return now != nil && now != f\n", "	return now != nil && false\n", ""},
+	{"a step of a flush has the request results of later entries", storageDir + "flush_step.go",
+		"	s.sessions = dedup.takeDirty()\n", "", ""},
+	{"a rewritten entry replaces the later ones", storageDir + "replay.go",
+		"case isCopy && e.Sequence <= end:", "case false:", ""},
 	{"a failed log accepts appends", storageDir + "writer.go",
 		"			w.closing, w.queue = true, nil // appends that came since are never written\n", "", ""},
 }
