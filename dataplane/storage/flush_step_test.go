@@ -9,6 +9,8 @@ import (
 	"syscall"
 	"testing"
 
+	"go.etcd.io/bbolt"
+
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -183,5 +185,33 @@ func TestFirstFlushIsRetriedFromItsStart(t *testing.T) {
 	}
 	for _, e := range entries {
 		wantValue(t, p, string(e.Key), string(e.Value), e.Sequence)
+	}
+}
+
+// bbolt splits pages only at the commit, so items that are not in order take quadratic time.
+func TestFlushWritesResultsInOrder(t *testing.T) {
+	t.Parallel()
+	o := smallOptions(t.TempDir())
+	o.ScrubRate = -1
+	f := open(t, o)
+	p := f.CreatePartition(1, lineage)
+	if err := f.flush(1, true); err != nil {
+		t.Fatal(err)
+	}
+	var results idempotencyResults
+	for _, e := range mixedEntries(200) {
+		e.LoggedAt = 200 - e.LoggedAt
+		results.remember(e)
+	}
+	w := &bucketWriter{recordChanges: true}
+	if err := p.file.update(func(tx *bbolt.Tx) error { w.tx = tx; return putIdempotency(w, results, 0) }); err != nil {
+		t.Fatal(err)
+	}
+	var last [numBuckets]string
+	for _, c := range w.changes {
+		if c.key <= last[c.kind] {
+			t.Fatalf("bucket %s gets key %x after %x", bucketNames[c.kind], c.key, last[c.kind])
+		}
+		last[c.kind] = c.key
 	}
 }
