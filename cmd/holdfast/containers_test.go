@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -203,6 +204,9 @@ func mustParse(t *testing.T, args []string) *commandLine {
 	line, err := parseArgs(t, args...)
 	if err != nil {
 		t.Fatalf("%q: %v", args, err)
+	}
+	for _, idle := range []*time.Duration{&line.Coordinator.HTTPIdleTimeout, &line.Node.HTTPIdleTimeout} {
+		*idle = cmp.Or(*idle, time.Minute) // only the chosen command has its defaults
 	}
 	for _, err := range []error{
 		line.Coordinator.validate(orLocal(line.Coordinator.HTTPAddr), orLocal(line.Coordinator.PeerAddr)),
