@@ -209,6 +209,7 @@ nightly() {
   stage "process tests with certificates" env HOLDFAST_TEST_SECURE=1 SKIPPED= scripts/test.sh process # some have run without them
   stage "chaos" chaos -duration 6m
   stage "chaos with certificates" chaos -secure -duration 3m
+  stage "long faults" chaos -only long -clients 8 -lists 2 -watches 2
   stage "examples" go run ./scripts/examples -duration 2m -longest 5s
   stage "power losses" make powerloss LOSSES=60
 }

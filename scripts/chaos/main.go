@@ -41,7 +41,8 @@ type program struct {
 	Seed         uint64        `help:"Seed of faults and requests. Two runs with the same seed still differ in their timing. Default: random."`
 	Wipes        bool          `default:"true" negatable:"" help:"Wipe the disk of a node now and then."`
 	Grey         bool          `help:"Also inject slow, stalled and full disks, and processes that stutter. Needs root and /dev/fuse."`
-	Only         string        `help:"Inject only this kind of disk fault, such as \"stalled disk\"."`
+	Only         []string      `sep:"none" placeholder:"KIND" help:"Inject only this kind of fault, such as \"stalled disk\". Repeat the flag for several kinds: each gets a cluster of its own. \"long\" names all long kinds, which are injected once, whatever the duration."`
+	Sabotage     bool          `help:"With -only and long kinds: plant the defect of each kind, and fail unless its check notices."`
 	Longest      time.Duration `help:"Fail if a key took no write for longer than this because of a single fault. Some faults have a higher limit. 0: no limit."`
 	Secure       bool          `help:"All processes and clients use certificates."`
 	Network      string        `default:"auto" enum:"auto,namespaces,none" help:"Cut and delay links too: namespaces (needs root, iproute2 and /dev/net/tun), none, or auto: namespaces if possible."`
@@ -69,17 +70,24 @@ func (p *program) Run(ctx context.Context) error {
 	if p.Seed == 0 {
 		p.Seed = rand.Uint64N(1e9) + 1
 	}
-	var only []kind
-	for _, k := range diskFaults {
-		if k.name == p.Only {
-			only = []kind{k}
+	if len(p.Only) == 0 && !p.Sabotage {
+		return cli.InDirectory(p.Dir, p.Keep, func(dir string) error { return p.run(ctx, dir, nil) })
+	}
+	chosen, err := p.choose()
+	if err != nil {
+		return err
+	}
+	var errs []error
+	for _, c := range chosen {
+		fmt.Printf("-- %s\n", c.name)
+		if err := p.runOnly(ctx, c); err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", c.name, err))
+		}
+		if ctx.Err() != nil {
+			break
 		}
 	}
-	if p.Only != "" && only == nil {
-		return fmt.Errorf("-only %q: there is no such disk fault", p.Only)
-	}
-	p.Grey = p.Grey || only != nil
-	return cli.InDirectory(p.Dir, p.Keep, func(dir string) error { return p.run(ctx, dir, only) })
+	return errors.Join(errs...)
 }
 
 // check prints the findings about a history. It returns an error unless all of it is right.
@@ -97,43 +105,53 @@ const (
 	firstSeveralKeys = 1001 // that lists, and sends batches and transactions
 	firstWatcher     = 2001
 	lastWriter       = 3001
+	nemesisWriter    = 4001
 )
 
 // watchesFile has what the watches have shown, beside the history.
 const watchesFile = "watches.jsonl"
 
 // run starts a cluster whose links can be cut, and whose disks can fail with -grey.
-func (p *program) run(ctx context.Context, dir string, only []kind) (err error) {
+func (p *program) run(ctx context.Context, dir string, only *choice) (err error) {
 	o := cluster.Options{
 		Binary: p.Binary, Dir: dir, Nodes: p.Nodes, Partitions: p.Partitions, Secure: p.Secure,
 		NodeFlags:        []string{"--hash-check-interval", "2s", "--shutdown-delay", "0s"},
 		CoordinatorFlags: []string{"--replace-after", "3s"}, // some faults last longer
 	}
-	var links *network.Network
+	n := &nemesis{wipes: p.Wipes, only: only, random: rand.New(&lockedSource{Source: rand.NewPCG(p.Seed, 0)})}
 	if p.Network != "none" {
-		links, err = network.New()
+		n.network, err = network.New()
 		switch {
 		case err == nil:
-			o.Place = links.Place
-			defer func() { err = errors.Join(err, links.Close()) }()
+			o.Place = n.network.Place
+			defer func() { err = errors.Join(err, n.network.Close()) }()
 		case p.Network == "namespaces":
 			return err
 		default:
 			fmt.Printf("no link is cut or delayed: %v\n", err)
 		}
 	}
-	var disks *powerfs.FS
 	if p.Grey {
-		if disks, err = powerfs.Mount(dir); err != nil {
+		if n.disks, err = powerfs.Mount(dir); err != nil {
 			return err
 		}
-		o.Data = disks.Dir()
+		o.Data = n.disks.Dir()
 		defer func() {
 			if err != nil || p.Keep {
-				err = errors.Join(err, os.CopyFS(filepath.Join(dir, "data"), os.DirFS(disks.Dir())))
+				err = errors.Join(err, os.CopyFS(filepath.Join(dir, "data"), os.DirFS(n.disks.Dir())))
 			}
-			err = errors.Join(err, disks.Close())
+			err = errors.Join(err, n.disks.Close())
 		}()
+	}
+	if only != nil && only.needs == hostNames {
+		if n.names, err = startNameServer(dir); err != nil {
+			return err
+		}
+		o.Domain, o.Place = "holdfast.test", n.names.place
+		defer n.names.close()
+	}
+	if only != nil && only.configure != nil {
+		only.configure(&o)
 	}
 	c, err := cluster.New(o)
 	if err != nil {
@@ -151,16 +169,13 @@ func (p *program) run(ctx context.Context, dir string, only []kind) (err error) 
 	if err := c.WaitFullyReplicated(starting); err != nil {
 		return err
 	}
-	n := &nemesis{
-		cluster: c, network: links, disks: disks, wipes: p.Wipes, only: only, start: time.Now(),
-		random: rand.New(&lockedSource{Source: rand.NewPCG(p.Seed, 0)}),
-	}
+	n.cluster, n.start = c, time.Now()
 	return p.test(ctx, dir, n)
 }
 
 // test injects faults under load, and checks the result.
 func (p *program) test(ctx context.Context, dir string, n *nemesis) error {
-	fmt.Printf("%d nodes and %d coordinators run; %d clients write and read for %v (seed %d)\n", p.Nodes, len(n.cluster.Coordinators), p.Clients, p.Duration, p.Seed)
+	fmt.Printf("%d nodes and %d coordinators run; %d clients write and read (seed %d)\n", len(n.cluster.Nodes), len(n.cluster.Coordinators), p.Clients, p.Seed)
 	recorder, err := history.NewRecorder(filepath.Join(dir, "history.jsonl"))
 	if err != nil {
 		return err
@@ -168,6 +183,7 @@ func (p *program) test(ctx context.Context, dir string, n *nemesis) error {
 	w := &workload.Workload{
 		Nodes: n.cluster.Nodes, Start: n.start, History: recorder, Prefix: "chaos", Keys: p.Keys, Pause: p.Pause, LargeOneIn: p.Large, IsReachable: n.isReachable, Certificates: n.cluster.Client,
 	}
+	n.workload = w
 	loading, stopLoad := context.WithCancel(ctx)
 	defer stopLoad()
 	var group errgroup.Group
@@ -186,9 +202,7 @@ func (p *program) test(ctx context.Context, dir string, n *nemesis) error {
 	group.Go(func() error { n.watchRecovery(loading); return nil })
 	group.Go(func() error { n.watchStarvation(loading); return nil })
 	watching := workload.StartWatchers(ctx, workload.NewWatchers(w, p.Watches, firstWatcher, p.Seed))
-	injecting, cancel := context.WithTimeout(ctx, p.Duration)
-	defer cancel()
-	err = n.run(injecting)
+	err = n.run(ctx, p.Duration)
 	stopLoad()
 	err = errors.Join(err, group.Wait())
 	took := time.Since(n.start)
@@ -217,21 +231,24 @@ func (p *program) test(ctx context.Context, dir string, n *nemesis) error {
 	if err != nil {
 		return err
 	}
-	return errors.Join(ctx.Err(), cli.Inconclusively(p.isVoid(operations, n.faults, findings)))
+	return errors.Join(ctx.Err(), cli.Inconclusively(p.isVoid(operations, n, findings)))
 }
 
 // isVoid returns an error if too little happened: fewer than 1000 acknowledged writes, or
-// fewer than five faults a minute, or hardly any lists, transactions or watches.
-func (p *program) isVoid(operations []history.Operation, faults []*fault, f *workload.Findings) error {
+// fewer than five faults a minute, or hardly any lists, transactions or watches. A long kind is one fault.
+func (p *program) isVoid(operations []history.Operation, n *nemesis, f *workload.Findings) error {
 	acknowledged := 0
 	for i := range operations {
 		if operations[i].IsAcknowledged() {
 			acknowledged++
 		}
 	}
-	wantFaults := max(2, int(p.Duration/(12*time.Second)))
-	if acknowledged < 1000 || len(faults) < wantFaults {
-		return fmt.Errorf("inconclusive: %d acknowledged writes and %d faults, want at least 1000 and %d", acknowledged, len(faults), wantFaults)
+	wantWrites, wantFaults := 1000, max(2, int(p.Duration/(12*time.Second)))
+	if n.only.isLong() {
+		wantWrites, wantFaults = 200, 1
+	}
+	if acknowledged < wantWrites || len(n.faults) < wantFaults {
+		return fmt.Errorf("inconclusive: %d acknowledged writes and %d faults, want at least %d and %d", acknowledged, len(n.faults), wantWrites, wantFaults)
 	}
 	const want = 20
 	if p.Lists > 0 && (f.Pages < want || f.GroupReads < want || f.Transactions < want || f.BatchOperations < want) || p.Watches > 0 && f.Watches.Resumed < p.Watches {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -27,14 +28,16 @@ type fault struct {
 
 // nemesis injects one fault after another into a cluster, and repairs it.
 type nemesis struct {
-	cluster *cluster.Cluster
-	network *network.Network // nil: links cannot be cut
-	disks   *powerfs.FS      // nil: disks cannot fail
-	wipes   bool
-	only    []kind // the only kind of fault to inject; nil: all kinds
-	start   time.Time
-	random  *rand.Rand
-	starved []*fault // times at which the machine was too busy; only watchStarvation uses it until it ends
+	cluster  *cluster.Cluster
+	network  *network.Network // nil: links cannot be cut
+	disks    *powerfs.FS      // nil: disks cannot fail
+	names    *nameServer      // nil: members have no host names
+	workload *workload.Workload
+	wipes    bool
+	only     *choice // nil: all kinds that are not long
+	start    time.Time
+	random   *rand.Rand
+	starved  []*fault // times at which the machine was too busy; only watchStarvation uses it until it ends
 
 	mu          sync.Mutex // two faults may be injected at the same time
 	faults      []*fault
@@ -86,9 +89,19 @@ func (n *nemesis) record(kind, description string) (ended func()) {
 	}
 }
 
-// run injects faults until ctx ends, and leaves a cluster whose replicas are in sync. An
-// error means that a process ended by itself, or that the cluster did not recover.
-func (n *nemesis) run(ctx context.Context) error {
+// run injects faults for a time, or a long fault once, and leaves a cluster whose replicas are in sync. An
+// error means that a process ended by itself, that the cluster did not recover, or that it broke a promise.
+func (n *nemesis) run(ctx context.Context, duration time.Duration) error {
+	if n.only.isLong() {
+		wait.Sleep(ctx, time.Second) // the clients write before the fault too
+		if err := n.only.inject(n, ctx, n.only.name); err != nil {
+			return err
+		}
+		wait.Sleep(ctx, 15*time.Second-time.Since(n.start)) // a shorter history may be inconclusive
+		return errors.Join(n.waitForRecovery(), n.cluster.UnexpectedExit())
+	}
+	ctx, cancel := context.WithTimeout(ctx, duration)
+	defer cancel()
 	for n.sleep(ctx, 500*time.Millisecond, 2500*time.Millisecond) {
 		if err := n.next(ctx); err != nil {
 			return err
@@ -104,7 +117,7 @@ func (n *nemesis) run(ctx context.Context) error {
 // and other disk faults come alone.
 func (n *nemesis) next(ctx context.Context) error {
 	if n.only != nil {
-		return n.inject(ctx, n.only)
+		return n.only.inject(n, ctx, n.only.name)
 	}
 	if n.disks != nil && n.random.IntN(2) == 0 {
 		return n.inject(ctx, diskFaults)

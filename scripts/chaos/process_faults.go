@@ -113,14 +113,14 @@ func (n *nemesis) request(ctx context.Context, command *cluster.AdminCommand) bo
 
 // insist repeats a command for up to 30 s until it is applied. A refused command is
 // replaced by a new one.
-func (n *nemesis) insist(path string) error {
+func (n *nemesis) insist(path, body string) error {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
 	defer cancel()
-	command := &cluster.AdminCommand{Path: path}
+	command := &cluster.AdminCommand{Path: path, Body: body}
 	return n.cluster.Wait(ctx, "the coordinators apply "+path, func(ctx context.Context) error {
 		err := n.cluster.Send(ctx, command)
 		if errors.Is(err, cluster.ErrRefused) {
-			command = &cluster.AdminCommand{Path: path}
+			command = &cluster.AdminCommand{Path: path, Body: body}
 		}
 		return err
 	})
@@ -134,7 +134,7 @@ func (n *nemesis) drain(ctx context.Context, kind string) error {
 	}
 	defer n.record(kind, "drain "+m.Name)()
 	n.sleep(ctx, time.Second, 6*time.Second)
-	return n.insist(nodeCommand(m, "undrain").Path)
+	return n.insist(nodeCommand(m, "undrain").Path, "")
 }
 
 // remove removes a node from the cluster, and starts it again with an empty disk. If its
@@ -148,7 +148,7 @@ func (n *nemesis) remove(ctx context.Context, kind string) error {
 	select {
 	case <-m.Exited():
 	case <-time.After(30 * time.Second):
-		if err := n.insist(nodeCommand(m, "undrain").Path); err == nil || !n.isRemoved(m) {
+		if err := n.insist(nodeCommand(m, "undrain").Path, ""); err == nil || !n.isRemoved(m) {
 			return err
 		}
 		<-m.Exited()
@@ -183,11 +183,11 @@ func (n *nemesis) replaceCoordinator(_ context.Context, kind string) error {
 	if err := m.Kill(); err != nil {
 		return err
 	}
-	if n.insist("/v1/coordinators/"+m.Name+"/remove") != nil {
+	if n.insist("/v1/coordinators/"+m.Name+"/remove", "") != nil {
 		return m.Start() // too few others run; it needs its disk if it was not removed
 	}
 	if err := errors.Join(m.Wipe(), m.Start()); err != nil {
 		return err
 	}
-	return n.insist("/v1/coordinators/" + m.Name + "/add")
+	return n.insist("/v1/coordinators/"+m.Name+"/add", "")
 }

@@ -15,7 +15,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"time"
@@ -149,15 +148,8 @@ func build(ctx context.Context, dir string, edits []overlay.Edit) error {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
-	edited, err := overlay.Write(dir, append(edits, recording()...))
-	if err != nil {
-		return err
-	}
 	bin := filepath.Join(dir, "bin") + string(filepath.Separator)
-	if out, err := exec.CommandContext(ctx, "go", "build", "-overlay", edited, "-o", bin, "./"+sources+"...").CombinedOutput(); err != nil {
-		return fmt.Errorf("build the examples: %w\n%s", err, out)
-	}
-	return nil
+	return overlay.Build(ctx, dir, append(edits, recording()...), "./"+sources+"...", bin)
 }
 
 // run starts a cluster of the example's servers and tests it.

@@ -2,8 +2,6 @@ package main
 
 import (
 	"context"
-	"fmt"
-	"os/exec"
 	"path"
 	"path/filepath"
 	"strings"
@@ -50,13 +48,6 @@ func (s *sabotage) build(ctx context.Context, dir string, binary *string) error 
 	if len(s.edits) == 0 {
 		return nil
 	}
-	edited, err := overlay.Write(dir, s.edits)
-	if err != nil {
-		return err
-	}
 	*binary = filepath.Join(dir, "holdfast")
-	if out, err := exec.CommandContext(ctx, "go", "build", "-overlay", edited, "-o", *binary, "./cmd/holdfast").CombinedOutput(); err != nil {
-		return fmt.Errorf("build with sabotage %s: %w\n%s", s.name, err, out)
-	}
-	return nil
+	return overlay.Build(ctx, dir, s.edits, "./cmd/holdfast", *binary)
 }

@@ -36,6 +36,8 @@ type Options struct {
 	CoordinatorFlags []string
 	NodeFlags        []string
 	Secure           bool // all members have certificates
+	// Domain, if set, makes members advertise their peer ports at host names such as n1.DOMAIN.
+	Domain string
 	// Server, if set, returns the command line of a node that is a program of its own on the cluster
 	// library. coordinators are the peer addresses.
 	Server func(m *Member, coordinators []string) []string
@@ -175,11 +177,14 @@ func (c *Cluster) arguments(m *Member) []string {
 	o := &c.Options
 	var addresses, named []string
 	for _, one := range c.Coordinators {
-		addresses = append(addresses, one.Peer)
-		named = append(named, one.Name+"="+one.Peer)
+		addresses = append(addresses, c.advertisedPeer(one))
+		named = append(named, one.Name+"="+c.advertisedPeer(one))
 	}
 	common := []string{"--id", m.Name, "--data-dir", m.Data, "--http-addr", m.HTTP, "--peer-addr", m.Peer}
 	common = append(common, m.security...)
+	if o.Domain != "" {
+		common = append(common, "--advertise-peer-addr", c.advertisedPeer(m))
+	}
 	if m.Node && o.Server != nil {
 		return o.Server(m, addresses)
 	}
@@ -196,6 +201,15 @@ func (c *Cluster) arguments(m *Member) []string {
 		common = append(common, "--partitions", strconv.Itoa(o.Partitions))
 	}
 	return slices.Concat([]string{o.Binary, "coordinator"}, common, o.CoordinatorFlags)
+}
+
+// advertisedPeer returns the peer address at which the other members reach m.
+func (c *Cluster) advertisedPeer(m *Member) string {
+	if c.Options.Domain == "" {
+		return m.Peer
+	}
+	_, port, _ := net.SplitHostPort(m.Peer)
+	return net.JoinHostPort(m.Name+"."+c.Options.Domain, port)
 }
 
 func (c *Cluster) replicationFactor() int { return cmp.Or(c.Options.Replicas, min(3, c.Options.Nodes)) }

@@ -1,12 +1,14 @@
 // Package overlay builds programs from edited sources. The compiler reads edited copies
-// (go build -overlay), and the sources do not change. scripts/simulate, scripts/mutants and
-// scripts/powerloss use it.
+// (go build -overlay), and the sources do not change. The programs under scripts plant their
+// defects with it.
 package overlay
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"strings"
 )
@@ -40,6 +42,19 @@ func Write(dir string, edits []Edit) (string, error) {
 	}
 	path := filepath.Join(dir, "overlay.json")
 	return path, os.WriteFile(path, text, 0o600)
+}
+
+// Build builds packages with the edits. output is the value of go build's flag -o. The edited copies
+// are written into dir.
+func Build(ctx context.Context, dir string, edits []Edit, packages, output string) error {
+	edited, err := Write(dir, edits)
+	if err != nil {
+		return err
+	}
+	if out, err := exec.CommandContext(ctx, "go", "build", "-overlay", edited, "-o", output, packages).CombinedOutput(); err != nil {
+		return fmt.Errorf("overlay: build %s: %w\n%s", packages, err, out)
+	}
+	return nil
 }
 
 func (e *Edit) apply(from, to string) error {

@@ -187,6 +187,19 @@ func (w *Workload) WriteLast(number int) func(key string) (string, error) {
 	}
 }
 
+// Put writes a new value of that size at a node, with a new client of that number. It returns the recorded
+// operation.
+func (w *Workload) Put(number int, m *cluster.Member, key string, size int) (o history.Operation, err error) {
+	c := &Client{w: w, Session: &Session{Number: number, Start: w.Start, Values: &w.values}}
+	if c.Session.Client, err = client.New(client.Config{Servers: []string{m.HTTP}, Certificates: w.Certificates}); err != nil {
+		return o, err
+	}
+	defer c.Close()
+	o = history.Operation{Client: number, Kind: history.Put, Key: key, Value: c.NewValue(), Size: size}
+	err = c.execute(&o, false)
+	return o, err
+}
+
 // ListKeys lists all keys through every node, with a new client of that number.
 func (w *Workload) ListKeys(number int) error {
 	for _, m := range w.Nodes {

@@ -1,11 +1,8 @@
 package processtest
 
 import (
-	"bufio"
 	"errors"
 	"fmt"
-	"io"
-	"net"
 	"net/http"
 	"os"
 	"testing"
@@ -14,37 +11,6 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 )
-
-// Writes wait in the sockets of a stopped node, on an old connection and on a new one. Their client gives up,
-// and writes a newer value at another node.
-func TestStoppedNodeServesNoStaleRequest(t *testing.T) {
-	t.Parallel()
-	plainOnly(t)
-	c := start(t, cluster.Options{Nodes: 3, Partitions: 4})
-	stopped, user := c.Nodes[2], newClient(t, client.Config{}, c.Nodes[0])
-	old := dial(t, stopped.HTTP)
-	fmt.Fprint(old, "GET /livez HTTP/1.1\r\nHost: localhost\r\n\r\n")
-	response, err := http.ReadResponse(bufio.NewReader(old), nil)
-	must(t, err)
-	must(t, response.Body.Close(), stopped.Pause())
-	conns := []net.Conn{old, dial(t, stopped.HTTP)}
-	for _, conn := range conns {
-		must(t, conn.SetDeadline(time.Now().Add(time.Minute)))
-		fmt.Fprint(conn, "PUT /v1/kv/k HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Length: 5\r\n\r\nstale")
-	}
-	<-time.After(11 * time.Second) // the promise is about pauses of 10 s
-	_, err = user.Put(t.Context(), "k", []byte("newer"))
-	must(t, err, stopped.Resume())
-	for _, conn := range conns {
-		if answer, _ := io.ReadAll(conn); len(answer) > 0 {
-			t.Errorf("got %q, want the connection closed without an answer", answer)
-		}
-	}
-	waitForReplicas(t, c)
-	if v, err := user.Get(t.Context(), "k"); err != nil || string(v.Data) != "newer" {
-		t.Errorf("got %+v, %v, want the newer value", v, err)
-	}
-}
 
 // The whole cluster goes back to a backup, and gives the sequence of a lost write to another one. A client has
 // the ETag of the lost write, and a mirror its value.
