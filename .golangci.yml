@@ -452,6 +452,7 @@ linters:
             - github.com/holdfast-io/holdfast/partition$
             - github.com/holdfast-io/holdfast/transport/access$
             - github.com/holdfast-io/holdfast/transport$
+            - github.com/holdfast-io/holdfast/transport/resolver$
             - github.com/holdfast-io/holdfast/coordinator/protocol$
             - github.com/holdfast-io/holdfast/coordinator/liveness$
             - github.com/holdfast-io/holdfast/coordinator/ownership$

@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"errors"
 	"fmt"
 	"log/slog"
 	"net"
@@ -104,6 +105,9 @@ func (h *inboundHandler) verify(theirs []byte, peer *certs.Peer) (any, error) {
 		return nil, fmt.Errorf("node %s: %w", h.Self.Node, err)
 	}
 	if err := verifyDialer(&hs, h.Cluster, h.Self); err != nil {
+		if peer == nil && errors.Is(err, errOtherAddr) { // transport logs the refusal of a peer with a certificate
+			h.Logger.Warn("handshake refused", slog.String("reason", err.Error()))
+		}
 		return nil, err
 	}
 	s := &Session{Peer: hs.Self, class: hs.Class, Number: h.sessions.Add(1)}

@@ -8,6 +8,7 @@ import (
 	"os"
 	"reflect"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/holdfast-io/holdfast/partition"
@@ -82,6 +83,9 @@ func (n *nemesis) runCopy(ctx context.Context, kind string) error {
 		if is := after.Partitions[i]; !reflect.DeepEqual(was, is) {
 			return fmt.Errorf("%w: from %+v to %+v", errMapChanged, was, is)
 		}
+	}
+	if !strings.Contains(target.LogTail(1000), "copy of the cluster") {
+		return fmt.Errorf("%s has not logged that it refuses the copy", target.Name)
 	}
 	return nil
 }
