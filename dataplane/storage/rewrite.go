@@ -28,16 +28,30 @@ type rewriteProgress struct {
 //
 // It waits until the log is twice as large as those entries. So the log takes at most three times
 // their size, or twice LogRetention, and each entry is written twice on average. A log repair
-// does not wait.
+// does not wait. No rewrite begins without room for the copies, because a full log stops all partitions.
 func (f *flusher) rewriteOldest() {
+	oldest := f.engine.retention.firstNeeded()
+	if !f.engine.writer.barrier() {
+		return
+	}
+	f.handleFlushesDone()
+	first, holders := f.engine.retention.oldestHolders()
+	if first != oldest {
+		return // the entries were flushed just before
+	}
 	defer f.restFor(rewriteInterval)
-	oldest, holders := f.engine.retention.oldestHolders()
 	var total int64
 	for id := range holders {
+		if _, hasFailed := f.retryAt[id]; hasFailed && f.engine.DiskFull() {
+			return // DiskFree does not know quotas
+		}
 		_, bytes := f.engine.retention.unflushedEntries(id)
 		total += bytes
 	}
 	if oldest >= f.repairBefore && total > max(f.engine.options.LogRetention, f.engine.retention.bytes())/2 {
+		return
+	}
+	if total+2*int64(f.engine.options.SegmentSize) > f.engine.DiskFree() {
 		return
 	}
 	for id := range holders {

@@ -120,3 +120,36 @@ func TestCrashDuringRewrite(t *testing.T) {
 		})
 	}
 }
+
+// A rewrite copies nothing that does not fit on the disk, or that a flush has just written.
+func TestNeedlessRewriteIsLeftOut(t *testing.T) {
+	t.Parallel()
+	for _, test := range []struct {
+		name                string
+		full, flushed, want bool
+	}{{name: "stuck", want: true}, {name: "full disk", full: true}, {name: "flushed", flushed: true}} {
+		t.Run(test.name, func(t *testing.T) {
+			t.Parallel()
+			o := smallOptions(t.TempDir())
+			if test.full {
+				o.FreeSpace = func(string) (int64, error) { return 1000, nil }
+			}
+			f := open(t, o)
+			f.flusher.stop() // the test takes its steps
+			f.write(1, f.CreatePartition(1, lineage), puts(1, 20, 100)...)
+			f.writer.append(appendRequest{internal: &record{kind: idleRecord}, newInterval: true})
+			f.sync()
+			if test.flushed {
+				if _, err := f.flusher.flush(1); err != nil {
+					t.Fatal(err)
+				}
+				f.sync()
+			}
+			before := f.writer.durable.Load()
+			f.flusher.rewriteOldest()
+			if got := f.writer.durable.Load() > before; got != test.want {
+				t.Errorf("the log has grown: got %t, want %t", got, test.want)
+			}
+		})
+	}
+}
