@@ -82,6 +82,13 @@ func (p *process) hearCopy(m *partition.Map) {
 	}
 }
 
+// isDisowned reports whether a copy still has the lineage that marks a foreign one. A crash during the
+// installation of a snapshot leaves that mark, and the copy then needs another snapshot.
+func (p *process) isDisowned(id partition.ID) bool {
+	w := p.n.w
+	return w.coverage[faultForeignConfiguration] > 0 && p.n.disk.copies[id].lineage != w.raft.machine.Map().Partitions[id].Lineage
+}
+
 // readFile fails if the key is in a damaged part of the file. A nil key stands for the whole file. As in a
 // node, the replica learns of the damage a moment later.
 func (s *replicaState) readFile(key []byte) error {

@@ -227,7 +227,7 @@ func (p *process) healthReport() liveness.Report {
 	p.statuses(func(s replica.Status) {
 		// Only corruption or a new lineage makes a copy invalid. During the installation
 		// of a snapshot the replica has no state.
-		if s.Invalid && !p.n.w.profile.unsafeRecovery && p.n.w.coverage[faultNewLineage] == 0 && !p.n.disk.copies[s.Partition].isCorrupt() && p.states[s.Partition] != nil {
+		if s.Invalid && !p.n.w.profile.unsafeRecovery && p.n.w.coverage[faultNewLineage] == 0 && !p.n.disk.copies[s.Partition].isCorrupt() && !p.isDisowned(s.Partition) && p.states[s.Partition] != nil {
 			w := p.n.w
 			w.fail("%s reports an invalid copy, but it is not corrupt: %s", p.n.id, w.describePartition(s.Partition))
 		}

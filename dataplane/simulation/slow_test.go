@@ -90,17 +90,18 @@ func TestSuspendedCluster(t *testing.T) {
 	t.Parallel()
 	slowest, removed := time.Duration(0), uint64(0)
 	var resumedAt instant
+	var removedAtStart uint64 // while the nodes first connected
 	runSeeds(t, 12, func(w *world) {
 		withoutFaults(w, func() {
 			w.after(5*time.Second, func() {
 				w.suspendAll(time.Minute)
-				resumedAt = w.now
+				resumedAt, removedAtStart = w.now, w.coverage[replicasRemoved]
 			})
 		})
 		w.profile.rebalancing, w.profile.replaceAfter = true, 10*time.Second
 	}, func(w *world, r *Result) {
 		checkNothingReplaced(t, r)
-		removed += r.Coverage[replicasRemoved]
+		removed += r.Coverage[replicasRemoved] - removedAtStart
 		after := 0
 		for _, c := range w.calls {
 			if c.startedAt < resumedAt {
