@@ -101,6 +101,9 @@ func (p *failoverPlanner) planPartition(configuration *partition.Configuration) 
 	if s := p.health[primary].State; primary == "" || s != Live && s != Leaving {
 		return
 	}
+	if _, unusable := p.corruption(configuration.ID, primary); unusable {
+		return // the partition serves nothing either way, and needs a failed replica to take over when it returns
+	}
 	change := partition.Change{Partition: configuration.ID, Epoch: configuration.Epoch, Primary: primary}
 	for _, r := range configuration.Replicas {
 		if !removed[r.Node] {

@@ -84,6 +84,12 @@ func TestFailover(t *testing.T) {
 			silent: []partition.NodeID{"n1"},
 		},
 		{
+			name: "an unusable primary keeps its failed secondary", nodes: 3, partitions: []string{"n1 n2 n3"},
+			prepare: changeReplicas(0, "n1", "n1", "n2"),
+			corrupt: func(w *testDetector) { w.reportCorrupt("n1", CorruptReplica{Partition: 0, Unusable: true}) },
+			silent:  []partition.NodeID{"n2"},
+		},
+		{
 			name: "a corrupt replica is promoted if there is no other", nodes: 3, partitions: []string{"n1 n2 n3"},
 			corrupt: func(w *testDetector) {
 				w.reportCorrupt("n2", CorruptReplica{Partition: 0})
