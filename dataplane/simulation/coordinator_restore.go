@@ -15,6 +15,7 @@ type coordinatorRestore struct {
 	pending          bool    // a backup has been made, and will be restored
 	mapBehind        bool    // the backup was restored, and the map is not recovered yet
 	marked           int     // how many directories were marked as restored
+	mustFreeze       bool    // some mark is not older than an earlier restore, so it counts
 	reported         bool    // the map has been frozen since
 	lastTerm         uint64  // the latest term in the backup
 	undisturbedUntil instant // no other fault is injected before
@@ -116,13 +117,14 @@ func (w *world) startFromBackup(b *backup, marked bool) {
 	if !marked {
 		w.restore.undisturbedUntil = w.now.add(undisturbedTime)
 	}
-	w.restore.marked, w.restore.reported, w.restore.lastTerm = 0, false, 0
+	w.restore.marked, w.restore.reported, w.restore.lastTerm, w.restore.mustFreeze = 0, false, 0, false
 	for i, c := range w.coordinators {
 		d := &b.members[i]
 		w.restore.lastTerm = max(w.restore.lastTerm, d.term)
 		c.term, c.log, c.snapshot, c.snapshotIndex, c.restoreMark = d.term, d.log, d.snapshot, d.snapshotIndex, state.LogPosition{}
 		if marked && (i == 0 || w.chance(0.8)) {
 			w.restore.marked++
+			w.restore.mustFreeze = w.restore.mustFreeze || len(c.log) >= lastReportIndex(b.log)
 			c.restoreMark = state.LogPosition{Term: c.lastLogTerm(), Index: uint64(len(c.log))}
 			w.after(w.between(0, 300*time.Millisecond), c.reportRestored)
 		}
@@ -132,6 +134,18 @@ func (w *world) startFromBackup(b *backup, marked bool) {
 			}
 		})
 	}
+}
+
+// lastReportIndex returns the index of the last ReportRestore in a log; 0 if there is none.
+func lastReportIndex(log []*logEntry) int {
+	for i, e := range slices.Backward(log) {
+		if c, err := state.Decode(e.command); err == nil {
+			if _, isReport := c.(state.ReportRestore); isReport {
+				return i + 1
+			}
+		}
+	}
+	return 0
 }
 
 // undisturbedTime is how long no other fault is injected after a restore without marks. By
@@ -157,7 +171,7 @@ func (w *world) checkRestoreMarks(c state.Command, term uint64, before, after *p
 
 // checkRestoreReported checks at the end that marked coordinators froze their map.
 func (w *world) checkRestoreReported() {
-	if w.restore.marked > 0 && !w.restore.reported {
+	if w.restore.mustFreeze && !w.restore.reported {
 		w.fail("%d coordinators are marked as restored, but the map was never frozen", w.restore.marked)
 	}
 }
