@@ -71,7 +71,7 @@ func (c *Client) send(ctx context.Context, at *attempt) (*response, error) {
 	body := &requestBody{onRead: func() { sent.Store(true); stall.progress() }}
 	defer body.end()
 	at.op.fillRequest(req, c.header, body)
-	resp, err := c.http.current().Do(req)
+	resp, err := c.http.do(req)
 	if err != nil {
 		err = certs.ExplainHTTP(stall.explain(err))
 		if !sent.Load() || errors.Is(err, certs.ErrRefused) {

@@ -30,6 +30,17 @@ type pool struct {
 	generation any // of the certificates
 }
 
+// do sends a request. A request that begins on a replaced pool makes that pool keep its idle connections
+// again, so do closes them once more.
+func (c *connections) do(req *http.Request) (*http.Response, error) {
+	used := c.current()
+	resp, err := used.Do(req)
+	if used != &c.latest.Load().Client {
+		used.CloseIdleConnections()
+	}
+	return resp, err
+}
+
 // current returns the HTTP client for the next request.
 func (c *connections) current() *http.Client {
 	if p := c.latest.Load(); p != nil && p.generation == c.generation() {

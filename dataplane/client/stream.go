@@ -80,7 +80,7 @@ func (s *stream) request(c *Client, at *attempt) (*http.Response, error) {
 		return nil, err
 	}
 	at.op.fillRequest(req, c.header, &requestBody{onRead: func() {}})
-	resp, err := c.http.current().Do(req)
+	resp, err := c.http.do(req)
 	if err != nil {
 		if err = s.explain(err); !sent.Load() {
 			err = fmt.Errorf("%w: %w", errNotSent, err)
