@@ -51,6 +51,9 @@ func Check(operations []Operation, timeout time.Duration, picture string) Verdic
 	out := Verdict{Result: porcupine.Ok, Keys: len(units), Faults: reusedETags(operations)}
 	for _, name := range slices.Sorted(maps.Keys(units)) {
 		model := units[name].model()
+		if porcupine.CheckOperationsTimeout(model, units[name].joinReads(), timeout) == porcupine.Ok {
+			continue
+		}
 		result, info := porcupine.CheckOperationsVerbose(model, units[name].operations, timeout)
 		switch result {
 		case porcupine.Ok:

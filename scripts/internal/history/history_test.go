@@ -39,6 +39,10 @@ func TestCheck(t *testing.T) {
 			at(2, 3, Operation{Kind: Get, Found: true, Read: "1"})}, false},
 		"deleted key that returns": {[]Operation{put1, at(2, 3, Operation{Kind: Delete, Found: true}),
 			at(4, 5, Operation{Kind: Get, Found: true, Read: "1"})}, false},
+		"stale read that overlaps a right one": {[]Operation{put1, at(2, 9, Operation{Kind: Get, Found: true, Read: "1"}),
+			at(3, 4, Operation{Kind: Put, Value: "2", Found: true}), at(5, 10, Operation{Kind: Get, Found: true, Read: "1"})}, false},
+		"overlapping reads of no value, before and after a value": {[]Operation{at(0, 6, Operation{Kind: Get}), at(1, 2, Operation{Kind: Put, Value: "1"}),
+			at(5, 10, Operation{Kind: Get}), at(7, 8, Operation{Kind: Delete, Found: true})}, true},
 		"two creations": {[]Operation{at(0, 1, Operation{Kind: Create, Value: "1"}), at(2, 3, Operation{Kind: Create, Value: "2"})}, false},
 		"failed conditions": {[]Operation{put1,
 			at(2, 3, Operation{Kind: Swap, Expected: "0", Value: "2", Outcome: ConditionFailed}),
@@ -102,6 +106,23 @@ func TestCheck(t *testing.T) {
 		if v.Result == porcupine.Illegal && (v.Key != "k" || v.Picture == "") {
 			t.Errorf("%s: key %q with picture %q, want k with a picture", name, v.Key, v.Picture)
 		}
+	}
+}
+
+// TestStalledReadsAreDecided has many reads that wait together. The first order that porcupine tries is
+// wrong, and it notices that only behind the reads.
+func TestStalledReadsAreDecided(t *testing.T) {
+	t.Parallel()
+	history := []Operation{
+		at(0, 100, Operation{Kind: Put, Value: "late", Blind: true}),
+		at(1, 100, Operation{Kind: Put, Value: "early", Blind: true}),
+		at(200, 201, Operation{Kind: Get, Found: true, Read: "late"}),
+	}
+	for i := range 60 {
+		history = append(history, at(2+i, 100+i, Operation{Kind: Get, Found: true, Read: "early"}))
+	}
+	if v := Check(history, 20*time.Second, filepath.Join(t.TempDir(), "picture.html")); !v.Good() {
+		t.Errorf("result %v, want %v", v.Result, porcupine.Ok)
 	}
 }
 

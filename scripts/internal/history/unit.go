@@ -1,6 +1,7 @@
 package history
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"math"
@@ -114,6 +115,49 @@ func addPage(units map[string]*unit, keys []string, values map[Item]string, o *O
 	for name, r := range reads {
 		units[name].add(&input{Operation: o, reads: r})
 	}
+}
+
+// joinReads returns the unit's operations with one read in place of overlapping reads that have the same
+// answer. That read lasts for the time that they share. If the result is linearizable, so is the unit.
+//
+// porcupine tries every subset of concurrent reads before it takes back an earlier choice. With 25 reads
+// that waited for the same failover, that takes hours.
+func (u *unit) joinReads() []porcupine.Operation {
+	var out []porcupine.Operation
+	latest := map[string]int{} // by answer: the place in out
+	byCall := func(a, b porcupine.Operation) int { return cmp.Compare(a.Call, b.Call) }
+	for _, o := range slices.SortedStableFunc(slices.Values(u.operations), byCall) {
+		in := o.Input.(*input)
+		if in.Kind != Get && in.Page == nil {
+			out = append(out, o)
+			continue
+		}
+		answer := in.answer()
+		i, ok := latest[answer]
+		if !ok || out[i].Return < o.Call {
+			latest[answer] = len(out)
+			out = append(out, o)
+			continue
+		}
+		if o.Return < out[i].Return {
+			out[i] = o // the model compares the earlier return with a value's expiry
+		}
+		out[i].Call = o.Call
+	}
+	return out
+}
+
+// answer describes what a read has shown of the unit's keys.
+func (in *input) answer() string {
+	reads := in.reads
+	if in.Page == nil {
+		reads = []Operation{*in.Operation}
+	}
+	var text []byte
+	for i := range reads {
+		text = fmt.Appendf(text, "%q %t %t %q ", reads[i].Key, reads[i].Found, reads[i].Blind, reads[i].Read)
+	}
+	return string(text)
 }
 
 // model returns the unit as a client sees it: the contents of its keys.
