@@ -136,16 +136,16 @@ func (w *world) startFromBackup(b *backup, marked bool) {
 	}
 }
 
-// lastReportIndex returns the index of the last ReportRestore in a log; 0 if there is none.
+// lastReportIndex returns the index of the last ReportRestore in a log that froze the map; 0 if there is none.
 func lastReportIndex(log []*logEntry) int {
-	for i, e := range slices.Backward(log) {
-		if c, err := state.Decode(e.command); err == nil {
-			if _, isReport := c.(state.ReportRestore); isReport {
-				return i + 1
-			}
+	var last state.LogPosition
+	for i, e := range log {
+		c, _ := state.Decode(e.command)
+		if report, ok := c.(state.ReportRestore); ok && !last.IsAfter(report.LastEntry) {
+			last = state.LogPosition{Term: e.term, Index: uint64(i + 1)}
 		}
 	}
-	return 0
+	return int(last.Index)
 }
 
 // undisturbedTime is how long no other fault is injected after a restore without marks. By

@@ -71,7 +71,7 @@ func (p *process) hearCopy(m *partition.Map) {
 		foreign := c.Clone()
 		foreign.Primary, foreign.Replicas, foreign.Unavailable = "", nil, c.Replicas
 		sender, _ := m.Node(c.Primary)
-		n.hearsCopy, d.foreign = false, foreign
+		n.hearsCopy, d.foreign, d.wasForeign = false, foreign, true
 		w.coverage[faultForeignConfiguration]++
 		w.logf("%s hears from a copy of the cluster: %s", n.id, describeConfiguration(foreign))
 		p.shard(c.ID).input(func(g *replica.Group, now replica.Time) {
@@ -85,8 +85,8 @@ func (p *process) hearCopy(m *partition.Map) {
 // isDisowned reports whether a copy still has the lineage that marks a foreign one. A crash during the
 // installation of a snapshot leaves that mark, and the copy then needs another snapshot.
 func (p *process) isDisowned(id partition.ID) bool {
-	w := p.n.w
-	return w.coverage[faultForeignConfiguration] > 0 && p.n.disk.copies[id].lineage != w.raft.machine.Map().Partitions[id].Lineage
+	c := &p.n.disk.copies[id]
+	return c.wasForeign && c.lineage != p.n.w.raft.machine.Map().Partitions[id].Lineage
 }
 
 // readFile fails if the key is in a damaged part of the file. A nil key stands for the whole file. As in a

@@ -45,6 +45,7 @@ type diskCopy struct {
 	matched        uint64                   // this copy is known to equal the committed log up to here
 	unreadable     bool                     // a part of the file is damaged: see damageFile
 	foreign        *partition.Configuration // adopted from a copy of the cluster; nil: none
+	wasForeign     bool                     // foreign has been set, now or earlier
 	hashCorruption uint64                   // changes the rolling hash by XOR; 0: the hash is right
 }
 

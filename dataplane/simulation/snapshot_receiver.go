@@ -117,7 +117,7 @@ func (p *process) installSnapshot(meta replica.SnapshotMeta, image *replicaState
 		w.droppedCorrupt[meta.Partition] = true
 	}
 	if !c.exists || c.lineage != meta.Lineage {
-		*c = diskCopy{exists: true, lineage: meta.Lineage}
+		*c = diskCopy{exists: true, lineage: meta.Lineage, wasForeign: c.wasForeign}
 	}
 	p.n.disk.neutralizeRecords(meta.Partition, meta.Lineage)
 	c.file = image
