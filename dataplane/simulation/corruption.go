@@ -113,12 +113,17 @@ func (w *world) hasOnlyDamagedReplicas(id partition.ID) bool {
 	return len(inSync) > 0 && !slices.ContainsFunc(inSync, func(r partition.Replica) bool { return !w.machineOf(r.Node).disk.copies[id].unreadable })
 }
 
+// staysBelowMinInSync reports whether a partition needs a replica that it cannot get. Then writes wait, and
+// reads may wait too (rule T3).
+func (w *world) staysBelowMinInSync(id partition.ID) bool {
+	return w.hasOnlyDamagedReplicas(id) && len(w.raft.machine.Map().Partitions[id].Replicas) < w.settings.MinInSync
+}
+
 // isStoppedByDamage reports whether a call needs a key that no replica can read, or a replica that the
-// partition cannot get. Below min-in-sync, reads may wait too (rule T3).
+// partition cannot get.
 func (w *world) isStoppedByDamage(c *call) bool {
 	id := c.key.partition
-	lacksReplica := len(w.raft.machine.Map().Partitions[id].Replicas) < w.settings.MinInSync
-	return w.hasOnlyDamagedReplicas(id) && (lacksReplica || !isInIntactPart(c.key.name))
+	return w.staysBelowMinInSync(id) || w.hasOnlyDamagedReplicas(id) && !isInIntactPart(c.key.name)
 }
 
 // scrub reads all files, again and again.

@@ -201,12 +201,12 @@ func (t *watcher) checkSynced(p *watch.Positions) {
 // watchGrace is how long after the end of all faults a change may take to reach a watch.
 const watchGrace = 3 * time.Second
 
-// isBlocked reports whether a watched partition has lost its data. A watch that continues after a break then
-// waits until an operator recovers the partition, because it cannot know what it misses.
+// isBlocked reports whether a watched partition has lost its data, or can never serve. A watch that continues
+// after a break then waits until an operator recovers the partition, because it cannot know what it misses.
 func (t *watcher) isBlocked() bool {
 	first, count := t.target.Range(t.w.settings.Partitions)
 	for i := range count {
-		if t.w.dataLossExpected(first + partition.ID(i)) {
+		if id := first + partition.ID(i); t.w.dataLossExpected(id) || t.w.staysBelowMinInSync(id) {
 			return true
 		}
 	}
