@@ -56,7 +56,9 @@ func restartAll(t *testing.T, c *cluster.Cluster, members []*cluster.Member, l *
 
 func TestRollingRestart(t *testing.T) {
 	t.Parallel()
-	c := start(t, cluster.Options{Nodes: 4})
+	// Each check of the balancer, and each request to a node that shuts down, needs a new connection. With TLS
+	// on a busy machine, the two together can take longer than a node without a delay takes to end.
+	c := start(t, cluster.Options{Nodes: 4, NodeFlags: []string{"--shutdown-delay", "2s"}})
 	l, _ := startBalancedLoad(t, c, keys("rolling", 24), 50*time.Millisecond, 1)
 	restartAll(t, c, c.Members(), l, waitUntilReady)
 }
