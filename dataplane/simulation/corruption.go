@@ -172,7 +172,7 @@ func (p *process) handleFinding(f replica.Finding) {
 			w.coverage[slowNodesFound]++
 		}
 	case replica.CorruptReplica:
-		if w.corruptAt[f.Partition] = w.now; !n.disk.copies[f.Partition].isCorrupt() {
+		if w.corruptAt[f.Partition] = w.now; !n.disk.copies[f.Partition].isCorrupt() && !slices.Contains(p.shard(f.Partition).droppedCorrupt, f.Partition) {
 			w.fail("%s gives up its copy of %s, which is not corrupt: %s", n.id, f.Partition, f.Reason)
 		}
 	case replica.InvalidEntries:

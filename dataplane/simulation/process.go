@@ -136,6 +136,9 @@ func (p *process) drop(id partition.ID) {
 	if p.n.disk.copies[id].hashCorruption != 0 {
 		p.n.w.droppedCorrupt[id] = true
 	}
+	if s := p.shard(id); p.n.disk.copies[id].isCorrupt() {
+		s.droppedCorrupt = append(s.droppedCorrupt, id)
+	}
 	p.n.disk.dropCopy(p, id)
 	p.states[id] = nil
 }

@@ -18,6 +18,9 @@ type shard struct {
 	// answersAllowed: the next output may still have answers, because its inputs came before
 	// the map that superseded the process.
 	answersAllowed bool
+
+	// droppedCorrupt has the corrupt copies that were deleted since the last output. That output may still report them.
+	droppedCorrupt []partition.ID
 }
 
 // degradedRetentionFactor is how many times as much of a partition's log is kept while a
@@ -118,5 +121,6 @@ func (s *shard) processOutput() {
 	for _, f := range out.Findings {
 		p.handleFinding(f)
 	}
+	s.droppedCorrupt = nil
 	w.checkCommitted(p)
 }
