@@ -6,6 +6,7 @@ package entry
 import (
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/codec"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -159,4 +160,10 @@ type Record struct {
 type ETag struct {
 	Lineage  uint32 // of the partition
 	Sequence uint64 // of the entry that set the value
+}
+
+// Walk encodes or decodes the ETag, as a field of a message.
+func (t *ETag) Walk(w *codec.Walker) {
+	codec.Fixed32(w, &t.Lineage, "lineage")
+	codec.Uint(w, &t.Sequence, "sequence")
 }

@@ -1,6 +1,10 @@
 package entry
 
-import "strings"
+import (
+	"strings"
+
+	"github.com/holdfast-io/holdfast/dataplane/codec"
+)
 
 // Format says how clients read a value: its Content-Type, and after a line feed its
 // Content-Encoding. It is empty if the writer sent neither. Holdfast does not interpret it.
@@ -34,3 +38,9 @@ func (f Format) ContentEncoding() string {
 
 // IsValidFormatSize reports whether an encoded format may have this length.
 func IsValidFormatSize(size uint64) bool { return size > 0 && size <= maxFormatSize }
+
+// Walk encodes or decodes the format, as a field of a message.
+func (f *Format) Walk(w *codec.Walker) {
+	codec.String(w, f, "format")
+	w.Check(len(*f) <= maxFormatSize, "format")
+}

@@ -1,7 +1,6 @@
 package peer
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 
@@ -41,38 +40,38 @@ var (
 )
 
 func (h *handshake) append(b []byte) []byte {
-	b = append(b, handshakeVersion, wire.Version, replica.Shards, byte(h.Class))
-	b = codec.AppendString(b, h.Cluster)
-	b = codec.AppendString(b, h.Self.Node)
-	b = binary.LittleEndian.AppendUint64(b, uint64(h.Self.Store))
-	b = binary.LittleEndian.AppendUint64(b, h.Self.Incarnation.Number)
-	b = binary.LittleEndian.AppendUint64(b, uint64(h.Self.Incarnation.ID))
-	b = codec.AppendString(b, h.Addr)
-	b = codec.AppendString(b, h.Target)
-	return binary.LittleEndian.AppendUint64(b, uint64(h.TargetStore))
+	w := codec.Walker{Out: append(b, handshakeVersion, wire.Version, replica.Shards)}
+	h.walk(&w)
+	return w.Out
+}
+
+// walk visits the fields that follow the versions.
+func (h *handshake) walk(w *codec.Walker) {
+	codec.Uint(w, &h.Class, "class")
+	w.Check(h.Class <= lastClass, "class")
+	codec.String(w, &h.Cluster, "cluster")
+	codec.String(w, &h.Self.Node, "node")
+	w.Check(h.Self.Node != "", "node")
+	codec.Fixed64(w, &h.Self.Store, "store")
+	codec.Fixed64(w, &h.Self.Incarnation.Number, "incarnation")
+	codec.Fixed64(w, &h.Self.Incarnation.ID, "incarnation ID")
+	codec.String(w, &h.Addr, "address")
+	codec.String(w, &h.Target, "target")
+	codec.Fixed64(w, &h.TargetStore, "target store")
 }
 
 func decodeHandshake(b []byte) (h handshake, err error) {
-	if len(b) < 4 {
+	if len(b) < 3 {
 		return h, errMalformed
 	}
 	if b[0] != handshakeVersion || b[1] != wire.Version || b[2] != replica.Shards {
 		return h, fmt.Errorf("%w: got handshake %d, wire format %d and %d shards, want %d, %d and %d; run the same version of holdfast on all nodes",
 			errVersion, b[0], b[1], b[2], handshakeVersion, wire.Version, replica.Shards)
 	}
-	h.Class = Class(b[3])
-	r := codec.NewReader("handshake", errMalformed, b[4:])
-	h.Cluster = r.String("cluster")
-	h.Self.Node = partition.NodeID(r.String("node"))
-	h.Self.Store = partition.StoreID(r.Uint64("store"))
-	h.Self.Incarnation = partition.Incarnation{Number: r.Uint64("incarnation"), ID: partition.IncarnationID(r.Uint64("incarnation"))}
-	h.Addr = r.String("address")
-	h.Target = partition.NodeID(r.String("target"))
-	h.TargetStore = partition.StoreID(r.Uint64("target"))
-	if h.Self.Node == "" || h.Class > lastClass {
-		r.Fail("node or class")
-	}
-	if err := r.End(); err != nil {
+	var w codec.Walker
+	w.Decode("handshake", errMalformed, b[3:])
+	h.walk(&w)
+	if err := w.End(); err != nil {
 		return handshake{}, err
 	}
 	return h, nil

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/codec"
-	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -72,44 +71,46 @@ type transferID struct {
 
 // appendPart appends the header of a part.
 func appendPart(b []byte, kind partKind, id transferID) []byte {
-	b = append(b, byte(kind))
-	b = binary.LittleEndian.AppendUint32(b, uint32(id.partition))
-	return binary.LittleEndian.AppendUint64(b, id.number)
+	w := codec.Walker{Out: b}
+	walkPart(&w, &kind, &id)
+	return w.Out
 }
 
 // decodePart decodes the header of a part, and returns its body.
 func decodePart(b []byte) (kind partKind, id transferID, body []byte, err error) {
-	r := codec.NewReader("snapshot part", errMalformed, b)
-	if kind = partKind(r.Byte("kind")); kind < partBegin || kind > partAbort {
-		r.Fail("kind")
-	}
-	id = transferID{partition: partition.ID(r.Uint32("partition")), number: r.Uint64("number")}
-	if err := r.Err(); err != nil {
-		return 0, transferID{}, nil, err
-	}
-	return kind, id, r.Rest(), nil
+	var w codec.Walker
+	w.Decode("snapshot part", errMalformed, b)
+	walkPart(&w, &kind, &id)
+	return kind, id, w.Rest(), w.Err()
+}
+
+func walkPart(w *codec.Walker, kind *partKind, id *transferID) {
+	codec.Uint(w, kind, "kind")
+	w.Check(*kind >= partBegin && *kind <= partAbort, "kind")
+	codec.Fixed32(w, &id.partition, "partition")
+	codec.Fixed64(w, &id.number, "number")
 }
 
 func appendMeta(b []byte, m *replica.SnapshotMeta) []byte {
-	b = binary.LittleEndian.AppendUint64(b, uint64(m.Epoch))
-	b = binary.LittleEndian.AppendUint32(b, m.Lineage)
-	b = binary.LittleEndian.AppendUint64(b, m.Applied.Sequence)
-	b = binary.LittleEndian.AppendUint64(b, uint64(m.Applied.Epoch))
-	return binary.LittleEndian.AppendUint64(b, uint64(m.EstimatedBytes))
+	w := codec.Walker{Out: b}
+	walkMeta(&w, m)
+	return w.Out
 }
 
 func decodeMeta(id transferID, b []byte) (replica.SnapshotMeta, error) {
-	r := codec.NewReader("snapshot metadata", errMalformed, b)
-	m := replica.SnapshotMeta{
-		Partition: id.partition, ID: id.number,
-		Epoch: partition.Epoch(r.Uint64("epoch")), Lineage: r.Uint32("lineage"),
-		Applied:        entry.Position{Sequence: r.Uint64("sequence"), Epoch: partition.Epoch(r.Uint64("epoch"))},
-		EstimatedBytes: int64(r.Uint64("size")),
-	}
-	if err := r.End(); err != nil {
-		return replica.SnapshotMeta{}, err
-	}
-	return m, nil
+	var w codec.Walker
+	w.Decode("snapshot metadata", errMalformed, b)
+	m := replica.SnapshotMeta{Partition: id.partition, ID: id.number}
+	walkMeta(&w, &m)
+	return m, w.End()
+}
+
+func walkMeta(w *codec.Walker, m *replica.SnapshotMeta) {
+	codec.Uint(w, &m.Epoch, "epoch")
+	codec.Fixed32(w, &m.Lineage, "lineage")
+	codec.Uint(w, &m.Applied.Sequence, "sequence")
+	codec.Uint(w, &m.Applied.Epoch, "epoch")
+	codec.Int(w, &m.EstimatedBytes, "size")
 }
 
 // encodeAnswer encodes the result of a part.

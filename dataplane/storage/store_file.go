@@ -17,7 +17,7 @@ import (
 
 // formatVersion is the version of all formats in the data directory. A change that an earlier
 // program could not read, or would misread, increments it.
-const formatVersion = 9
+const formatVersion = 10
 
 const storeFile = "store.json"
 

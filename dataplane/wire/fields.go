@@ -1,119 +1,68 @@
 package wire
 
 import (
-	"encoding/binary"
-	"math"
-	"time"
-
 	"github.com/holdfast-io/holdfast/dataplane/codec"
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-func appendDuration(dst []byte, d time.Duration) []byte {
-	return binary.AppendUvarint(dst, uint64(max(d, 0)))
+// AppendConfiguration appends the encoding of a partition's configuration.
+func AppendConfiguration(dst []byte, c *partition.Configuration) []byte {
+	w := codec.Walker{Out: dst}
+	walkConfiguration(&w, c)
+	return w.Out
 }
 
-func appendPosition(dst []byte, p entry.Position) []byte {
-	dst = binary.AppendUvarint(dst, p.Sequence)
-	return binary.AppendUvarint(dst, uint64(p.Epoch))
+// DecodeConfiguration decodes the configuration at the start of b and returns the bytes
+// after it. The configuration shares no memory with b.
+func DecodeConfiguration(b []byte) (c *partition.Configuration, rest []byte, err error) {
+	var w codec.Walker
+	w.Decode("configuration", ErrMalformed, b)
+	c = new(partition.Configuration)
+	walkConfiguration(&w, c)
+	return c, w.Rest(), w.Err()
 }
 
-func appendFormat(dst []byte, f entry.Format) []byte {
-	return append(binary.AppendUvarint(dst, uint64(len(f))), f...)
+func walkConfiguration(w *codec.Walker, c *partition.Configuration) {
+	codec.Uint(w, &c.ID, "partition")
+	codec.Uint(w, &c.Epoch, "epoch")
+	codec.Fixed32(w, &c.Lineage, "lineage")
+	codec.String(w, &c.Primary, "primary")
+	walkReplicas(w, &c.Replicas, "replicas")
+	walkReplicas(w, &c.Learners, "learners")
+	walkReplicas(w, &c.Eligible, "eligible")
+	walkReplicas(w, &c.Unavailable, "unavailable")
 }
 
-// flag returns the bit if the condition holds, and zero otherwise.
-func flag(condition bool, bit uint64) uint64 {
-	if condition {
-		return bit
+func walkOptionalConfiguration(w *codec.Walker, c **partition.Configuration) {
+	if codec.Optional(w, c, "configuration") {
+		walkConfiguration(w, *c)
 	}
-	return 0
 }
 
-// decoder reads the fields of this package's encodings.
-type decoder struct {
-	codec.Reader
-	// ownedSize is the length of the frame that is decoded, if the caller gives the frame
-	// away. Decoded values may then keep its memory. Zero: they must be copied.
-	ownedSize int
-}
-
-// flags reads the flags of a value. It refuses unknown ones.
-func (d *decoder) flags(known uint64) uint64 {
-	v := d.Uvarint("flags")
-	if v&^known != 0 {
-		d.Fail("flags")
-		return 0
+func walkReplicas(w *codec.Walker, list *[]partition.Replica, field string) {
+	for r := range codec.List(w, list, field) {
+		codec.String(w, &r.Node, field)
+		codec.Fixed64(w, &r.Store, field)
 	}
-	return v
 }
 
-// nonZero reads an optional number. It is only encoded if it is not zero.
-func (d *decoder) nonZero(field string) uint64 {
-	v := d.Uvarint(field)
-	if v == 0 {
-		d.Fail(field)
+func walkPartitions(w *codec.Walker, list *[]partition.ID) {
+	for id := range codec.List(w, list, "partitions") {
+		codec.Uint(w, id, "partition")
 	}
-	return v
 }
 
-// size reads an optional length in bytes.
-func (d *decoder) size(field string) int {
-	n := d.nonZero(field)
-	if n > math.MaxInt32 {
-		d.Fail(field)
-		return 0
-	}
-	return int(n)
+func walkPosition(w *codec.Walker, p *entry.Position, field string) {
+	codec.Uint(w, &p.Sequence, field)
+	codec.Uint(w, &p.Epoch, field)
 }
 
-func (d *decoder) format() entry.Format {
-	size := d.Uvarint("format length")
-	if !entry.IsValidFormatSize(size) {
-		d.Fail("format length")
-		return ""
-	}
-	return entry.Format(d.Bytes(size, "format"))
-}
-
-// length reads a length in bytes, which may be zero.
-func (d *decoder) length(field string) int {
-	n := d.Uvarint(field)
-	if n > math.MaxInt32 {
-		d.Fail(field)
-		return 0
-	}
-	return int(n)
-}
-
-func (d *decoder) duration(field string) time.Duration {
-	v := d.Uvarint(field)
-	if v > math.MaxInt64 {
-		d.Fail(field)
-		return 0
-	}
-	return time.Duration(v)
-}
-
-func (d *decoder) partition() partition.ID {
-	v := d.Uvarint("partition")
-	if v > math.MaxUint32 {
-		d.Fail("partition")
-		return 0
-	}
-	return partition.ID(v)
-}
-
-func (d *decoder) epoch() partition.Epoch { return partition.Epoch(d.Uvarint("epoch")) }
-
-// position reads an optional position.
-func (d *decoder) position(field string) entry.Position {
-	p := entry.Position{Sequence: d.Uvarint(field), Epoch: partition.Epoch(d.Uvarint(field))}
-	if p == (entry.Position{}) {
-		d.Fail(field)
-	}
-	return p
+// walkRequestKind visits the first byte of a request that is no operation.
+func walkRequestKind(w *codec.Walker, want byte) {
+	kind := [1]byte{want}
+	codec.Array(w, kind[:], "kind")
+	w.Check(kind[0] == want, "kind")
 }
 
 // copyKeyValue copies a key and a value with one allocation. Empty ones become nil.

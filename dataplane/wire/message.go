@@ -3,24 +3,9 @@ package wire
 import (
 	"encoding/binary"
 
+	"github.com/holdfast-io/holdfast/dataplane/codec"
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
-)
-
-// Flags of a message. hasMismatch is the value of Mismatch. Each of the others says that an
-// optional field follows.
-const (
-	hasConfiguration = 1 << iota
-	hasPrevious
-	hasLast
-	hasFirst
-	hasCommitted
-	hasMismatch
-	hasEntries
-	hasBeacon // a Beacon or a BeaconReply, depending on the kind
-	hasLogged
-
-	messageFlags = 1<<iota - 1
 )
 
 // minEntrySize is the smallest encoding of an entry, in bytes: kind, flags, position, logged time,
@@ -40,63 +25,91 @@ type DetachedValue struct {
 // AppendMessage appends the encoding of a message. A frame may have several messages, one
 // after another. Beacon and Reply are encoded only in messages of their kinds.
 func AppendMessage(dst []byte, m *replica.Message) []byte {
-	return appendMessage(dst, nil, m)
+	return AppendMessageDetached(dst, nil, m)
 }
 
 // AppendMessageDetached is AppendMessage, but leaves out large values and appends them to
 // detached.
 func AppendMessageDetached(dst []byte, detached *[]DetachedValue, m *replica.Message) []byte {
-	return appendMessage(dst, detached, m)
+	w := codec.Walker{Out: dst}
+	walkMessage(&w, m)
+	return appendEntries(w.Out, detached, m.Entries)
 }
 
-func appendMessage(dst []byte, detached *[]DetachedValue, m *replica.Message) []byte {
-	beacon := m.Kind == replica.BeaconMessage && m.Beacon != nil
-	reply := m.Kind == replica.BeaconReplyMessage && m.Reply != nil
-	flags := flag(m.Configuration != nil, hasConfiguration) |
-		flag(m.Previous != entry.Position{}, hasPrevious) | flag(m.Last != entry.Position{}, hasLast) |
-		flag(m.First != 0, hasFirst) | flag(m.Committed != 0, hasCommitted) | flag(m.Mismatch, hasMismatch) |
-		flag(len(m.Entries) > 0, hasEntries) | flag(beacon || reply, hasBeacon) |
-		flag(m.Logged != 0, hasLogged)
-	dst = binary.AppendUvarint(append(dst, byte(m.Kind)), flags)
-	dst = binary.AppendUvarint(dst, uint64(m.Partition))
-	dst = binary.AppendUvarint(dst, uint64(m.Epoch))
-	if m.Configuration != nil {
-		dst = AppendConfiguration(dst, m.Configuration)
+// DecodeMessage decodes the message at the start of b and returns the bytes after it. The
+// message shares no memory with b. The keys and values of its entries share one allocation.
+func DecodeMessage(b []byte) (m replica.Message, rest []byte, err error) {
+	return DecodeMessageInPlace(b, 0)
+}
+
+// DecodeMessageInPlace is DecodeMessage for a frame that the caller gives away. b is the end
+// of the frame, and frameSize is the length of the whole frame. Entries that take at least
+// half of the frame are not copied: they keep its memory. Fewer entries are copied, so that
+// a small entry does not keep a large frame.
+func DecodeMessageInPlace(b []byte, frameSize int) (m replica.Message, rest []byte, err error) {
+	var w codec.Walker
+	w.Decode("message", ErrMalformed, b)
+	walkMessage(&w, &m)
+	m.Entries = decodeEntries(&w.Reader, frameSize)
+	if w.Err() != nil {
+		return replica.Message{}, nil, w.Err()
 	}
-	if flags&hasPrevious != 0 {
-		dst = appendPosition(dst, m.Previous)
-	}
-	if flags&hasLast != 0 {
-		dst = appendPosition(dst, m.Last)
-	}
-	if flags&hasFirst != 0 {
-		dst = binary.AppendUvarint(dst, m.First)
-	}
-	if flags&hasCommitted != 0 {
-		dst = binary.AppendUvarint(dst, m.Committed)
-	}
-	if m.Logged != 0 {
-		dst = binary.AppendUvarint(dst, uint64(m.Logged))
-	}
-	if flags&hasEntries != 0 {
-		dst = appendEntries(dst, detached, m.Entries)
-	}
-	if m.Kind == replica.HashReply {
-		dst = binary.LittleEndian.AppendUint64(dst, m.Hash)
-	}
+	return m, w.Rest(), nil
+}
+
+// walkMessage visits all fields except the entries, which follow them.
+func walkMessage(w *codec.Walker, m *replica.Message) {
+	codec.Uint(w, &m.Kind, "kind")
+	w.Check(m.Kind >= replica.Probe && int(m.Kind) < replica.KindCount, "kind")
+	codec.Uint(w, &m.Partition, "partition")
+	codec.Uint(w, &m.Epoch, "epoch")
+	walkOptionalConfiguration(w, &m.Configuration)
+	walkPosition(w, &m.Previous, "previous")
+	walkPosition(w, &m.Last, "last")
+	codec.Uint(w, &m.First, "first")
+	codec.Uint(w, &m.Committed, "committed")
+	codec.Bool(w, &m.Mismatch, "mismatch")
+	codec.Uint(w, &m.Logged, "logged time")
 	switch {
-	case beacon:
-		dst = appendBeacon(dst, m.Beacon)
-	case reply:
-		dst = appendBeaconReply(dst, m.Reply)
+	case m.Kind == replica.HashReply:
+		codec.Fixed64(w, &m.Hash, "hash")
+	case m.Kind == replica.BeaconMessage && codec.Optional(w, &m.Beacon, "beacon"):
+		walkBeacon(w, m.Beacon)
+	case m.Kind == replica.BeaconReplyMessage && codec.Optional(w, &m.Reply, "beacon reply"):
+		walkBeaconReply(w, m.Reply)
 	}
-	return dst
 }
 
-// appendEntries appends the number of entries, their total length, and the entries. With the
-// total length, a decoder can copy all of them at once.
+func walkBeacon(w *codec.Walker, b *replica.Beacon) {
+	codec.Uint(w, &b.ID, "beacon ID")
+	codec.Duration(w, &b.Lease, "lease")
+	codec.Uint(w, &b.LastReply, "last reply")
+	for c := range codec.List(w, &b.Claims, "claims") {
+		codec.Uint(w, &c.Partition, "partition")
+		codec.Uint(w, &c.Epoch, "epoch")
+		walkOptionalConfiguration(w, &c.Configuration)
+		codec.Duration(w, &c.Grant, "grant")
+	}
+}
+
+func walkBeaconReply(w *codec.Walker, a *replica.BeaconReply) {
+	codec.Uint(w, &a.ID, "beacon ID")
+	codec.Uint(w, &a.Backpressure, "backpressure")
+	w.Check(a.Backpressure&^replica.AllBackpressure == 0, "backpressure")
+	codec.Bool(w, &a.Starting, "starting")
+	codec.Bool(w, &a.ShuttingDown, "shutting down")
+	for r := range codec.List(w, &a.Refused, "refused claims") {
+		codec.Uint(w, &r.Partition, "partition")
+		walkOptionalConfiguration(w, &r.Configuration)
+	}
+}
+
+// appendEntries appends the number of entries. If there are any, their total length and the entries follow.
+// With the total length, a decoder can copy all of them at once.
 func appendEntries(dst []byte, detached *[]DetachedValue, entries []*entry.Entry) []byte {
-	dst = binary.AppendUvarint(dst, uint64(len(entries)))
+	if dst = binary.AppendUvarint(dst, uint64(len(entries))); len(entries) == 0 {
+		return dst
+	}
 	start, detachedSize := len(dst), 0
 	dst = append(dst, 0, 0, 0, 0)
 	for _, e := range entries {
@@ -113,88 +126,32 @@ func appendEntries(dst []byte, detached *[]DetachedValue, entries []*entry.Entry
 	return dst
 }
 
-// DecodeMessage decodes the message at the start of b and returns the bytes after it. The
-// message shares no memory with b. The keys and values of its entries share one allocation.
-func DecodeMessage(b []byte) (m replica.Message, rest []byte, err error) {
-	return DecodeMessageInPlace(b, 0)
-}
-
-// DecodeMessageInPlace is DecodeMessage for a frame that the caller gives away. b is the end
-// of the frame, and frameSize is the length of the whole frame. Entries that take at least
-// half of the frame are not copied: they keep its memory. Fewer entries are copied, so that
-// a small entry does not keep a large frame.
-func DecodeMessageInPlace(b []byte, frameSize int) (m replica.Message, rest []byte, err error) {
-	d := decoder{ownedSize: frameSize}
-	d.Reset("message", ErrMalformed, b)
-	m.Kind = replica.MessageKind(d.Byte("kind"))
-	if m.Kind < replica.Probe || int(m.Kind) >= replica.KindCount {
-		d.Fail("kind")
-	}
-	flags := d.flags(messageFlags)
-	m.Partition, m.Epoch = d.partition(), d.epoch()
-	if flags&hasConfiguration != 0 {
-		m.Configuration = d.configuration()
-	}
-	if flags&hasPrevious != 0 {
-		m.Previous = d.position("previous")
-	}
-	if flags&hasLast != 0 {
-		m.Last = d.position("last")
-	}
-	if flags&hasFirst != 0 {
-		m.First = d.nonZero("first")
-	}
-	if flags&hasCommitted != 0 {
-		m.Committed = d.nonZero("committed")
-	}
-	m.Mismatch = flags&hasMismatch != 0
-	if flags&hasLogged != 0 {
-		m.Logged = entry.LoggedTime(d.nonZero("logged time"))
-	}
-	if flags&hasEntries != 0 {
-		m.Entries = d.entries()
-	}
-	if m.Kind == replica.HashReply {
-		m.Hash = d.Uint64("hash")
-	}
-	if flags&hasBeacon != 0 {
-		switch m.Kind {
-		case replica.BeaconMessage:
-			m.Beacon = d.beacon()
-		case replica.BeaconReplyMessage:
-			m.Reply = d.beaconReply()
-		default:
-			d.Fail("flags")
-		}
-	}
-	if d.Err() != nil {
-		return replica.Message{}, nil, d.Err()
-	}
-	return m, d.Rest(), nil
-}
-
-// entries makes three allocations for any number of entries, or two if they are not copied.
-func (d *decoder) entries() []*entry.Entry {
-	n := d.Count(minEntrySize, "entries")
-	b := d.Bytes(uint64(d.Uint32("entries")), "entries")
-	if n == 0 || n > len(b)/minEntrySize {
-		d.Fail("entries")
+// decodeEntries makes three allocations for any number of entries, or two if they are not copied.
+// ownedSize is the length of the frame if the caller gives the frame away, and otherwise 0.
+func decodeEntries(r *codec.Reader, ownedSize int) []*entry.Entry {
+	n := r.Count(minEntrySize, "entries")
+	if n == 0 {
 		return nil
 	}
-	if d.ownedSize == 0 || len(b) < d.ownedSize/2 {
+	b := r.Bytes(uint64(r.Uint32("entries")), "entries")
+	if n > len(b)/minEntrySize {
+		r.Fail("entries")
+		return nil
+	}
+	if ownedSize == 0 || len(b) < ownedSize/2 {
 		b = append(make([]byte, 0, len(b)), b...)
 	}
 	values, list := make([]entry.Entry, n), make([]*entry.Entry, n)
 	for i := range values {
 		var err error
 		if values[i], b, err = entry.DecodeEntry(b); err != nil {
-			d.FailBecause("entry", err)
+			r.FailBecause("entry", err)
 			return nil
 		}
 		list[i] = &values[i]
 	}
 	if len(b) > 0 {
-		d.Fail("entries")
+		r.Fail("entries")
 		return nil
 	}
 	return list

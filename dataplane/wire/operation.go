@@ -1,41 +1,20 @@
 package wire
 
 import (
-	"encoding/binary"
 	"fmt"
 	"math"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/codec"
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/dataplane/transaction"
-	"github.com/holdfast-io/holdfast/partition"
 )
-
-// Flags of an operation. hasIfMatchAny and hasIfNoneMatchAny are the values of these fields of
-// Condition. Each of the others says that an optional field follows.
-const (
-	hasRequest = 1 << iota
-	hasIdempotency
-	hasTTL
-	hasMaxValueSize
-	hasIfMatch
-	hasIfNoneMatch
-	hasIfMatchAny
-	hasIfNoneMatchAny
-	hasFormat
-	hasAttempt
-
-	operationFlags = 1<<iota - 1
-)
-
-// minETagSize is the smallest encoding of an ETag, in bytes: lineage and sequence.
-const minETagSize = 4 + 1
 
 // AppendOperation appends the encoding of an operation, without its Tag. Instead of the
 // deadline it has the remaining time, because clocks of different nodes are not compared.
 func AppendOperation(dst []byte, op *replica.Operation, remaining time.Duration) []byte {
-	return append(appendOperationHead(dst, op, remaining), op.Value...)
+	return AppendOperationDetached(dst, nil, op, remaining)
 }
 
 // IsLarge reports whether AppendOperationDetached leaves out the value.
@@ -44,137 +23,44 @@ func IsLarge(value []byte) bool { return len(value) >= detachedValueSize }
 // AppendOperationDetached is AppendOperation, but leaves out a large value and appends it to
 // detached.
 func AppendOperationDetached(dst []byte, detached *[]DetachedValue, op *replica.Operation, remaining time.Duration) []byte {
-	if !IsLarge(op.Value) {
-		return AppendOperation(dst, op, remaining)
+	w, valueSize := codec.Walker{Out: dst}, len(op.Value)
+	walkOperation(&w, op, &remaining, &valueSize)
+	if detached == nil || !IsLarge(op.Value) {
+		return append(w.Out, op.Value...)
 	}
-	dst = appendOperationHead(dst, op, remaining)
-	*detached = append(*detached, DetachedValue{Offset: len(dst), Value: op.Value})
-	return dst
-}
-
-// appendOperationHead appends all fields before the value.
-func appendOperationHead(dst []byte, op *replica.Operation, remaining time.Duration) []byte {
-	c := &op.Condition
-	flags := flag(!op.Request.IsZero() || op.LowestOpen != 0, hasRequest) |
-		flag(op.Idempotency != nil, hasIdempotency) | flag(op.TTL > 0, hasTTL) | flag(op.MaxValueSize > 0, hasMaxValueSize) |
-		flag(len(c.IfMatch) > 0, hasIfMatch) | flag(len(c.IfNoneMatch) > 0, hasIfNoneMatch) |
-		flag(c.IfMatchAny, hasIfMatchAny) | flag(c.IfNoneMatchAny, hasIfNoneMatchAny) | flag(op.Format != "", hasFormat) |
-		flag(op.Attempt > 0, hasAttempt)
-	dst = binary.AppendUvarint(append(dst, byte(op.Action)), flags)
-	dst = binary.AppendUvarint(dst, uint64(op.Partition))
-	dst = binary.AppendUvarint(dst, uint64(op.Epoch))
-	dst = appendDuration(dst, remaining)
-	if flags&hasRequest != 0 {
-		dst = binary.LittleEndian.AppendUint64(dst, uint64(op.Request.Origin))
-		dst = binary.AppendUvarint(dst, op.Request.Incarnation)
-		dst = binary.LittleEndian.AppendUint64(dst, uint64(op.Request.IncarnationID))
-		dst = binary.AppendUvarint(dst, op.Request.Counter)
-		dst = binary.AppendUvarint(dst, op.LowestOpen)
-	}
-	if i := op.Idempotency; i != nil {
-		dst = append(append(dst, i.ID[:]...), i.Fingerprint[:]...)
-	}
-	if op.TTL > 0 {
-		dst = appendDuration(dst, op.TTL)
-	}
-	if op.MaxValueSize > 0 {
-		dst = binary.AppendUvarint(dst, uint64(op.MaxValueSize))
-	}
-	if flags&hasIfMatch != 0 {
-		dst = appendETags(dst, c.IfMatch)
-	}
-	if flags&hasIfNoneMatch != 0 {
-		dst = appendETags(dst, c.IfNoneMatch)
-	}
-	if op.Format != "" {
-		dst = appendFormat(dst, op.Format)
-	}
-	if op.Attempt > 0 {
-		dst = binary.AppendUvarint(dst, uint64(op.Attempt))
-	}
-	dst = binary.AppendUvarint(dst, uint64(len(op.Key)))
-	dst = binary.AppendUvarint(dst, uint64(len(op.Value)))
-	return append(dst, op.Key...)
-}
-
-func appendETags(dst []byte, list []entry.ETag) []byte {
-	dst = binary.AppendUvarint(dst, uint64(len(list)))
-	for _, t := range list {
-		dst = binary.LittleEndian.AppendUint32(dst, t.Lineage)
-		dst = binary.AppendUvarint(dst, t.Sequence)
-	}
-	return dst
+	*detached = append(*detached, DetachedValue{Offset: len(w.Out), Value: op.Value})
+	return w.Out
 }
 
 // DecodeOperation decodes an operation that takes all of b. now is the receiver's clock, by
 // which the operation's deadline is set. The operation shares no memory with b. An empty
 // value is nil.
 func DecodeOperation(b []byte, now replica.Time) (replica.Operation, error) {
-	var d decoder
-	d.Reset("operation", ErrMalformed, b)
-	return d.operation(now)
+	return decodeOperation(b, now, false)
 }
 
 // DecodeOperationInPlace is DecodeOperation for bytes that the caller gives away. A value
 // that takes at least half of b is not copied: it keeps the memory of b.
 func DecodeOperationInPlace(b []byte, now replica.Time) (replica.Operation, error) {
-	d := decoder{ownedSize: len(b)}
-	d.Reset("operation", ErrMalformed, b)
-	return d.operation(now)
+	return decodeOperation(b, now, true)
 }
 
-func (d *decoder) operation(now replica.Time) (replica.Operation, error) {
-	op := replica.Operation{Action: replica.Action(d.Byte("action"))}
-	if op.Action < replica.Get || op.Action > replica.LastAction {
-		d.Fail("action")
-	}
-	flags := d.flags(operationFlags)
-	op.Partition, op.Epoch = d.partition(), d.epoch()
-	op.Deadline = deadline(now, d.duration("deadline"))
-	if flags&hasRequest != 0 {
-		d.request(&op)
-	}
-	if flags&hasIdempotency != 0 {
-		op.Idempotency = new(entry.Idempotency)
-		copy(op.Idempotency.ID[:], d.Bytes(16, "idempotency ID"))
-		copy(op.Idempotency.Fingerprint[:], d.Bytes(16, "fingerprint"))
-	}
-	if flags&hasTTL != 0 {
-		if op.TTL = d.duration("ttl"); op.TTL == 0 {
-			d.Fail("ttl")
-		}
-	}
-	if flags&hasMaxValueSize != 0 {
-		op.MaxValueSize = d.size("max value size")
-	}
-	c := &op.Condition
-	c.IfMatchAny, c.IfNoneMatchAny = flags&hasIfMatchAny != 0, flags&hasIfNoneMatchAny != 0
-	if flags&hasIfMatch != 0 {
-		c.IfMatch = d.etags("if-match")
-	}
-	if flags&hasIfNoneMatch != 0 {
-		c.IfNoneMatch = d.etags("if-none-match")
-	}
-	if flags&hasFormat != 0 {
-		op.Format = d.format()
-	}
-	if flags&hasAttempt != 0 {
-		op.Attempt = d.size("attempt")
-	}
-	keySize, valueSize := d.Uvarint("key length"), d.Uvarint("value length")
-	key, value := d.Bytes(keySize, "key"), d.Bytes(valueSize, "value")
-	if err := d.End(); err != nil {
+func decodeOperation(b []byte, now replica.Time, isOwned bool) (op replica.Operation, err error) {
+	var w codec.Walker
+	var remaining time.Duration
+	var valueSize int
+	w.Decode("operation", ErrMalformed, b)
+	walkOperation(&w, &op, &remaining, &valueSize)
+	op.Value, op.Deadline = w.Bytes(uint64(valueSize), "value"), deadline(now, remaining)
+	if err := w.End(); err != nil {
 		return replica.Operation{}, err
 	}
-	if d.ownedSize > 0 && len(value) >= d.ownedSize/2 {
-		if op.Value = value; len(key) > 0 {
-			op.Key = key
-		}
-	} else {
-		op.Key, op.Value = copyKeyValue(key, value)
+	if !isOwned || valueSize < len(b)/2 {
+		op.Key, op.Value = copyKeyValue(op.Key, op.Value)
+	} else if len(op.Key) == 0 {
+		op.Key = nil
 	}
 	if op.Action == replica.Transact {
-		var err error
 		if op.Transaction, err = transaction.Decode(op.Value); err != nil {
 			return replica.Operation{}, fmt.Errorf("operation: %w: %w", ErrMalformed, err)
 		}
@@ -182,28 +68,37 @@ func (d *decoder) operation(now replica.Time) (replica.Operation, error) {
 	return op, nil
 }
 
-func (d *decoder) request(op *replica.Operation) {
-	op.Request.Origin = partition.StoreID(d.Uint64("origin"))
-	op.Request.Incarnation = d.Uvarint("incarnation")
-	op.Request.IncarnationID = partition.IncarnationID(d.Uint64("incarnation ID"))
-	op.Request.Counter = d.Uvarint("counter")
-	op.LowestOpen = d.Uvarint("lowest open")
-	if op.Request.IsZero() && op.LowestOpen == 0 {
-		d.Fail("request")
+// walkOperation visits all fields except the bytes of the value, which follow them.
+func walkOperation(w *codec.Walker, op *replica.Operation, remaining *time.Duration, valueSize *int) {
+	codec.Uint(w, &op.Action, "action")
+	w.Check(op.Action >= replica.Get && op.Action <= replica.LastAction, "action")
+	codec.Uint(w, &op.Partition, "partition")
+	codec.Uint(w, &op.Epoch, "epoch")
+	codec.Duration(w, remaining, "remaining time")
+	codec.Fixed64(w, &op.Request.Origin, "origin")
+	codec.Uint(w, &op.Request.Incarnation, "incarnation")
+	codec.Fixed64(w, &op.Request.IncarnationID, "incarnation ID")
+	codec.Uint(w, &op.Request.Counter, "counter")
+	codec.Uint(w, &op.LowestOpen, "lowest open")
+	codec.Size(w, &op.Attempt, "attempt")
+	if codec.Optional(w, &op.Idempotency, "idempotency") {
+		codec.Array(w, op.Idempotency.ID[:], "idempotency ID")
+		codec.Array(w, op.Idempotency.Fingerprint[:], "fingerprint")
 	}
+	walkETags(w, &op.Condition.IfMatch, &op.Condition.IfMatchAny, "if-match")
+	walkETags(w, &op.Condition.IfNoneMatch, &op.Condition.IfNoneMatchAny, "if-none-match")
+	codec.Duration(w, &op.TTL, "ttl")
+	codec.Size(w, &op.MaxValueSize, "max value size")
+	op.Format.Walk(w)
+	codec.Bytes(w, &op.Key, "key")
+	codec.Size(w, valueSize, "value length")
 }
 
-func (d *decoder) etags(field string) []entry.ETag {
-	n := d.Count(minETagSize, field)
-	if n == 0 {
-		d.Fail(field)
-		return nil
+func walkETags(w *codec.Walker, list *[]entry.ETag, matchesAny *bool, field string) {
+	codec.Bool(w, matchesAny, field)
+	for t := range codec.List(w, list, field) {
+		t.Walk(w)
 	}
-	list := make([]entry.ETag, n)
-	for i := range list {
-		list[i] = entry.ETag{Lineage: d.Uint32(field), Sequence: d.Uvarint(field)}
-	}
-	return list
 }
 
 // deadline returns now + remaining, limited to the largest Time.
@@ -212,4 +107,41 @@ func deadline(now replica.Time, remaining time.Duration) replica.Time {
 		return math.MaxInt64
 	}
 	return now.Add(remaining)
+}
+
+// AppendAnswer appends the encoding of an answer, without Tag, Leased and LeaseUntil. The
+// caller checks a leased answer (replica.Answer.CheckLease) before it encodes it.
+func AppendAnswer(dst []byte, a *replica.Answer) []byte {
+	w := codec.Walker{Out: dst}
+	walkAnswer(&w, a)
+	return w.Out
+}
+
+// DecodeAnswer decodes an answer that takes all of b. The answer shares no memory with b. An
+// empty value is nil.
+func DecodeAnswer(b []byte) (a replica.Answer, err error) {
+	var w codec.Walker
+	w.Decode("answer", ErrMalformed, b)
+	walkAnswer(&w, &a)
+	if err := w.End(); err != nil {
+		return replica.Answer{}, err
+	}
+	_, a.Value = copyKeyValue(nil, a.Value)
+	return a, nil
+}
+
+func walkAnswer(w *codec.Walker, a *replica.Answer) {
+	codec.Uint(w, &a.Outcome, "outcome")
+	w.Check(a.Outcome >= replica.Done && a.Outcome <= replica.LastOutcome, "outcome")
+	codec.Uint(w, &a.Partition, "partition")
+	codec.Uint(w, &a.Epoch, "epoch")
+	codec.Fixed32(w, &a.Lineage, "lineage")
+	walkOptionalConfiguration(w, &a.Configuration)
+	codec.Uint(w, &a.Result.Sequence, "sequence")
+	codec.Bool(w, &a.Result.Existed, "existed")
+	codec.String(w, &a.Result.Details, "details")
+	codec.Size(w, &a.OmittedSize, "omitted size")
+	codec.Duration(w, &a.ExpiresIn, "expires in")
+	a.Format.Walk(w)
+	codec.Bytes(w, &a.Value, "value")
 }

@@ -1,10 +1,8 @@
 package wire
 
 import (
-	"encoding/binary"
-
+	"github.com/holdfast-io/holdfast/dataplane/codec"
 	"github.com/holdfast-io/holdfast/dataplane/watch"
-	"github.com/holdfast-io/holdfast/partition"
 )
 
 // pollRequest is the first byte of a request for the changes of partitions: see listRequest.
@@ -13,96 +11,62 @@ const pollRequest = 0x81
 // IsPoll reports whether a request is one for the changes of partitions.
 func IsPoll(b []byte) bool { return len(b) > 0 && b[0] == pollRequest }
 
-// minFollowedSize is the smallest encoding of a followed partition, in bytes.
-const minFollowedSize = 1 + 1
-
 // AppendPoll appends the encoding of a poll.
 func AppendPoll(dst []byte, p *watch.Poll) []byte {
-	dst = appendDuration(append(dst, pollRequest), p.Wait)
-	dst = binary.AppendUvarint(dst, uint64(len(p.Partitions)))
-	for i := range p.Partitions {
-		f := &p.Partitions[i]
-		dst = binary.AppendUvarint(dst, uint64(f.Partition))
-		dst = binary.AppendUvarint(dst, flag(f.IsKnown, 1))
-		if f.IsKnown {
-			dst = binary.LittleEndian.AppendUint32(dst, f.At.Lineage)
-			dst = binary.AppendUvarint(dst, f.At.Sequence)
-		}
-	}
-	return dst
+	w := codec.Walker{Out: dst}
+	walkPoll(&w, p)
+	return w.Out
 }
 
 // DecodePoll decodes a poll that takes all of b.
 func DecodePoll(b []byte) (*watch.Poll, error) {
-	var d decoder
-	d.Reset("poll", ErrMalformed, b)
-	if d.Byte("kind") != pollRequest {
-		d.Fail("kind")
-	}
-	p := &watch.Poll{Wait: d.duration("wait")}
-	if n := d.Count(minFollowedSize, "partitions"); n > 0 {
-		p.Partitions = make([]watch.Followed, n)
-	}
-	for i := range p.Partitions {
-		f := &p.Partitions[i]
-		f.Partition = d.partition()
-		if f.IsKnown = d.flags(1) != 0; f.IsKnown {
-			f.At = watch.Position{Lineage: d.Uint32("lineage"), Sequence: d.Uvarint("sequence")}
-		}
-	}
-	return p, d.End()
+	var w codec.Walker
+	w.Decode("poll", ErrMalformed, b)
+	p := new(watch.Poll)
+	walkPoll(&w, p)
+	return p, w.End()
 }
 
-// Flags of a batch. Each is the value of a field, or says that it follows.
-const (
-	batchIsMissing = 1 << iota
-	batchIsServing
-	batchEntries
-
-	batchFlags = 1<<iota - 1
-)
-
-// minBatchSize is the smallest encoding of a batch, in bytes: partition, flags, lineage and last.
-const minBatchSize = 1 + 1 + 4 + 1
+func walkPoll(w *codec.Walker, p *watch.Poll) {
+	walkRequestKind(w, pollRequest)
+	codec.Duration(w, &p.Wait, "wait")
+	for f := range codec.List(w, &p.Partitions, "partitions") {
+		codec.Uint(w, &f.Partition, "partition")
+		if codec.Bool(w, &f.IsKnown, "is known") {
+			codec.Fixed32(w, &f.At.Lineage, "lineage")
+			codec.Uint(w, &f.At.Sequence, "sequence")
+		}
+	}
+}
 
 // AppendPollResult appends the encoding of a poll's result.
 func AppendPollResult(dst []byte, r *watch.PollResult) []byte {
-	dst = appendPartitions(dst, r.Others)
-	dst = binary.AppendUvarint(dst, uint64(len(r.Batches)))
-	for i := range r.Batches {
-		b := &r.Batches[i]
-		dst = binary.AppendUvarint(dst, uint64(b.Partition))
-		dst = binary.AppendUvarint(dst, flag(b.IsMissing, batchIsMissing)|flag(b.IsServing, batchIsServing)|flag(len(b.Entries) > 0, batchEntries))
-		dst = binary.LittleEndian.AppendUint32(dst, b.Lineage)
-		dst = binary.AppendUvarint(dst, b.Last)
-		if len(b.Entries) > 0 {
-			dst = appendEntries(dst, nil, b.Entries)
-		}
-	}
-	return dst
+	w := codec.Walker{Out: dst}
+	walkPollResult(&w, r)
+	return w.Out
 }
 
 // DecodePollResult decodes a poll's result that takes all of b. It shares no memory with b.
 func DecodePollResult(b []byte) (*watch.PollResult, error) {
-	var d decoder
-	d.Reset("poll result", ErrMalformed, b)
-	r := &watch.PollResult{Others: d.partitions("partitions")}
-	if n := d.Count(minBatchSize, "batches"); n > 0 {
-		r.Batches = make([]watch.Batch, 0, min(n, partition.Slots))
-		for range n {
-			r.Batches = append(r.Batches, d.batch())
-		}
-	}
-	return r, d.End()
+	var w codec.Walker
+	w.Decode("poll result", ErrMalformed, b)
+	r := new(watch.PollResult)
+	walkPollResult(&w, r)
+	return r, w.End()
 }
 
-func (d *decoder) batch() (b watch.Batch) {
-	b.Partition = d.partition()
-	flags := d.flags(batchFlags)
-	b.IsMissing, b.IsServing = flags&batchIsMissing != 0, flags&batchIsServing != 0
-	b.Lineage, b.Last = d.Uint32("lineage"), d.Uvarint("last")
-	if flags&batchEntries != 0 {
-		b.Entries = d.entries()
+func walkPollResult(w *codec.Walker, r *watch.PollResult) {
+	walkPartitions(w, &r.Others)
+	for b := range codec.List(w, &r.Batches, "batches") {
+		codec.Uint(w, &b.Partition, "partition")
+		codec.Fixed32(w, &b.Lineage, "lineage")
+		codec.Uint(w, &b.Last, "last")
+		codec.Bool(w, &b.IsMissing, "is missing")
+		codec.Bool(w, &b.IsServing, "is serving")
+		if w.IsDecoding {
+			b.Entries = decodeEntries(&w.Reader, 0)
+		} else {
+			w.Out = appendEntries(w.Out, nil, b.Entries)
+		}
 	}
-	return b
 }

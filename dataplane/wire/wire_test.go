@@ -2,7 +2,6 @@ package wire
 
 import (
 	"bytes"
-	"encoding/binary"
 	"errors"
 	"math"
 	"reflect"
@@ -15,6 +14,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/dataplane/listing"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
+	"github.com/holdfast-io/holdfast/dataplane/watch"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -258,60 +258,44 @@ func TestWrongLengthIsRefused(t *testing.T) {
 	refused("answer", len(whole)+1, err)
 }
 
+// An encoder trusts its caller, so the test makes most of its input from invalid values.
 func TestMalformedInputIsRefused(t *testing.T) {
 	t.Parallel()
-	append1 := sample(replica.Append)
-	corrupt := AppendMessage(nil, &append1)
-	corrupt[len(corrupt)-1] ^= 1
 	decodeMessage := func(b []byte) error { _, _, err := DecodeMessage(b); return err }
-	decodeOperation := func(b []byte) error { _, err := DecodeOperation(b, 0); return err }
-	decodeAnswer := func(b []byte) error { _, err := DecodeAnswer(b); return err }
-	message := func(kind replica.MessageKind, flags uint64, fields ...byte) []byte {
-		return append(binary.AppendUvarint([]byte{byte(kind)}, flags), fields...)
+	message := func(m replica.Message) error { return decodeMessage(AppendMessage(nil, &m)) }
+	operation := func(op replica.Operation) error {
+		_, err := DecodeOperation(AppendOperation(nil, &op, 0), 0)
+		return err
 	}
-	operation := func(flags uint64, fields ...byte) []byte {
-		return append(binary.AppendUvarint([]byte{byte(replica.Put)}, flags), fields...)
+	answer := func(a replica.Answer) error { _, err := DecodeAnswer(AppendAnswer(nil, &a)); return err }
+	entries := func(b ...byte) error {
+		ack := AppendMessage(nil, &replica.Message{Kind: replica.Ack})
+		return decodeMessage(append(ack[:len(ack)-1], b...))
 	}
-	answer := func(flags uint64, fields ...byte) []byte {
-		return append(binary.AppendUvarint([]byte{byte(replica.Done)}, flags), fields...)
-	}
-	huge := binary.AppendUvarint(nil, math.MaxUint64)
+	withEntries := sample(replica.Append)
+	corrupt := AppendMessage(nil, &withEntries)
+	corrupt[len(corrupt)-1] ^= 1
+	_, _, noLimit := DecodeListRequest(AppendListRequest(nil, &listing.Query{MaxBytes: 1}, nil))
+	_, otherKind := DecodePoll([]byte{listRequest, 0, 0})
 	for _, c := range []struct {
-		name   string
-		decode func([]byte) error
-		b      []byte
-		want   string
+		name string
+		err  error
+		want string
 	}{
-		{"message kind zero", decodeMessage, []byte{0, 0, 1, 1}, "bad kind"},
-		{"unknown message kind", decodeMessage, []byte{200, 0, 1, 1}, "bad kind"},
-		{"unknown message flag", decodeMessage, message(replica.Ack, messageFlags+1, 1, 1), "bad flags"},
-		{"partition beyond 32 bits", decodeMessage, message(replica.Ack, 0, huge...), "bad partition"},
-		{"overlong number", decodeMessage, message(replica.Ack, 0, 0x81, 0x00, 1), "bad partition"},
-		{"optional number of zero", decodeMessage, message(replica.Ack, hasCommitted, 1, 1, 0), "bad committed"},
-		{"optional position of zero", decodeMessage, message(replica.Ack, hasLast, 1, 1, 0, 0), "bad last"},
-		{"beacon in another kind", decodeMessage, message(replica.Ack, hasBeacon, 1, 1, 0, 0, 0), "bad flags"},
-		{"more claims than bytes", decodeMessage, message(replica.BeaconMessage, hasBeacon, 0, 0, 1, 1, 0, 100, 1, 0, 1), "bad claims"},
-		{"more claims than memory", decodeMessage, message(replica.BeaconMessage, hasBeacon, append([]byte{0, 0, 1, 1, 0}, huge...)...), "bad claims"},
-		{"lease beyond 63 bits", decodeMessage, message(replica.BeaconMessage, hasBeacon, append([]byte{0, 0, 1}, huge...)...), "bad lease"},
-		{"unknown claim flag", decodeMessage, message(replica.BeaconMessage, hasBeacon, 0, 0, 1, 1, 0, 1, 1, 0x40, 1), "bad flags"},
-		{"grant of zero", decodeMessage, message(replica.BeaconMessage, hasBeacon, 0, 0, 1, 1, 0, 1, 1, claimGrant, 1, 0), "bad grant"},
-		{"no entries", decodeMessage, message(replica.Ack, hasEntries, 1, 1, 0, 0, 0, 0, 0), "bad entries"},
-		{"more entries than bytes", decodeMessage, message(replica.Ack, hasEntries, append([]byte{1, 1, 3, 9, 0, 0, 0}, make([]byte, 30)...)...), "bad entries"},
-		{"corrupt entry", decodeMessage, corrupt, "bad entry"},
-		{"unknown action", decodeOperation, []byte{9, 0, 1, 1, 1, 0, 0}, "bad action"},
-		{"unknown operation flag", decodeOperation, operation(operationFlags+1, 1, 1, 1, 0, 0), "bad flags"},
-		{"max value size of zero", decodeOperation, operation(hasMaxValueSize, 1, 1, 1, 0, 0, 0), "bad max value size"},
-		{"request of zeros", decodeOperation, operation(hasRequest, append([]byte{1, 1, 1}, make([]byte, 8+1+8+1+1)...)...), "bad request"},
-		{"no ETags", decodeOperation, operation(hasIfMatch, 1, 1, 1, 0, 0, 0), "bad if-match"},
-		{"truncated key", decodeOperation, operation(0, 1, 1, 1, 9, 0, 'k'), "bad key"},
-		{"truncated value", decodeOperation, operation(0, append(append([]byte{1, 1, 1, 1}, huge...), 'k')...), "bad value"},
-		{"unknown outcome", decodeAnswer, []byte{99, 0, 1, 1, 0, 0, 0, 0}, "bad outcome"},
-		{"unknown answer flag", decodeAnswer, answer(answerFlags+1, 1, 1, 0, 0, 0, 0), "bad flags"},
-		{"empty value", decodeAnswer, answer(answerValue, 1, 1, 0, 0, 0, 0), "bad value"},
-		{"more replicas than bytes", decodeAnswer, answer(answerConfiguration, append([]byte{1, 1, 0, 0, 0, 0, 1, 1, 0, 0, 0, 0, 0}, huge...)...), "bad replicas"},
+		{"message kind zero", message(replica.Message{}), "bad kind"},
+		{"unknown message kind", message(replica.Message{Kind: 200}), "bad kind"},
+		{"unknown backpressure", message(replica.Message{Kind: replica.BeaconReplyMessage, Reply: &replica.BeaconReply{Backpressure: 0x80}}), "bad backpressure"},
+		{"more entries than bytes", entries(append([]byte{3, 9, 0, 0, 0}, make([]byte, 30)...)...), "bad entries"},
+		{"corrupt entry", decodeMessage(corrupt), "bad entry"},
+		{"unknown action", operation(replica.Operation{Action: 99}), "bad action"},
+		{"long format", operation(replica.Operation{Action: replica.Put, Format: entry.Format(make([]byte, 512))}), "bad format"},
+		{"malformed transaction", operation(replica.Operation{Action: replica.Transact, Value: []byte{2}}), "bad return current"},
+		{"unknown outcome", answer(replica.Answer{Outcome: 99}), "bad outcome"},
+		{"list without a limit", noLimit, "bad limits"},
+		{"poll of another kind", otherKind, "bad kind"},
 	} {
-		if err := c.decode(c.b); !errors.Is(err, ErrMalformed) || !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%s: got error %v, want %q", c.name, err, c.want)
+		if !errors.Is(c.err, ErrMalformed) || !strings.Contains(c.err.Error(), c.want) {
+			t.Errorf("%s: got error %v, want %q", c.name, c.err, c.want)
 		}
 	}
 	if err := decodeMessage(corrupt); !errors.Is(err, entry.ErrCorrupt) {
@@ -319,11 +303,10 @@ func TestMalformedInputIsRefused(t *testing.T) {
 	}
 }
 
-// The fuzz tests check that encoding a decoded value gives the same bytes.
-
 func drawListRequest(t *rapid.T) (*listing.Query, []partition.ID) {
 	q := &listing.Query{Prefix: drawBytes(t, 9), Delimiter: drawBytes(t, 3), Limit: 1 + drawSize(t), MaxBytes: 1 + drawSize(t),
-		Values: rapid.Bool().Draw(t, "values"), Stale: rapid.Bool().Draw(t, "stale")}
+		Values: rapid.Bool().Draw(t, "values"), Stale: rapid.Bool().Draw(t, "stale"),
+		IsKey: rapid.Bool().Draw(t, "is key"), Positions: rapid.Bool().Draw(t, "positions")}
 	if rapid.Bool().Draw(t, "after") {
 		q.After = append([]byte{}, drawBytes(t, 9)...)
 	}
@@ -356,9 +339,56 @@ func TestListRoundTrip(t *testing.T) {
 			t.Fatalf("got  %+v %v, %v\nwant %+v %v", got, gotPartitions, err, sent, partitions)
 		}
 		page, others := listing.Page{Items: drawList(t, 4, drawItem), More: rapid.Bool().Draw(t, "more")}, drawList(t, 5, drawPartition)
+		page.Positions = drawList(t, 3, func(t *rapid.T) listing.Position {
+			at := drawETag(t)
+			return listing.Position{Partition: drawPartition(t), Lineage: at.Lineage, Sequence: at.Sequence}
+		})
 		gotPage, gotOthers, err := DecodePage(AppendPage(nil, &page, others))
 		if err != nil || !reflect.DeepEqual(gotPage, page) || !reflect.DeepEqual(gotOthers, others) {
 			t.Fatalf("got  %+v %v, %v\nwant %+v %v", gotPage, gotOthers, err, page, others)
+		}
+	})
+}
+
+func TestPollRoundTrip(t *testing.T) {
+	t.Parallel()
+	rapid.Check(t, func(t *rapid.T) {
+		poll := &watch.Poll{Wait: drawDuration(t), Partitions: drawList(t, 4, func(t *rapid.T) watch.Followed {
+			if rapid.Bool().Draw(t, "known") {
+				return watch.Followed{Partition: drawPartition(t), IsKnown: true, At: watch.Position(drawETag(t))}
+			}
+			return watch.Followed{Partition: drawPartition(t)}
+		})}
+		if got, err := DecodePoll(AppendPoll(nil, poll)); err != nil || !reflect.DeepEqual(got, poll) {
+			t.Fatalf("got  %+v, %v\nwant %+v", got, err, poll)
+		}
+		result := &watch.PollResult{Others: drawList(t, 3, drawPartition), Batches: drawList(t, 3, func(t *rapid.T) watch.Batch {
+			at := drawETag(t)
+			return watch.Batch{
+				Partition: drawPartition(t), Lineage: at.Lineage, Last: at.Sequence, Entries: drawList(t, 3, drawEntry),
+				IsMissing: rapid.Bool().Draw(t, "missing"), IsServing: rapid.Bool().Draw(t, "serving"),
+			}
+		})}
+		b := AppendPollResult(nil, result)
+		got, err := DecodePollResult(b)
+		clear(b) // the result must not share its memory
+		if err != nil || !reflect.DeepEqual(got, result) {
+			t.Fatalf("got  %+v, %v\nwant %+v", got, err, result)
+		}
+	})
+}
+
+// The fuzz tests check that encoding a decoded value gives the same bytes.
+
+func FuzzPoll(f *testing.F) {
+	f.Add(AppendPoll(nil, &watch.Poll{Wait: time.Second, Partitions: []watch.Followed{{Partition: 1}, {Partition: 2, IsKnown: true}}}))
+	f.Add(AppendPollResult(nil, &watch.PollResult{Others: []partition.ID{3}, Batches: []watch.Batch{{Last: 302, Entries: sample(replica.Append).Entries}}}))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		if p, err := DecodePoll(b); err == nil && !bytes.Equal(AppendPoll(nil, p), b) {
+			t.Errorf("encoding %+v again does not give %x", p, b)
+		}
+		if r, err := DecodePollResult(b); err == nil && !bytes.Equal(AppendPollResult(nil, r), b) {
+			t.Errorf("encoding %+v again does not give %x", r, b)
 		}
 	})
 }

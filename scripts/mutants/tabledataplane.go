@@ -14,7 +14,7 @@ var dataplaneMutants = []mutant{
 	{"beacons share the inbox limit of other messages", dataplaneDir + "executor/inbox.go",
 		"b.add(&b.next.beacons, m, bytes)", "b.add(&b.next.messages, m, bytes)", ""},
 	{"a small message keeps a large frame in memory", dataplaneDir + "wire/message.go",
-		" || len(b) < d.ownedSize/2", "", ""},
+		" || len(b) < ownedSize/2", "", ""},
 	{"an entry overtakes a large one on its way to the same replica", dataplaneDir + "replica/replicate.go",
 		"large = large || pr.match < pr.lastBulk; large", "large", ""},
 	{"large writes are not queued", dataplaneDir + "executor/large_writes.go",
