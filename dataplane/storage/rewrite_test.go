@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 )
@@ -125,9 +126,9 @@ func TestCrashDuringRewrite(t *testing.T) {
 func TestNeedlessRewriteIsLeftOut(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
-		name                string
-		full, flushed, want bool
-	}{{name: "stuck", want: true}, {name: "full disk", full: true}, {name: "flushed", flushed: true}} {
+		name                       string
+		full, quota, flushed, want bool
+	}{{name: "stuck", want: true}, {name: "full disk", full: true}, {name: "quota", quota: true}, {name: "flushed", flushed: true}} {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
 			o := smallOptions(t.TempDir())
@@ -144,6 +145,11 @@ func TestNeedlessRewriteIsLeftOut(t *testing.T) {
 					t.Fatal(err)
 				}
 				f.sync()
+			}
+			if test.quota { // the file system still reports free space
+				later := time.Now().Add(time.Hour) // so that a slow test does not outlast the failure
+				f.flusher.retryAt[1] = later
+				f.disk.lastNoSpace.Store(&later)
 			}
 			before := f.writer.durable.Load()
 			f.flusher.rewriteOldest()
