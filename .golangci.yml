@@ -18,6 +18,7 @@ linters:
     - errorlint
     - exhaustive
     - forbidigo
+    - gocritic
     - gosec
     - misspell
     - noctx
@@ -43,6 +44,10 @@ linters:
       errorf-multi: true
     exhaustive:
       default-signifies-exhaustive: true
+    gocritic:
+      disable-all: true
+      enabled-checks:
+        - evalOrder # return v, f(&v) relies on an order that Go does not promise
     gosec:
       excludes:
         - G103 # unsafe: three places, each with its reason beside it

@@ -16,7 +16,8 @@ type nodeFlags struct {
 }
 
 func (f nodeFlags) runCommand(ctx context.Context, action string, body any) (done coordinator.AdminResult, err error) {
-	return done, f.apply(ctx, f.path(action), body, &done)
+	err = f.apply(ctx, f.path(action), body, &done)
+	return done, err
 }
 
 func (f nodeFlags) path(action string) string {

@@ -91,7 +91,8 @@ func (c *movesListCommand) Run(ctx context.Context, t *terminal) error {
 }
 
 func (f serverFlags) moves(ctx context.Context) (moves mapjson.Moves, err error) {
-	return moves, f.getFromCoordinators(ctx, "/v1/moves", &moves)
+	err = f.getFromCoordinators(ctx, "/v1/moves", &moves)
+	return moves, err
 }
 
 // progressText describes how much of the snapshot or of the log the incoming replica has; "-" if the

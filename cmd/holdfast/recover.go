@@ -92,7 +92,8 @@ func confirmed(p *coordinator.PartitionRecovery) recoveryRequest {
 }
 
 func (f adminFlags) recover(ctx context.Context, path string, r recoveryRequest) (done coordinator.PartitionRecovery, err error) {
-	return done, f.apply(ctx, path, r, &done)
+	err = f.apply(ctx, path, r, &done)
+	return done, err
 }
 
 func (f adminFlags) printRecovery(t *terminal, done coordinator.PartitionRecovery) error {

@@ -238,7 +238,8 @@ func (v *recoveryPlanner) planPartition(s *partitionSource, primaries map[partit
 		if len(next.Unavailable) == 0 {
 			next.Unavailable = base.Unavailable
 		}
-		return next, v.describeLoss(s, &next)
+		loss := v.describeLoss(s, &next)
+		return next, loss
 	}
 	if _, stays := partition.FindReplica(next.Replicas, base.Primary); stays {
 		next.Primary = base.Primary
@@ -247,7 +248,8 @@ func (v *recoveryPlanner) planPartition(s *partitionSource, primaries map[partit
 			return cmp.Or(cmp.Compare(primaries[a.Node], primaries[b.Node]), cmp.Compare(a.Node, b.Node))
 		}).Node
 	}
-	return next, v.describeLoss(s, &next)
+	loss := v.describeLoss(s, &next)
+	return next, loss
 }
 
 // planEligible returns the eligible replicas of a partition with fewer than min-in-sync in-sync

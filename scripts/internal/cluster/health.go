@@ -57,7 +57,8 @@ func (c *Cluster) Get(ctx context.Context, path string, into any) error {
 
 // Partitions returns the partition map.
 func (c *Cluster) Partitions(ctx context.Context) (p mapjson.Partitions, err error) {
-	return p, c.Get(ctx, "/v1/partitions", &p)
+	err = c.Get(ctx, "/v1/partitions", &p)
+	return p, err
 }
 
 // Leader returns the coordinator that leads, or nil. It ignores the member given as except.

@@ -132,5 +132,6 @@ func (c *cache) send(ctx context.Context, to *cluster.Node, action string, u upd
 	case response.StatusCode != http.StatusOK:
 		return update{}, fmt.Errorf("%s: %s", to.ID, response.Status)
 	}
-	return answer, gob.NewDecoder(response.Body).Decode(&answer)
+	err = gob.NewDecoder(response.Body).Decode(&answer)
+	return answer, err
 }
