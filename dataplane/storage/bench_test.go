@@ -2,6 +2,8 @@ package storage
 
 import (
 	"fmt"
+	"math/rand/v2"
+	"runtime"
 	"sync"
 	"testing"
 
@@ -115,6 +117,39 @@ func BenchmarkGetFile(b *testing.B) {
 			i++
 		}
 	})
+}
+
+// BenchmarkGetRandom reads random keys from files of 570 MiB, which are in the page cache.
+func BenchmarkGetRandom(b *testing.B) {
+	const partitions, keys, batch = 4, 500_000, 50_000
+	e := benchEngine(b)
+	var all [partitions]*Partition
+	for id := range partition.ID(partitions) {
+		all[id] = e.CreatePartition(id, lineage)
+		for first := uint64(1); first <= keys; first += batch {
+			all[id].Apply(puts(first, first+batch-1, 100))
+			if err := e.flush(id, false); err != nil {
+				b.Fatal(err)
+			}
+		}
+		for n := 1; n <= keys; n += 10 { // the first read of a page maps it
+			if _, _, _, err := all[id].Get(fmt.Appendf(nil, "key-%06d", n)); err != nil {
+				b.Fatal(err)
+			}
+		}
+	}
+	runtime.GC()
+	b.ReportAllocs()
+	var key []byte
+	before := processorTime()
+	for b.Loop() {
+		key = fmt.Appendf(key[:0], "key-%06d", 1+rand.IntN(keys))
+		if _, _, ok, err := all[rand.IntN(partitions)].Get(key); !ok || err != nil {
+			b.Fatal(ok, err)
+		}
+	}
+	b.ReportMetric(float64((processorTime()-before).Nanoseconds())/float64(b.N), "cpu-ns/op")
+	b.ReportMetric(float64(e.storedBytes(e.partitionIDs())>>20), "MiB-stored")
 }
 
 func BenchmarkApply(b *testing.B) {
