@@ -29,8 +29,7 @@ const (
 // flusher flushes memtables, one at a time, and truncates the log. It has one goroutine.
 type flusher struct {
 	engine       *Engine
-	wake         chan struct{} // has a token if there may be something in flushesDone
-	residency    residency
+	wake         chan struct{}              // has a token if there may be something in flushesDone
 	notBefore    time.Time                  // no flush of any partition before
 	retryAt      map[partition.ID]time.Time // no flush of the partition before
 	logCorrupt   chan struct{}              // has a token if a log repair was requested
@@ -79,7 +78,6 @@ func (f *flusher) run() {
 			f.beginLogRepair()
 		case now := <-tick.C:
 			f.engine.writer.writeIdleRecord(now)
-			f.residency.check(f.engine, now)
 			err := f.flushUntilIdle()
 			if err == nil && f.repairBefore != 0 && !now.Before(f.notBefore) {
 				err = f.continueLogRepair()

@@ -42,7 +42,7 @@ func TestWillNeed(t *testing.T) {
 	if err := f.flush(1, true); err != nil {
 		t.Fatal(err)
 	}
-	file := f.fileOf(f.handles[1])
+	file := p.currentFile()
 	var size int64
 	err := file.view(func(tx *bbolt.Tx) error {
 		size = tx.Size()
