@@ -2,6 +2,7 @@ package executor
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
@@ -15,6 +16,8 @@ import (
 // other partitions. It takes the steps of Read for each partition. Instead of one key, all keys of a
 // secondary must be clean when its scan begins.
 func (p Published) List(q *listing.Query, partitions []partition.ID, now func() replica.Time) (page listing.Page, others []partition.ID) {
+	// Scans that begin in another order can deadlock with flushes: see storage.Scan.
+	partitions = slices.Compact(slices.Sorted(slices.Values(partitions)))
 	for len(partitions) > 0 {
 		sources := make([]listing.Source, 0, len(partitions))
 		for _, id := range partitions {
