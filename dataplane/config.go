@@ -100,6 +100,9 @@ type Config struct {
 	CompactRate int64
 	// QuarantineLimit limits the quarantined files of corrupt replicas, in bytes.
 	QuarantineLimit int64
+	// AddressSpace is divided among the partitions, for the memory maps of their files, in bytes.
+	// Default 16 TiB. Nodes that share a process should set less.
+	AddressSpace int64
 	// FreeSpace returns the free bytes on the disk of a directory. Default: the file system's answer.
 	FreeSpace func(dir string) (int64, error)
 	// LogFiles is the file system of the shared log. Default: the operating system's. Tests use one

@@ -38,7 +38,7 @@ func (c *testCluster) corruptLog(id partition.NodeID) {
 	c.mu.Lock()
 	dir := c.dirs[id]
 	c.mu.Unlock()
-	e, err := storage.Open(storage.Options{Dir: dir, NodeID: id})
+	e, err := storage.Open(storage.Options{Dir: dir, NodeID: id, AddressSpace: 1 << 30})
 	if err != nil {
 		c.t.Fatal(err)
 	}

@@ -61,7 +61,7 @@ func (n *Node) openStorage(context.Context) error {
 		Logger: n.cfg.Logger, Registerer: n.cfg.Registerer,
 		OnFailure:    n.fail,
 		OnCorruption: n.onCorruption, ScrubRate: n.cfg.ScrubRate,
-		CompactRate: n.cfg.CompactRate, QuarantineLimit: n.cfg.QuarantineLimit,
+		CompactRate: n.cfg.CompactRate, QuarantineLimit: n.cfg.QuarantineLimit, AddressSpace: n.cfg.AddressSpace,
 	})
 	if err != nil {
 		return fmt.Errorf("open %s: %w", n.cfg.DataDir, err)

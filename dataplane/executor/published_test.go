@@ -14,7 +14,7 @@ import (
 // openStorage opens storage in an empty directory. The end of the test closes it.
 func openStorage(t testing.TB) *storage.Engine {
 	t.Helper()
-	engine, err := storage.Open(storage.Options{Dir: t.TempDir(), NodeID: "n1"})
+	engine, err := storage.Open(storage.Options{Dir: t.TempDir(), NodeID: "n1", AddressSpace: 1 << 30})
 	if err != nil {
 		t.Fatal(err)
 	}

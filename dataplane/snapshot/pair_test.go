@@ -175,7 +175,7 @@ func newPair(t *testing.T) *pair {
 func openStorage(t *testing.T, node partition.NodeID) (engine *storage.Engine, dir string) {
 	t.Helper()
 	dir = t.TempDir()
-	engine, err := storage.Open(storage.Options{Dir: dir, NodeID: node, ScrubRate: -1})
+	engine, err := storage.Open(storage.Options{Dir: dir, NodeID: node, ScrubRate: -1, AddressSpace: 1 << 40})
 	if err != nil {
 		t.Fatal(err)
 	}

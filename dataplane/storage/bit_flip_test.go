@@ -34,7 +34,7 @@ func TestBitFlipsInPartitionFile(t *testing.T) {
 		}
 		flips++
 		writeByte(t, path, at, whole[at]^1<<(at%8))
-		opened, _, err := openExistingFile(path)
+		opened, _, err := openExistingFile(path, minMapSize)
 		if err != nil {
 			if !errors.Is(err, ErrCorrupt) && !errors.Is(err, ErrUnsupportedFormat) || !strings.Contains(err.Error(), path) {
 				t.Errorf("flip in byte %d: open: %v, want ErrCorrupt with the path", at, err)

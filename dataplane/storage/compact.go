@@ -54,7 +54,7 @@ func (e *Engine) newCompaction(id partition.ID) (*compaction, error) {
 	if p.currentFile() == nil {
 		return nil, errReplaced
 	}
-	if c.target, err = newFileBuilder(compactingPath(e.partitionsDir(), id)); err != nil {
+	if c.target, err = newFileBuilder(compactingPath(e.partitionsDir(), id), e.mapSize()); err != nil {
 		return nil, withoutCorruption(err)
 	}
 	// fileMu excludes a running flush, which would not report its changes.

@@ -71,7 +71,9 @@ func TestPowerLossDuringCompaction(t *testing.T) {
 	restored = 0
 	for range 3 {
 		write()
-		p.flush(f)
+		if err := f.flush(1, true); err != nil { // not p.flush: the watched file takes p.files itself
+			t.Fatal(err)
+		}
 		p.losePower("after another flush")
 	}
 	if restored > 0 {
@@ -95,7 +97,7 @@ func TestFailedCompactionKeepsOldFile(t *testing.T) {
 		}
 		count := 0
 		fault := []error{syscall.ENOSPC, syscall.EIO}[n%2]
-		newFaultyDB(c.target.file.db.Load()).failWrite(n*n, fault, &count)
+		newFaultyDB(c.target.file.db).failWrite(n*n, fault, &count)
 		err = c.run(func(int64) error { b.flushSome(); return nil })
 		if count < n*n {
 			if err != nil || n < 5 {

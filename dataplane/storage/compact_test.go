@@ -197,9 +197,8 @@ func TestSnapshotSurvivesCompaction(t *testing.T) {
 	read(before, nil)
 	read(during, nil)
 	eventually(t, "the old file is closed", func() bool {
-		old.mapMu.Lock()
-		defer old.mapMu.Unlock()
-		return old.closed
+		_, err := old.size()
+		return isClosed(err)
 	})
 	read(f.Snapshot(1))
 }

@@ -143,7 +143,7 @@ func readImage(t *testing.T, image []byte) map[string]string {
 	if err := os.WriteFile(path, image, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	f, meta, err := openExistingFile(path)
+	f, meta, err := openExistingFile(path, minMapSize)
 	if err != nil {
 		return map[string]string{"error": err.Error()}
 	}

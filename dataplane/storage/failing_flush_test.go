@@ -122,7 +122,7 @@ func checkFailedFlush(t *testing.T, random *rand.Rand, size int, what string, in
 	path := partitionPath(filepath.Join(f.dir, "partitions"), 1)
 	before := readFile(t, path)
 	f.write(1, p, puts(41, 120, size)...)
-	db := newFaultyDB(p.file.db.Load())
+	db := newFaultyDB(p.file.db)
 	if writes != nil {
 		db.failWrite(1<<30, nil, writes)
 	}

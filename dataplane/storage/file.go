@@ -19,10 +19,11 @@ import (
 type partitionFile struct {
 	path     string // follows renames
 	pageSize int
-	db       atomic.Pointer[bbolt.DB]
+	db       *bbolt.DB
+	handle   *os.File // db's descriptor
+	mapSize  int      // db's memory map has at least this many bytes
 	stats    atomic.Pointer[dataStats]
 	meta     fileMeta // the last committed meta record; used by the writer
-	mapSize  int      // size of db's memory map, in bytes; used by the writer
 
 	// committedTx is the ID of the last committed transaction. A read transaction with a lower ID
 	// sees replaced data: see checkCurrent.
@@ -35,33 +36,24 @@ type partitionFile struct {
 	scrubScan         atomic.Pointer[scrubScan]
 	compactionChanges atomic.Pointer[changedKeys]
 
-	mu        sync.Mutex             // guards the fields below
-	handle    *os.File               // db's descriptor; the writer may read it without mu
+	mu        sync.Mutex             // guards snapshots
 	snapshots map[*Snapshot]struct{} // open snapshots; nil once the file is closed
 
 	// stuck is closed when a write transaction cannot be ended. That happens when bbolt panics
 	// over a corrupt page: it then keeps the lock that bbolt.DB.Close waits for.
 	stuck chan struct{}
-
-	mapMu  sync.Mutex // guards closed, and keeps the memory map at its addresses
-	closed bool
 }
 
-// openFile opens a bbolt file, and creates it if it does not exist.
-func openFile(path string) (*partitionFile, error) {
-	size := int64(0)
-	if info, err := os.Stat(path); err == nil {
-		size = info.Size()
-	}
-	f := &partitionFile{path: path, mapSize: mapSizeFor(size), snapshots: map[*Snapshot]struct{}{}, stuck: make(chan struct{})}
+// openFile opens a bbolt file, and creates it if it does not exist. Its memory map has mapSize
+// bytes, or fewer if the system refuses that many.
+func openFile(path string, mapSize int64) (*partitionFile, error) {
+	f := &partitionFile{path: path, mapSize: int(fitAddressSpace(mapSize)), snapshots: map[*Snapshot]struct{}{}, stuck: make(chan struct{})}
 	f.stats.Store(&dataStats{})
-	err := recoverFault(path, func() error {
-		db, handle, err := openBolt(path, f.mapSize, func() (*os.File, error) { return os.OpenFile(path, os.O_RDWR|os.O_CREATE, 0o600) })
-		if err != nil {
+	err := recoverFault(path, func() (err error) {
+		if f.db, f.handle, err = openBolt(path, f.mapSize); err != nil {
 			return err
 		}
-		f.db.Store(db)
-		f.handle, f.pageSize = handle, db.Info().PageSize
+		f.pageSize = f.db.Info().PageSize
 		return nil
 	})
 	return f, err
@@ -69,7 +61,7 @@ func openFile(path string) (*partitionFile, error) {
 
 // openExistingFile opens a partition's file and reads its meta record. A file without one is
 // corrupt: a crash may leave it while the file is created.
-func openExistingFile(path string) (f *partitionFile, m fileMeta, err error) {
+func openExistingFile(path string, mapSize int64) (f *partitionFile, m fileMeta, err error) {
 	info, err := os.Stat(path)
 	if err != nil {
 		return nil, m, fmt.Errorf("%w: %w", errTransient, err)
@@ -77,7 +69,7 @@ func openExistingFile(path string) (f *partitionFile, m fileMeta, err error) {
 	if info.Size() == 0 { // bbolt would initialize it, which takes disk space
 		return nil, m, fmt.Errorf("%s: %w: it is empty", path, ErrCorrupt)
 	}
-	if f, err = openFile(path); err != nil {
+	if f, err = openFile(path, max(mapSize, 2*info.Size())); err != nil {
 		return nil, m, err
 	}
 	err = f.view(func(tx *bbolt.Tx) error {
@@ -106,6 +98,15 @@ func (f *partitionFile) setMeta(m *fileMeta) {
 	f.stats.Store(&stats)
 }
 
+// size returns the file's size in bytes.
+func (f *partitionFile) size() (int64, error) {
+	info, err := f.handle.Stat()
+	if err != nil {
+		return 0, err
+	}
+	return info.Size(), nil
+}
+
 // view runs a read transaction.
 func (f *partitionFile) view(read func(tx *bbolt.Tx) error) (err error) {
 	defer func() {
@@ -115,7 +116,7 @@ func (f *partitionFile) view(read func(tx *bbolt.Tx) error) (err error) {
 	}()
 	return recoverFault(f.path, func() error {
 		committed := f.committedTx.Load()
-		tx, err := f.begin()
+		tx, err := f.db.Begin(false)
 		if err != nil {
 			return err
 		}
@@ -146,16 +147,13 @@ func (f *partitionFile) Close() error {
 	for s := range open {
 		s.release()
 	}
-	f.mapMu.Lock()
-	f.closed = true
-	f.mapMu.Unlock()
 	select {
 	case <-f.stuck:
 		return f.release()
 	default:
 	}
 	closed := make(chan error, 1)
-	go func() { closed <- f.db.Load().Close() }()
+	go func() { closed <- f.db.Close() }()
 	select {
 	case err := <-closed:
 		return err
@@ -167,8 +165,6 @@ func (f *partitionFile) Close() error {
 // release releases the lock and the descriptor of a stuck file. The lock must be released
 // explicitly, because the memory map keeps it.
 func (f *partitionFile) release() error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
 	return errors.Join(lockFile(f.handle, unix.LOCK_UN), f.handle.Close())
 }
 

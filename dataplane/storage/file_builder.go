@@ -34,20 +34,17 @@ type fileBuilder struct {
 }
 
 // newFileBuilder creates the file, and first removes one that a crash has left.
-func newFileBuilder(path string) (*fileBuilder, error) {
+func newFileBuilder(path string, mapSize int64) (*fileBuilder, error) {
 	err := os.Remove(path)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}
-	f, err := openFile(path)
+	f, err := openFile(path, mapSize)
 	if err != nil {
 		_ = os.Remove(path) // if it fails, the next start removes the file
 		return nil, err
 	}
-	// write and finish sync the file. There are no readers yet, so bbolt may replace its memory
-	// map.
-	db := f.db.Load()
-	db.NoSync, db.NoGrowSync, db.MaxSize = true, true, 0
+	f.db.NoSync, f.db.NoGrowSync = true, true // write and finish sync the file
 	return &fileBuilder{path: path, file: f}, nil
 }
 
@@ -57,7 +54,7 @@ func (b *fileBuilder) begin() (err error) {
 	if b.tx != nil {
 		return nil
 	}
-	if b.tx, err = b.file.db.Load().Begin(true); err != nil {
+	if b.tx, err = b.file.db.Begin(true); err != nil {
 		return err
 	}
 	b.writer = &bucketWriter{tx: b.tx, sums: b.sums, stats: b.stats}
@@ -81,7 +78,7 @@ func (b *fileBuilder) write(last bool) error {
 		return err
 	}
 	b.unsynced = 0
-	return b.file.db.Load().Sync()
+	return b.file.db.Sync()
 }
 
 func (b *fileBuilder) commit() error {
@@ -111,12 +108,9 @@ func (b *fileBuilder) finish(meta *fileMeta) error {
 		if err := putMeta(b.tx, meta); err != nil {
 			return err
 		}
-		db := b.file.db.Load()
+		db := b.file.db
 		db.NoSync, db.NoGrowSync = false, false
-		if err := b.commit(); err != nil {
-			return err
-		}
-		return b.file.growMap(0)
+		return b.commit()
 	})
 }
 

@@ -24,14 +24,7 @@ const usageSamples = 64
 // meanwhile.
 func (f *partitionFile) usage() (u usage, ok bool, err error) {
 	err = f.view(func(tx *bbolt.Tx) error {
-		f.mu.Lock()
-		handle, err := duplicate(f.handle)
-		f.mu.Unlock()
-		if err != nil {
-			return err
-		}
-		defer handle.Close()
-		r := pageReader{file: handle, pageSize: f.pageSize}
+		r := pageReader{file: f.handle, pageSize: f.pageSize}
 		m, valid, err := r.readMetaPage(uint64(tx.ID()) % 2)
 		if err != nil || !valid || m.txID != uint64(tx.ID()) {
 			return err

@@ -18,23 +18,7 @@ import (
 // writeStep writes a step in one synced transaction. After an error that wraps errTransient, the
 // file is unchanged. After any other error, the file may have the step or not.
 func (f *partitionFile) writeStep(step *flushStep) error {
-	for {
-		err := f.commit(step)
-		if errors.Is(err, bboltErrors.ErrMaxSizeReached) {
-			if err := f.growMap(step.bytes); err != nil {
-				return err
-			}
-			continue
-		}
-		if err == nil {
-			_ = f.growMapAhead() // if it fails, a later write grows the map
-		}
-		return err
-	}
-}
-
-// commit is writeStep for a step that fits into the file's memory map.
-func (f *partitionFile) commit(step *flushStep) error {
+	f.limitGrowth()
 	var a *announcedFlush
 	var txID int
 	compactionChanges := f.compactionChanges.Load()
@@ -101,7 +85,7 @@ func putSessions(w *bucketWriter, sessions map[partition.StoreID][]byte) error {
 // update runs a write transaction. It is synced when update returns nil.
 func (f *partitionFile) update(write func(tx *bbolt.Tx) error) error {
 	return recoverFault(f.path, func() (err error) {
-		tx, err := f.db.Load().Begin(true)
+		tx, err := f.db.Begin(true)
 		if err != nil {
 			return err
 		}
@@ -147,6 +131,8 @@ func classifyCommitError(err error) error {
 	var write *fs.PathError
 	switch {
 	case err == nil:
+	case errors.Is(err, bboltErrors.ErrMaxSizeReached):
+		return fmt.Errorf("%w: the file needs a larger memory map, and gets it when its open snapshots have ended", errTransient)
 	case errors.As(err, &write) && write.Op == "write" && isExhausted(err):
 		return fmt.Errorf("%w: %w", errTransient, err)
 	case strings.HasPrefix(err.Error(), "file resize error"):

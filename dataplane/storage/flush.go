@@ -123,7 +123,7 @@ func (e *Engine) createFile(h *partitionHandle, id partition.ID) (*partitionFile
 		return nil, err
 	}
 	h.fileGeneration = 0
-	f, err := openFile(path)
+	f, err := openFile(path, e.mapSize())
 	return f, withoutCorruption(err)
 }
 

@@ -14,7 +14,7 @@ import (
 
 // failWritesWithNoSpace makes all writes to an open file fail with ENOSPC, until undo is called.
 func failWritesWithNoSpace(f *partitionFile) (undo func()) {
-	db, count := newFaultyDB(f.db.Load()), 0
+	db, count := newFaultyDB(f.db), 0
 	write := *db.writeAt
 	db.failWrite(1, syscall.ENOSPC, &count)
 	return func() { *db.writeAt = write }

@@ -76,7 +76,7 @@ func TestFlushStepsAreConsistent(t *testing.T) {
 			t.Fatal(err)
 		}
 		f.write(1, p, entries[first:]...)
-		db, count := newFaultyDB(p.file.db.Load()), 0
+		db, count := newFaultyDB(p.file.db), 0
 		write := *db.writeAt
 		*db.writeAt = func(b []byte, offset int64) (int, error) {
 			if count++; count >= n {
@@ -149,7 +149,7 @@ func TestFlushStepsAreBounded(t *testing.T) {
 		for i := range keys / 4 {
 			p.Apply([]*entry.Entry{put(keys+1+i, fmt.Sprintf("key-%06d", 1+i*148%keys), "new")})
 		}
-		db, written := newFaultyDB(p.file.db.Load()), map[int64]int64{} // by the transaction before
+		db, written := newFaultyDB(p.file.db), map[int64]int64{} // by the transaction before
 		write := *db.writeAt
 		*db.writeAt = func(b []byte, offset int64) (int, error) {
 			written[p.file.committedTx.Load()] += int64(len(b))

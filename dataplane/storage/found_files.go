@@ -30,7 +30,7 @@ type foundFile struct {
 var errFileMissing = errors.New("the file is missing")
 
 // readFiles opens all files in partitions/, and removes unfinished compactions.
-func readFiles(dir string) (*foundFiles, error) {
+func readFiles(dir string, mapSize int64) (*foundFiles, error) {
 	names, err := os.ReadDir(dir)
 	if err != nil {
 		return nil, err
@@ -40,7 +40,7 @@ func readFiles(dir string) (*foundFiles, error) {
 		errs: map[partition.ID]error{}, retained: map[partition.ID]uint64{},
 	}
 	for _, n := range names {
-		if err := f.read(filepath.Join(dir, n.Name())); err != nil {
+		if err := f.read(filepath.Join(dir, n.Name()), mapSize); err != nil {
 			return nil, errors.Join(err, f.close())
 		}
 	}
@@ -49,7 +49,7 @@ func readFiles(dir string) (*foundFiles, error) {
 
 // read opens one file. A corrupt file is no error: its replica is lost, or its snapshot was not
 // finished.
-func (f *foundFiles) read(path string) error {
+func (f *foundFiles) read(path string, mapSize int64) error {
 	if strings.HasSuffix(path, compactingSuffix) {
 		return os.Remove(path)
 	}
@@ -57,7 +57,7 @@ func (f *foundFiles) read(path string) error {
 	if !ok {
 		return nil
 	}
-	opened, meta, err := openExistingFile(path)
+	opened, meta, err := openExistingFile(path, mapSize)
 	switch {
 	case errors.Is(err, ErrUnsupportedFormat):
 		return err

@@ -150,18 +150,3 @@ func lockFile(f *os.File, how int) error {
 	err = raw.Control(func(fd uintptr) { fault = unix.Flock(int(fd), how) })
 	return errors.Join(err, fault)
 }
-
-// duplicate returns another descriptor of an open file. Both share the file's lock.
-func duplicate(f *os.File) (*os.File, error) {
-	raw, err := f.SyscallConn()
-	if err != nil {
-		return nil, err
-	}
-	var other int
-	var fault error
-	err = raw.Control(func(fd uintptr) { other, fault = unix.FcntlInt(fd, unix.F_DUPFD_CLOEXEC, 0) })
-	if err := errors.Join(err, fault); err != nil {
-		return nil, err
-	}
-	return os.NewFile(uintptr(other), f.Name()), nil
-}

@@ -35,7 +35,7 @@ const lineage = 0xabcd1234
 // smallOptions returns options with small limits, so that a test soon rotates, flushes and
 // truncates. Files are compacted only where a test does it.
 func smallOptions(dir string) Options {
-	return Options{Dir: dir, NodeID: "n1", SegmentSize: 16 << 10, DiskReserve: 1, CompactRate: -1}
+	return Options{Dir: dir, NodeID: "n1", SegmentSize: 16 << 10, DiskReserve: 1, CompactRate: -1, AddressSpace: 1 << 30}
 }
 
 // fixture is an engine in a test.

@@ -23,7 +23,7 @@ func TestHiddenKeyIsNotAbsent(t *testing.T) {
 	if err := f.flush(1, true); err != nil {
 		t.Fatal(err)
 	}
-	err := p.file.db.Load().Update(func(tx *bbolt.Tx) error {
+	err := p.file.db.Update(func(tx *bbolt.Tx) error {
 		data := tx.Bucket(dataBucket)
 		corrupt := bytes.Clone(data.Get([]byte("key-2")))
 		corrupt[len(corrupt)-1] ^= 1
@@ -55,7 +55,7 @@ func TestHiddenKeyIsNotAbsentAfterScrub(t *testing.T) {
 	if err := f.flush(1, true); err != nil {
 		t.Fatal(err)
 	}
-	err := p.file.db.Load().Update(func(tx *bbolt.Tx) error { return tx.Bucket(dataBucket).Delete([]byte("key-7")) })
+	err := p.file.db.Update(func(tx *bbolt.Tx) error { return tx.Bucket(dataBucket).Delete([]byte("key-7")) })
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -1,71 +1,123 @@
 package storage
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
+	"io"
+	"path/filepath"
 	"sync"
+	"sync/atomic"
 	"testing"
+
+	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
-// TestFileOutgrowsMemoryMap flushes until the file needs larger memory maps, while a snapshot is
-// open and other goroutines read. A flush must end the snapshot and not wait for its reader. Every
-// read must succeed.
+// TestFileOutgrowsMemoryMap lets a file outgrow its memory map while a snapshot is open and other
+// goroutines read. The flush must be postponed, and must not wait for the snapshot. Every read must
+// succeed, and the snapshot must be whole. After the snapshot the file must grow.
 func TestFileOutgrowsMemoryMap(t *testing.T) {
 	t.Parallel()
 	o := smallOptions(t.TempDir())
-	o.ScrubRate = -1
 	f := open(t, o)
 	p := f.CreatePartition(1, lineage)
-	p.Apply(puts(1, 100, 100))
-	s, err := f.Snapshot(1)
-	if err != nil {
-		t.Fatal(err)
-	}
-	before := p.file.mapSize
-	stop := make(chan struct{})
-	var readers sync.WaitGroup
-	defer readers.Wait()
-	defer close(stop)
-	for range 2 {
-		readers.Go(func() {
-			for i := 1; ; i = i%100 + 1 {
-				select {
-				case <-stop:
-					return
-				default:
-				}
-				if v, _, ok, err := p.Get(fmt.Appendf(nil, "key-%06d", i)); !ok || err != nil || len(v) != 100 {
-					t.Errorf("get key %d: %d bytes, found %v, %v; want 100 bytes", i, len(v), ok, err)
-					return
-				}
-			}
-		})
-	}
+	f.write(1, p, puts(1, 100, 100)...)
+	defer readMeanwhile(t, p, puts(1, 100, 100))()
 	next := uint64(101)
-	for p.file.mapSize < 8*before {
-		p.Apply(puts(next, next+7, 1_000_000))
-		next += 8
-		if err := f.flush(1, false); err != nil {
+	grow := func() error { // by more than a quarter of the first map
+		f.write(1, p, puts(next, next+2, 1_000_000)...)
+		next += 3
+		return f.flush(1, true)
+	}
+	for range 2 { // the second snapshot reads from a map that bbolt has chosen
+		s, err := f.Snapshot(1)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for i := 0; i < 4 && err == nil; i++ {
+			err = grow()
+		}
+		if !errors.Is(err, errTransient) {
+			t.Fatalf("flush beyond the map: %v, want errTransient", err)
+		}
+		wantValue(t, p, fmt.Sprintf("key-%06d", next-1), string(puts(next-1, next-1, 1_000_000)[0].Value), next-1)
+		for err = nil; err == nil; {
+			_, err = s.Next()
+		}
+		if !errors.Is(err, io.EOF) {
+			t.Errorf("snapshot ends with %v, want io.EOF", err)
+		}
+		if err := errors.Join(s.Close(), grow()); err != nil {
 			t.Fatal(err)
 		}
 	}
-	for err == nil {
-		_, err = s.Next()
-	}
-	if !errors.Is(err, ErrClosed) {
-		t.Errorf("snapshot ends with %v, want ErrClosed", err)
-	}
-	if err := s.Close(); err != nil {
+	if err := scrubOnce(p.currentFile(), 1, p.generation); err != nil {
 		t.Error(err)
 	}
-	// The file must still be locked.
-	if _, err := openFile(p.file.path); !errors.Is(err, errTransient) {
-		t.Errorf("open the file a second time: %v, want errTransient", err)
+	r := open(t, smallOptions(crashImage(t, o.Dir))).recovered(1)
+	if size := f.fileSize(); r.Applied.Sequence != next-1 || int64(r.State.file.mapSize) < 2*size {
+		t.Errorf("after a restart the file has %d entries and a map of %d bytes, want %d and twice %d", r.Applied.Sequence, r.State.file.mapSize, next-1, size)
 	}
-	for _, size := range []int64{0, 1, minMapSize, minMapSize + 1, 1<<29 - 1, 1<<29 + 1, 5 << 30} {
-		if mapped := mapSizeFor(size); int64(mapped) < 2*size || int64(mapped) > max(minMapSize, 4*size, 2*size+1<<30) {
-			t.Errorf("map for %d bytes has %d, want at least twice as much and not much more", size, mapped)
+}
+
+// readMeanwhile reads the keys of entries again and again, until stop is called.
+func readMeanwhile(t *testing.T, p *Partition, entries []*entry.Entry) (stop func()) {
+	var stopped atomic.Bool
+	var reader sync.WaitGroup
+	reader.Go(func() {
+		for i := 0; !stopped.Load(); i++ {
+			e := entries[i%len(entries)]
+			if value, _, _, err := p.Get(e.Key); err != nil || !bytes.Equal(value, e.Value) {
+				t.Errorf("get %s: %q, %v; want %q", e.Key, value, err, e.Value)
+				return
+			}
 		}
+	})
+	return func() {
+		stopped.Store(true)
+		reader.Wait()
+	}
+}
+
+// TestAddressSpaceIsDivided checks the memory maps of new and recovered files. It takes many of
+// the process's addresses for a moment, so it does not run in parallel.
+func TestAddressSpaceIsDivided(t *testing.T) {
+	for _, c := range []struct {
+		what         string
+		addressSpace int64
+		partitions   int
+		min, max     int
+	}{
+		{"equal shares", 1 << 30, 16, 64 << 20, 64 << 20},
+		{"smallest map", 1 << 30, 1024, minMapSize, minMapSize},
+		{"halved", 1 << 60, 1024, minMapSize, 1 << 48 / 1024}, // a process has 48 bits of addresses at most
+	} {
+		o := smallOptions(t.TempDir())
+		o.AddressSpace = c.addressSpace
+		f := open(t, o)
+		p := f.CreatePartition(1, lineage)
+		if err := errors.Join(f.BindCluster("c", partition.Settings{Partitions: c.partitions}), f.flush(1, true)); err != nil {
+			t.Fatalf("%s: %v", c.what, err)
+		}
+		created := p.currentFile().mapSize
+		f.close()
+		recovered := open(t, o).recovered(1).State.file.mapSize
+		if min(created, recovered) < c.min || max(created, recovered) > c.max {
+			t.Errorf("%s: maps of %d and %d bytes, want %d to %d", c.what, created, recovered, c.min, c.max)
+		}
+	}
+}
+
+// TestRefusedMapIsHalved opens a file with a larger map than any system grants. The map
+// takes many of the process's addresses, so the test does not run in parallel.
+func TestRefusedMapIsHalved(t *testing.T) {
+	f, err := openFile(filepath.Join(t.TempDir(), "00001.db"), 1<<60)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := f.Close(); err != nil {
+		t.Error(err)
 	}
 }
 

@@ -24,6 +24,10 @@ func Open(o Options) (*Engine, error) {
 	if err := makeDirDurable(o.Dir); err != nil {
 		return nil, fmt.Errorf("open data directory: %w", err)
 	}
+	if fitted := fitAddressSpace(o.AddressSpace); fitted < o.AddressSpace {
+		o.Logger.Info("the system limits the address space; partition files get smaller memory maps", "bytes", fitted)
+		o.AddressSpace = fitted
+	}
 	e := &Engine{
 		options: o, manifest: newManifest(), retention: newRetention(),
 		handles: map[partition.ID]*partitionHandle{},

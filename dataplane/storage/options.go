@@ -43,6 +43,9 @@ type Options struct {
 	// QuarantineLimit limits the size of all quarantined files. The oldest are removed first.
 	// Default 1 GiB.
 	QuarantineLimit int64
+	// AddressSpace is divided among the cluster's partitions, for the memory maps of their files.
+	// It takes no memory. Open halves it while the system refuses it. Default 16 TiB.
+	AddressSpace int64
 
 	// History keeps the entries that the replicas apply, for watches. Default: they are not kept.
 	History *history.Log
@@ -80,6 +83,7 @@ const (
 	defaultScrubRate       = 2 << 20
 	defaultCompactRate     = 16 << 20
 	defaultQuarantineLimit = 1 << 30
+	defaultAddressSpace    = 16 << 40
 	defaultFlushStepBytes  = 32 << 20
 )
 
@@ -102,6 +106,7 @@ func (o Options) withDefaults() (Options, error) {
 		{"size of a flush step", &o.flushStepBytes, defaultFlushStepBytes},
 		{"disk reserve", &o.DiskReserve, defaultDiskReserve},
 		{"quarantine limit", &o.QuarantineLimit, defaultQuarantineLimit},
+		{"address space", &o.AddressSpace, defaultAddressSpace},
 	} {
 		if *v.value < 0 {
 			faults = append(faults, fmt.Errorf("%s is %d bytes, must not be negative", v.name, *v.value))

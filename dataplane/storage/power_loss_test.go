@@ -189,7 +189,7 @@ func (p *powerLoss) watch(f *partitionFile) {
 	p.mu.Lock()
 	p.content[f.path] = loss
 	p.mu.Unlock()
-	db := newFaultyDB(f.db.Load())
+	db := newFaultyDB(f.db)
 	write := *db.writeAt
 	*db.writeAt = func(b []byte, offset int64) (int, error) {
 		u := unsyncedWrite{offset: offset, before: make([]byte, len(b)), after: append([]byte(nil), b...)}
@@ -202,7 +202,7 @@ func (p *powerLoss) watch(f *partitionFile) {
 		defer loss.mu.Unlock()
 		loss.unsynced = append(loss.unsynced, u)
 		if meta := offset < 2*int64(f.pageSize); meta { // the last write of a commit; its sync follows
-			if !f.db.Load().NoSync {
+			if !f.db.NoSync {
 				loss.unsynced = nil
 			}
 			defer p.files.Unlock()

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"go.etcd.io/bbolt"
 	"golang.org/x/sys/unix"
 )
 
@@ -18,20 +19,15 @@ const (
 // While partitions moved, that happened 600 times a second on each of five nodes and took a sixth
 // of their CPU time.
 type readahead struct {
-	f         *partitionFile
 	requested int64 // offset up to which the file was requested
 }
 
-// advance requests the next part of the file. bytes is how much the scan has read, size the
-// file's size. The scan reads by key, and only a received snapshot has its keys in file order. So
-// readahead runs through the file twice as fast as the scan. The caller must have a transaction
-// open.
-func (r *readahead) advance(f *partitionFile, bytes, size int64) {
-	if r.f != f {
-		*r = readahead{f: f}
-	}
-	if from, to := r.nextRange(bytes, size); from < to {
-		_ = f.willNeed(from, to) // only a hint
+// advance requests the next part of the file. bytes is how much the scan has read. The scan reads
+// by key, and only a received snapshot has its keys in file order. So readahead runs through the
+// file twice as fast as the scan.
+func (r *readahead) advance(tx *bbolt.Tx, bytes int64) {
+	if from, to := r.nextRange(bytes, tx.Size()); from < to {
+		_ = willNeed(tx, from, to) // only a hint
 	}
 }
 
@@ -45,15 +41,10 @@ func (r *readahead) nextRange(bytes, size int64) (from, to int64) {
 	return from, r.requested
 }
 
-// willNeed asks the system to read a part of the file soon. from must be the start of a page. The
-// caller must have a transaction open, so that the memory map is not replaced.
-func (f *partitionFile) willNeed(from, to int64) error {
-	f.mapMu.Lock()
-	defer f.mapMu.Unlock()
-	if f.closed {
-		return ErrClosed // the addresses may belong to another map by now
-	}
-	data := f.db.Load().Info().Data
+// willNeed asks the system to read a part of a transaction's file soon. from must be the start of
+// a page. The open transaction keeps the memory map at its addresses.
+func willNeed(tx *bbolt.Tx, from, to int64) error {
+	data := tx.DB().Info().Data
 	for ; from < to; from += readaheadStep {
 		_, _, errno := unix.Syscall(unix.SYS_MADVISE, data+uintptr(from), uintptr(min(readaheadStep, to-from)), unix.MADV_WILLNEED)
 		if errno != 0 {

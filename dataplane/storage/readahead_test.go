@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"errors"
 	"testing"
 
 	"go.etcd.io/bbolt"
@@ -32,8 +31,7 @@ func TestReadaheadRanges(t *testing.T) {
 	}
 }
 
-// TestWillNeed checks that the system accepts the requests of a scan, and that a closed file
-// makes none.
+// TestWillNeed checks that the system accepts the requests of a scan.
 func TestWillNeed(t *testing.T) {
 	t.Parallel()
 	f := open(t, smallOptions(t.TempDir()))
@@ -49,7 +47,7 @@ func TestWillNeed(t *testing.T) {
 		var a readahead
 		for read := int64(0); read < size; read += targetChunkSize + 77 {
 			if from, to := a.nextRange(read, size); from < to {
-				if err := file.willNeed(from, to); err != nil {
+				if err := willNeed(tx, from, to); err != nil {
 					t.Errorf("request %d to %d of %d bytes: %v", from, to, size, err)
 				}
 			}
@@ -59,6 +57,4 @@ func TestWillNeed(t *testing.T) {
 	if err != nil || size < 4*readaheadWindow {
 		t.Fatalf("file has %d bytes, %v; want at least %d", size, err, 4*readaheadWindow)
 	}
-	f.CreatePartition(1, lineage) // the old file is closed in the background
-	eventually(t, "the old file is closed", func() bool { return errors.Is(file.willNeed(0, size), ErrClosed) })
 }

@@ -14,7 +14,7 @@ func (e *Engine) recoverReplicas(exists bool) (err error) {
 	if err := makeDirDurable(e.partitionsDir()); err != nil {
 		return fmt.Errorf("open data directory: %w", err)
 	}
-	files, err := readFiles(e.partitionsDir())
+	files, err := readFiles(e.partitionsDir(), e.mapSize())
 	if err != nil {
 		return fmt.Errorf("open data directory: %w", err)
 	}

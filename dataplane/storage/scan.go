@@ -12,7 +12,8 @@ import (
 
 // Scan reads a partition's keys in order, as they were at one instant. Its user must close it soon,
 // and must not wait for anything else meanwhile: the file cannot reuse free space, and a flush that
-// needs a larger memory map waits. A Scan is not safe for concurrent use.
+// needs a larger memory map waits. That flush blocks new scans, so a user of several scans must
+// begin them in the order of their partitions. A Scan is not safe for concurrent use.
 type Scan struct {
 	partition *Partition
 	tables    [2]tableCursor // of the mutable and the immutable memtable
@@ -189,7 +190,7 @@ func (c *fileCursor) begin() error {
 	}
 	return recoverFault(c.file.path, func() error {
 		committed := c.file.committedTx.Load()
-		tx, err := c.file.begin()
+		tx, err := c.file.db.Begin(false)
 		if err != nil {
 			return err
 		}

@@ -2,9 +2,9 @@ package storage
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
-	"io"
 	"os"
 
 	"go.etcd.io/bbolt"
@@ -21,7 +21,6 @@ type fileScrub struct {
 	file       *partitionFile
 	expected   fileMeta // only partition and generation
 	direct     *os.File // reads past the page cache; nil if the file system cannot do that
-	cached     *os.File // reads through the page cache; nil if direct is set
 	pages      pageReader
 	batch      int64 // bytes read in one transaction, about
 	scan       scrubScan
@@ -32,16 +31,8 @@ type fileScrub struct {
 // beginScrub begins to verify the file. The caller holds the handle's fileMu.
 func (f *partitionFile) beginScrub(id partition.ID, generation uint64) (*fileScrub, error) {
 	s := &fileScrub{file: f, expected: fileMeta{partition: id, generation: generation}, direct: openDirect(f.handle), batch: scrubBatchBytes}
-	var from io.ReaderAt = s.direct
-	var err error
-	if s.direct == nil { // growMap replaces the file's own descriptor
-		if s.cached, err = duplicate(f.handle); err != nil {
-			return nil, err
-		}
-		from = s.cached
-	}
-	s.pages = pageReader{file: from, pageSize: f.pageSize}
-	err = s.checkMetaPages()
+	s.pages = pageReader{file: cmp.Or(s.direct, f.handle), pageSize: f.pageSize}
+	err := s.checkMetaPages()
 	if isCorruption(err) && s.direct != nil {
 		_ = s.direct.Sync() // see step
 		err = s.checkMetaPages()
@@ -58,9 +49,6 @@ func (s *fileScrub) close() {
 	s.file.scrubScan.Store(nil)
 	if s.direct != nil {
 		_ = s.direct.Close() // only read from
-	}
-	if s.cached != nil {
-		_ = s.cached.Close()
 	}
 }
 
@@ -106,7 +94,7 @@ func (s *fileScrub) scrubBatch() (done bool, err error) {
 		var tx *bbolt.Tx
 		committed := s.file.committedTx.Load()
 		at, sums, err := s.scan.begin(func() (txID int, err error) {
-			if tx, err = s.file.begin(); err != nil {
+			if tx, err = s.file.db.Begin(false); err != nil {
 				return 0, err
 			}
 			return tx.ID(), nil

@@ -201,11 +201,11 @@ func TestCloseStuckFile(t *testing.T) {
 	t.Parallel()
 	for _, before := range []bool{false, true} { // the file is stuck before Close, or during it
 		path := filepath.Join(t.TempDir(), "00001.db")
-		f, err := openFile(path)
+		f, err := openFile(path, minMapSize)
 		if err != nil {
 			t.Fatal(err)
 		}
-		tx, err := f.db.Load().Begin(true)
+		tx, err := f.db.Begin(true)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -220,7 +220,7 @@ func TestCloseStuckFile(t *testing.T) {
 		if err := <-done; err != nil {
 			t.Error(err)
 		}
-		again, err := openFile(path)
+		again, err := openFile(path, minMapSize)
 		if err != nil {
 			t.Fatalf("open the file again: %v", err)
 		}

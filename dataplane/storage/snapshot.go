@@ -12,9 +12,9 @@ import (
 )
 
 // Snapshot is a partition's state at one position, which is read in chunks. While it is open, the
-// partition's file cannot reuse free space. The engine ends a snapshot early when the replica is
-// dropped or replaced, or when the file outgrows its memory map. The caller must close it in any
-// case. All methods are safe for concurrent use.
+// partition's file cannot reuse free space, and flushes that need a larger memory map are
+// postponed. The engine ends a snapshot early when the replica is dropped or replaced. The caller
+// must close it in any case. All methods are safe for concurrent use.
 type Snapshot struct {
 	Applied        entry.Position
 	Lineage        uint32
@@ -37,27 +37,23 @@ func (e *Engine) Snapshot(id partition.ID) (*Snapshot, error) {
 	if err := e.flush(id, true); err != nil {
 		return nil, fmt.Errorf("snapshot: %w", err)
 	}
-	_, p, err := e.lookup(id)
+	h, p, err := e.lookup(id)
 	if err != nil {
 		return nil, fmt.Errorf("snapshot: %w", err)
 	}
-	for {
-		p.mu.RLock()
-		f := p.file
-		p.mu.RUnlock()
-		if f == nil {
-			return nil, fmt.Errorf("snapshot: %s: %w", id, ErrNoReplica) // the replica was replaced after the flush
-		}
-		meta, _ := e.manifest.get(id)
-		s := &Snapshot{partition: p, file: f, Lineage: meta.lineage}
-		err := s.begin(id)
-		if err == nil {
-			return s, nil
-		}
-		if !p.wasCompacted(f, err) {
-			return nil, fmt.Errorf("snapshot: %w", p.reportError("begin", err))
-		}
+	// fileMu excludes a running flush, which may be about to replace the memory map.
+	h.fileMu.Lock()
+	defer h.fileMu.Unlock()
+	f := p.currentFile()
+	if f == nil {
+		return nil, fmt.Errorf("snapshot: %s: %w", id, ErrNoReplica) // the replica was replaced after the flush
 	}
+	meta, _ := e.manifest.get(id)
+	s := &Snapshot{partition: p, file: f, Lineage: meta.lineage}
+	if err := s.begin(id); err != nil {
+		return nil, fmt.Errorf("snapshot: %w", p.reportError("begin", err))
+	}
+	return s, nil
 }
 
 // begin begins the transaction and registers the snapshot with the file.
@@ -71,7 +67,7 @@ func (s *Snapshot) begin(id partition.ID) error {
 			return ErrClosed
 		}
 		committed := s.file.committedTx.Load()
-		tx, err := s.file.begin()
+		tx, err := s.file.db.Begin(false)
 		if err != nil {
 			return err
 		}
@@ -107,7 +103,7 @@ func (s *Snapshot) Next() (chunk []byte, err error) {
 	if s.tx == nil {
 		return nil, fmt.Errorf("snapshot of %s: %w", s.items.header.partition, ErrClosed)
 	}
-	s.readahead.advance(s.file, s.chunkBytes, s.EstimatedBytes)
+	s.readahead.advance(s.tx, s.chunkBytes)
 	b := beginChunk(s.nextChunk, targetChunkSize+4096)
 	err = recoverFault(s.file.path, func() error {
 		for len(b) < targetChunkSize && !s.items.atEnd() {

@@ -176,7 +176,7 @@ func TestSnapshotFailsOnMissingKey(t *testing.T) {
 	if err := from.flush(1, true); err != nil {
 		t.Fatal(err)
 	}
-	if err := p.file.db.Load().Update(func(tx *bbolt.Tx) error {
+	if err := p.file.db.Update(func(tx *bbolt.Tx) error {
 		c := tx.Bucket(dataBucket).Cursor()
 		c.First()
 		return c.Delete()

@@ -70,7 +70,7 @@ func (n *node) config() dataplane.Config {
 	return dataplane.Config{
 		NodeID: partition.NodeID(n.name), DataDir: n.dir, HTTPAddr: n.http, PeerAddr: n.name + ":7071",
 		Coordinators: n.c.coordinatorAddrs(), Network: transport.New(n.c.network.Host(n.name)),
-		MemtableSize: shape.memtableBytes, LogRetention: shape.logRetention, DiskReserve: 1, Timings: timings,
+		MemtableSize: shape.memtableBytes, LogRetention: shape.logRetention, DiskReserve: 1, AddressSpace: 4 << 30, Timings: timings,
 		Certificates: n.c.certificates.of(n.name),
 		LogFiles:     n.disk, Clock: n.clock.now, Registerer: n.metrics, Gatherer: n.metrics,
 		Logger: n.c.log.With("node", n.name), Failed: n.failed,

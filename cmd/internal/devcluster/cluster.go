@@ -118,13 +118,17 @@ func (c *Cluster) startNodes(ctx context.Context, memoryLimit int64) error {
 	return errors.Join(errs...)
 }
 
+// nodeAddressSpace is what each node divides among the memory maps of its files, in bytes. All
+// nodes share the addresses of one process.
+const nodeAddressSpace = 64 << 30
+
 func (c *Cluster) nodeConfig(a Addresses, memoryLimit int64) dataplane.Config {
 	registry := c.cfg.NewRegistry()
 	config := dataplane.Config{
 		NodeID: partition.NodeID(a.Name), DataDir: filepath.Join(c.cfg.Dir, a.Name), HTTPAddr: a.HTTP, PeerAddr: a.Peer,
 		Coordinators: c.cfg.Layout.coordinatorAddrs(), Registerer: registry, Gatherer: registry, Logger: c.cfg.Logger.With("node", a.Name),
-		DiskReserve: c.cfg.DiskReserve,
-		Failed:      func(err error) { c.cfg.Failed(a.Name, err) },
+		DiskReserve: c.cfg.DiskReserve, AddressSpace: nodeAddressSpace,
+		Failed: func(err error) { c.cfg.Failed(a.Name, err) },
 	}.WithDefaults()
 	shareMemory(&config, memoryLimit, len(c.cfg.Layout.Nodes))
 	return config
