@@ -3,6 +3,7 @@ package gateway
 import (
 	"bufio"
 	"bytes"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -55,10 +56,13 @@ func BenchmarkGateway(b *testing.B) {
 	bareServer := &http.Server{Handler: bare}
 	get := "GET /v1/kv/user:12345 HTTP/1.1\r\nHost: a\r\n\r\n"
 	put := "PUT /v1/kv/user:12345 HTTP/1.1\r\nHost: a\r\nContent-Length: 100\r\n\r\n" + value
-	b.Run("GET/bare", func(b *testing.B) { benchmarkServer(b, bareServer.Serve, get, 64) })
-	b.Run("GET/gateway", func(b *testing.B) { benchmarkServer(b, g.Serve, get, 64) })
-	b.Run("PUT/bare", func(b *testing.B) { benchmarkServer(b, bareServer.Serve, put, 64) })
-	b.Run("PUT/gateway", func(b *testing.B) { benchmarkServer(b, g.Serve, put, 64) })
+	for _, depth := range []int{1, 64} {
+		name := fmt.Sprintf("depth=%d/", depth)
+		b.Run(name+"GET/bare", func(b *testing.B) { benchmarkServer(b, bareServer.Serve, get, depth) })
+		b.Run(name+"GET/gateway", func(b *testing.B) { benchmarkServer(b, g.Serve, get, depth) })
+		b.Run(name+"PUT/bare", func(b *testing.B) { benchmarkServer(b, bareServer.Serve, put, depth) })
+		b.Run(name+"PUT/gateway", func(b *testing.B) { benchmarkServer(b, g.Serve, put, depth) })
+	}
 }
 
 // BenchmarkLargeValues sends one request at a time.
@@ -74,8 +78,8 @@ func BenchmarkLargeValues(b *testing.B) {
 	})
 }
 
-// benchmarkServer sends depth requests before it reads their responses. So the client needs few
-// system calls, and the server's work dominates.
+// benchmarkServer sends depth requests before it reads their responses. Real clients have a depth of 1.
+// With a greater depth the client needs few system calls, and the server's work dominates.
 func benchmarkServer(b *testing.B, serve func(net.Listener) error, request string, depth int) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
