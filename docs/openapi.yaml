@@ -1419,7 +1419,6 @@ components:
 
         | status | code | reason |
         |---|---|---|
-        | 400 | `bad-request` | the request is not valid HTTP/1.1 |
         | 400 | `tls-required` | the server has certificates, and the request came over `http://` |
         | 400 | `wrong-port` | the address is a peer port, not an HTTP port |
         | 401 | `unauthenticated` | there is no valid token or client certificate |
@@ -1428,16 +1427,19 @@ components:
         | 403 | `cross-origin` | a web page of another origin sent a write or a command |
         | 404 | `no-such-route` | there is no such path |
         | 405 | `method-not-allowed` | the path does not support the method |
-        | 417 | `expectation-failed` | `Expect` is not `100-continue` |
+        | 417 | `expectation-failed` | over HTTP/2, `Expect` is not `100-continue` |
         | 421 | `host-not-allowed` | `Host` names another server |
-        | 431 | `header-too-large` | the request header is too large: 32 KiB for nodes, 16 KiB for coordinators |
-        | 501 | `transfer-encoding` | `Transfer-Encoding` is not `chunked` |
         | 503 | `unavailable` | the server has not received the users and tokens yet |
-        | 505 | `http-version` | the HTTP version is not supported |
 
-        Coordinators respond with plain text, and without `Holdfast-Coordinator`, if a request is not
-        valid HTTP.
-        Over HTTP/1.1, their responses with status 417 have neither that header nor a body.
+        A request that is not valid HTTP gets plain text, without `Holdfast-Node` or `Holdfast-Coordinator`:
+
+        | status | reason |
+        |---|---|
+        | 400 | the request line, a header or the percent-encoding of the path is not valid |
+        | 417 | over HTTP/1.1, `Expect` is not `100-continue`. The response has no body |
+        | 431 | the request header is too large: 32 KiB for nodes, 16 KiB for coordinators |
+        | 501 | `Transfer-Encoding` is not `chunked` |
+        | 505 | the HTTP version is not supported |
       headers:
         Allow: { description: The supported methods; only with status 405., schema: { type: string } }
         Holdfast-Node: { $ref: "#/components/headers/Node" }
@@ -1449,7 +1451,6 @@ components:
             properties:
               code:
                 enum:
-                  - bad-request
                   - tls-required
                   - wrong-port
                   - unauthenticated
@@ -1461,14 +1462,11 @@ components:
                   - method-not-allowed
                   - expectation-failed
                   - host-not-allowed
-                  - header-too-large
-                  - transfer-encoding
-                  - http-version
         text/plain: { schema: { type: string } }
     InvalidRead:
       description: The request is not valid.
       headers: *errorHeaders
-      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [bad-request, empty-key, key-too-long, bad-parameter, bad-timeout, bad-consistency, bad-ttl, bad-etag] } } } } }
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [empty-key, key-too-long, bad-parameter, bad-timeout, bad-consistency, bad-ttl, bad-etag] } } } } }
     InvalidWrite:
       description: The request is not valid, or has a header that Holdfast cannot honour.
       headers: *errorHeaders
@@ -1479,7 +1477,6 @@ components:
             properties:
               code:
                 enum:
-                  - bad-request
                   - empty-key
                   - key-too-long
                   - bad-parameter
@@ -1495,11 +1492,11 @@ components:
     InvalidList:
       description: The request is not valid.
       headers: *errorHeaders
-      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [bad-request, bad-parameter, bad-timeout, bad-delimiter, bad-limit, confirmation-needed, unsupported-condition] } } } } }
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [bad-parameter, bad-timeout, bad-delimiter, bad-limit, confirmation-needed, unsupported-condition] } } } } }
     InvalidWatch:
       description: The request is not valid, or the cursor is that of another watch.
       headers: *errorHeaders
-      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [bad-request, bad-parameter, bad-body, empty-key, key-too-long, bad-cursor] } } } } }
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [bad-parameter, bad-body, empty-key, key-too-long, bad-cursor] } } } } }
     InvalidOperations:
       description: The request is not valid. `detail` names the operation.
       headers: *errorHeaders
@@ -1510,7 +1507,6 @@ components:
             properties:
               code:
                 enum:
-                  - bad-request
                   - bad-parameter
                   - bad-timeout
                   - bad-consistency
@@ -1526,11 +1522,11 @@ components:
     InvalidKey:
       description: The key has no bytes, or more than 1,024.
       headers: *errorHeaders
-      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [bad-request, empty-key, key-too-long, bad-key] } } } } }
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [empty-key, key-too-long, bad-key] } } } } }
     InvalidPartition:
       description: The partition is neither a number nor a name.
       headers: *errorHeaders
-      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [bad-request, bad-partition] } } } } }
+      content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [bad-partition] } } } } }
     LocalOnly:
       description: The request comes from another machine, through a proxy, or from a web page of another origin.
       headers: *errorHeaders

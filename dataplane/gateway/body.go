@@ -89,20 +89,20 @@ func (b *bodyReader) readSmall() error {
 // readLarge reads a large body, or one of unknown length.
 func (b *bodyReader) readLarge() error {
 	conn := http.NewResponseController(b.w)
-	startedAt := time.Now()
-	// startedAt is a deadline in the past, so it stops the upload. It is recent, so it does not
-	// end net/http's background read if the body has just arrived (see isAbort).
-	t := b.gateway.requestMemory.add(func() { _ = conn.SetReadDeadline(startedAt) }) // if it fails, the transfer's own deadline ends it
+	t := b.gateway.requestMemory.add(func() { _ = conn.SetReadDeadline(aLongTimeAgo) }) // if it fails, the transfer's own deadline ends it
 	err := b.readGrowing(t, conn)
-	stopped := b.gateway.requestMemory.remove(t)
-	if err == nil {
-		_ = conn.SetReadDeadline(time.Time{}) // if it fails, the server's ReadTimeout applies
-		return nil
-	}
-	if stopped {
+	if stopped := b.gateway.requestMemory.remove(t); stopped {
+		// The whole body may have arrived just before. Even then the deadline may have failed a read of the
+		// connection, and net/http cancels this request and all later ones on such a connection.
+		if b.r.ProtoMajor < 2 {
+			b.w.Header()[headerConnection] = closeConnection
+		}
 		return errNoRequestMemory
 	}
-	return err // the deadline stays: net/http reads the rest of the body
+	if err == nil {
+		_ = conn.SetReadDeadline(time.Time{}) // if it fails, the server's ReadTimeout applies
+	}
+	return err // after an error the deadline stays: net/http reads the rest of the body
 }
 
 // readGrowing reads the body into a buffer that grows as the body arrives.

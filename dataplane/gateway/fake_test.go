@@ -325,7 +325,6 @@ func serve(t testing.TB, f *fakeBackend, limits Limits, configure ...func(*Optio
 		if err := <-served; err != nil {
 			t.Error(err)
 		}
-		<-time.After(backgroundReadDelay) // a delayed read outlasts its connection, and a bubble does not wait for it
 	})
 	return &testNode{fakeBackend: f, gateway: g, metrics: registry, url: "http://" + l.Addr().String(), client: &http.Client{Transport: connections}, t: t}
 }

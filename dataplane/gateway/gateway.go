@@ -89,42 +89,36 @@ func (g *Gateway) DisableKeepAlives() { g.keepAlivesDisabled.Store(true) }
 
 // Handler returns the HTTP interface without its server. The caller's server sets the timeouts
 // for headers and idle connections.
-func (g *Gateway) Handler() http.Handler {
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { g.serveHTTP(w, r, "") })
-}
+func (g *Gateway) Handler() http.Handler { return http.HandlerFunc(g.serveHTTP) }
 
-// serveHTTP checks and serves a request, and reports whether its Host header is allowed.
-// allowedHost is one that needs no check.
-func (g *Gateway) serveHTTP(w http.ResponseWriter, r *http.Request, allowedHost string) bool {
+// serveHTTP checks and serves a request.
+func (g *Gateway) serveHTTP(w http.ResponseWriter, r *http.Request) {
 	defer httpguard.LogPanic(g.log, r)
 	g.setCommonHeaders(w, r)
-	if r.Host != allowedHost {
-		if refusal := g.guard.CheckHost(r.Host); refusal != nil {
-			g.refuse(w, r, refusal)
-			return false
-		}
+	if refusal := g.guard.CheckHost(r.Host); refusal != nil {
+		g.refuse(w, r, refusal)
+		return
 	}
 	if refusal := httpguard.CheckCertificate(w, r); refusal != nil {
 		g.refuse(w, r, refusal)
-		return true
+		return
 	}
 	if refusal := httpguard.CheckExpectation(r); refusal != nil {
 		writeRefusal(w, refusal)
-		return true
+		return
 	}
 	if r.Method != http.MethodGet {
 		if refusal := g.guard.CheckOrigin(r); refusal != nil {
 			g.refuse(w, r, refusal)
-			return true
+			return
 		}
 	}
 	httpguard.Admit(w, r, writeRefusal, func() {
 		g.router.ServeHTTP(w, r)
-		if stream, ok := w.(*streamWriter); ok {
-			stream.finish()
+		if response, ok := w.(*responseWriter); ok {
+			response.finish()
 		}
 	})
-	return true
 }
 
 // refuse responds to a request that no handler may see.

@@ -56,39 +56,25 @@ func TestMalformedHTTP(t *testing.T) {
 		for _, test := range []struct {
 			bytes  string
 			status int
-			code   string
 		}{
-			{"GET /v1/kv/%zz HTTP/1.1\r\nHost: a\r\n\r\n", 400, "bad-request"},
-			{"GET /v1/kv/a HTTP/1.1\r\n\r\n", 400, "bad-request"},
-			{"\x00\x01\x02\xff\r\n\r\n", 400, "bad-request"},
-			{"GET /v1/kv/a HTTP/1.1\r\nHost: a\r\nX: " + strings.Repeat("x", 16<<10) + "\r\n\r\n", 431, "header-too-large"},
-			{"PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: gzip\r\n\r\n", 501, "transfer-encoding"},
-			{"PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nContent-Length: -1\r\n\r\n", 400, "bad-request"},
-			{"PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n", 400, "bad-body"},
+			{"GET /v1/kv/%zz HTTP/1.1\r\nHost: a\r\n\r\n", 400},
+			{"GET /v1/kv/a HTTP/1.1\r\n\r\n", 400},
+			{"\x00\x01\x02\xff\r\n\r\n", 400},
+			{"GET /v1/kv/a HTTP/1.1\r\nHost: a\r\nX: " + strings.Repeat("x", 16<<10) + "\r\n\r\n", 431},
+			{"PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: gzip\r\n\r\n", 501},
+			{"PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nContent-Length: -1\r\n\r\n", 400},
+			{"PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\nContent-Length: 2\r\n\r\n", 400},
+			{"GET /v1/kv/a HTTP/9.9\r\nHost: a\r\n\r\n", 505},
 		} {
-			r, body := n.sendRaw(t, test.bytes)
-			if r.StatusCode != test.status || !strings.Contains(body, `"code":"`+test.code+`"`) || r.Header.Get("Content-Type") != "application/problem+json" {
-				t.Errorf("%.40q: got %d %s, want %d %s", test.bytes, r.StatusCode, body, test.status, test.code)
+			if r, body := n.sendRaw(t, test.bytes); r.StatusCode != test.status {
+				t.Errorf("%.40q: got %d %s, want %d", test.bytes, r.StatusCode, body, test.status)
 			}
+		}
+		r, body := n.sendRaw(t, "PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\nzz\r\n")
+		if r.StatusCode != 400 || !strings.Contains(body, `"code":"bad-body"`) {
+			t.Errorf("malformed body: got %d %s, want 400 bad-body", r.StatusCode, body)
 		}
 		n.do("GET", "/livez", "").want(t, 200, "")
-	})
-}
-
-// conn replaces errors that net/http itself sends. It must not replace a value that looks like one.
-func TestValueThatLooksLikeErrorResponse(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		n := serve(t, newFakeBackend("n4"), Limits{})
-		evil := "HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain; charset=utf-8\r\nConnection: close\r\n\r\n400 Bad Request"
-		value := strings.Repeat("x", 4096-len(evil)) // so that one of net/http's writes begins with evil
-		for range 4 {
-			value += evil
-			n.do("PUT", "/v1/kv/a", value).want(t, 0+map[bool]int{true: 201, false: 200}[len(value) <= 4096], "")
-			if got := n.do("GET", "/v1/kv/a", "").want(t, 200, ""); string(got.body) != value {
-				t.Fatalf("GET: got another value of %d bytes, want the stored one of %d bytes", len(got.body), len(value))
-			}
-		}
 	})
 }
 
@@ -127,7 +113,6 @@ func TestStalledBodyTimesOut(t *testing.T) {
 				t.Errorf("%s: got %d %s after %v, want 408 after 50ms", name, r.StatusCode, body, took)
 			}
 		}
-		// One byte is left in net/http's buffer: that read must not count as the background read.
 		r, body := n.sendRaw(t, "PUT /v1/kv/chunked HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n5;"+strings.Repeat("x", 4093))
 		if r.StatusCode != 408 {
 			t.Errorf("chunked: got %d %s, want 408", r.StatusCode, body)

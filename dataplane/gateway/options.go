@@ -36,7 +36,7 @@ type Limits struct {
 	MaxConnections    int           // 10,000, and at least 5/4 of MaxWatches: open connections; at most half of the files that the process may open
 	MaxWatches        int           // 8,000: open watches, and GETs that wait for a change; at most 4/5 of the connections
 	MaxInitialReads   int           // 16: watches that read their initial contents, or many missed changes, at the same time
-	WriteStallTimeout time.Duration // 60 s: to send the next 64 KiB of a response; the deadline may leave only half of it
+	WriteStallTimeout time.Duration // 60 s: to send the next 64 KiB of a response
 	DefaultTimeout    time.Duration // 10 s: for requests that do not set one
 	MaxTimeout        time.Duration // 60 s: the longest timeout that a request may set
 }

@@ -20,7 +20,6 @@ type problem struct {
 
 // All problems of the HTTP interface. docs/http-api.md describes them.
 var (
-	malformed           = problem{400, "bad-request", "the request is not valid HTTP/1.1, or its path is not percent-encoded correctly: send % as %25", false}
 	emptyKey            = problem{400, "empty-key", "the path has no key; append one of 1 to 1024 bytes", false}
 	keyTooLong          = problem{400, "key-too-long", "the key is too long; it may have 1024 bytes after percent-decoding", false}
 	badTimeout          = problem{400, "bad-timeout", "the timeout is not valid; use a duration such as 500ms or 5s", false}
@@ -59,17 +58,13 @@ var (
 	preconditionFailed  = problem{412, "precondition-failed", "the key's current state does not meet the condition; nothing was applied", false}
 	valueTooLarge       = problem{413, "value-too-large", "the value is too large; nothing was applied", false}
 	answerTooLarge      = problem{413, "answer-too-large", "the values do not fit into one response; read them one by one", false}
-	badExpectation      = problem{417, "expectation-failed", "the Expect header is not supported; use 100-continue or leave it out. Nothing was applied", false}
 	overloaded          = problem{429, "overloaded", "this node has no memory left for the request; try again after Retry-After. Nothing was applied", true}
 	tooManyWatchers     = problem{429, "too-many-watchers", "this node has as many watches as it may have, or your address has as many as are still free; use another node", true}
-	headerTooLarge      = problem{431, "header-too-large", "the request header is too large; send fewer or shorter fields", false}
 	diskFailed          = problem{500, "disk-failed", "the node cannot read or change its data directory", false}
-	transferEncoding    = problem{501, "transfer-encoding", "this Transfer-Encoding is not supported; use chunked or Content-Length", false}
 	unavailable         = problem{503, "unavailable", "the request could not be served in time; it was not applied, and never will be", true}
 	notReady            = problem{503, "not-ready", "this node is not ready", true}
 	notInSync           = problem{503, "not-in-sync", "another node must not be stopped now", true}
 	diskFull            = problem{507, "disk-full", "the disk of a replica is nearly full; nothing was applied. Reads and deletes still work", true}
-	httpVersion         = problem{505, "http-version", "this HTTP version is not supported; use HTTP/1.1", false}
 	outcomeUnknown      = problem{504, "outcome-unknown", "the write may have been applied, or may yet be; read the key to find out", false}
 )
 

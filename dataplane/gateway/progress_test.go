@@ -103,23 +103,15 @@ func TestSlowReaderGetsWholeValue(t *testing.T) {
 func TestWriteDeadlineIsPerChunk(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		client, server := net.Pipe()
-		c := &conn{deferredDeadlineConn: newDeferredDeadlineConn(server), writeTimeout: time.Minute}
-		defer c.Close()
-		const chunks = 5
-		written := make(chan error)
-		go func() {
-			_, err := c.Write(make([]byte, chunks*writeChunkSize))
-			written <- err
-		}()
-		for range chunks {
+		const size = 5 * writeChunkSize
+		g, c := servePipes(t, newFakeBackend("n2"), Limits{WriteStallTimeout: time.Minute})
+		g.router.Get("/v1/kv/one-write", func(w http.ResponseWriter, _ *http.Request) { w.Write(make([]byte, size)) })
+		r := sendGet(t, c, bufio.NewReader(c), "one-write")
+		for range size / writeChunkSize {
 			advance(25 * time.Second)
-			if _, err := io.CopyN(io.Discard, client, writeChunkSize); err != nil {
-				t.Error(err)
+			if _, err := io.CopyN(io.Discard, r.Body, writeChunkSize); err != nil {
+				t.Fatal(err)
 			}
-		}
-		if err := <-written; err != nil {
-			t.Error(err)
 		}
 	})
 }

@@ -10,37 +10,40 @@ import (
 	"sync"
 	"time"
 
-	"github.com/go-chi/chi/v5"
-
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
-// shutdownGrace is how long Close waits for requests in progress before it cancels them.
-const shutdownGrace = 2 * time.Second
+const (
+	// shutdownGrace is how long Close waits for requests in progress before it cancels them.
+	shutdownGrace = 2 * time.Second
+	// maxConcurrentStreams is the number of requests that a client may have in progress on one
+	// connection over HTTP/2.
+	maxConcurrentStreams = 250
+)
 
 // server is the gateway's HTTP server. It counts its connections, so that Close can wait for them.
 type server struct {
 	http           http.Server
 	gateway        *Gateway
-	router         *chi.Mux
+	handlers       context.Context // the parent of all requests' contexts
 	cancelHandlers context.CancelFunc
 	openConns      sync.WaitGroup
-
-	mu    sync.Mutex
-	conns map[net.Conn]struct{}
+	unusedConns    sync.Map // the keys are the connections that have had no request yet
 }
 
 func newServer(g *Gateway) *server {
 	ctx, stop := context.WithCancel(context.Background())
-	s := &server{gateway: g, router: g.router, cancelHandlers: stop, conns: map[net.Conn]struct{}{}}
+	s := &server{gateway: g, handlers: ctx, cancelHandlers: stop}
 	s.http = http.Server{
 		Handler:           s,
 		ReadHeaderTimeout: g.limits.ReadHeaderTimeout,
-		// ReadTimeout applies to bodies that no handler reads. It does not apply while a client
-		// waits for its response: see deferredDeadlineConn.
+		// ReadTimeout applies to bodies that no handler reads. bodyReader sets its own deadlines.
 		ReadTimeout: g.limits.ReadHeaderTimeout + g.limits.BodyStallTimeout,
-		IdleTimeout: g.limits.IdleTimeout,
+		// WriteTimeout applies to what net/http itself sends, such as 100 Continue. responseWriter sets its own
+		// deadlines.
+		WriteTimeout: g.limits.WriteStallTimeout,
+		IdleTimeout:  g.limits.IdleTimeout,
 		HTTP2: &http.HTTP2Config{
 			MaxConcurrentStreams: maxConcurrentStreams, WriteByteTimeout: g.limits.WriteStallTimeout,
 			// No budget counts what a connection has received and no handler has read.
@@ -49,7 +52,7 @@ func newServer(g *Gateway) *server {
 		MaxHeaderBytes: g.limits.MaxHeaderBytes,
 		ErrorLog:       slog.NewLogLogger(g.log.Handler(), slog.LevelDebug),
 		BaseContext:    func(net.Listener) context.Context { return ctx },
-		ConnContext:    newConnContext,
+		ConnContext:    httpguard.ConnContext,
 		ConnState:      s.connState,
 		// net/http's own response to OPTIONS * has no Holdfast-Node header.
 		DisableGeneralOptionsHandler: true,
@@ -58,57 +61,15 @@ func newServer(g *Gateway) *server {
 	return s
 }
 
-// connContext is the context of all requests of a connection. It has chi's routing context,
-// which chi would otherwise allocate for each request.
-type connContext struct {
-	context.Context
-	conn         *conn
-	routeContext chi.Context
-}
-
-type connContextKey struct{}
-
-func newConnContext(ctx context.Context, c net.Conn) context.Context {
-	if c := connOf(c); c != nil {
-		return &connContext{Context: httpguard.ConnContext(ctx, c.Conn), conn: c}
-	}
-	return httpguard.ConnContext(ctx, c)
-}
-
-func (c *connContext) Value(key any) any {
-	switch key {
-	case connContextKey{}:
-		return c
-	case chi.RouteCtxKey:
-		return &c.routeContext
-	}
-	return c.Context.Value(key)
-}
-
-// ServeHTTP implements http.Handler. It resets the connection's routing context, which one
-// request at a time uses. This saves 3 allocations and about 0.5 us per request.
+// ServeHTTP implements http.Handler.
 func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	c, ok := r.Context().Value(connContextKey{}).(*connContext)
-	if !ok { // HTTP/2, which has many requests at a time on a connection
-		s.gateway.serveHTTP(newStreamWriter(w, s.gateway.limits.WriteStallTimeout), r, "")
-		return
-	}
-	c.conn.inHandler = true
-	c.conn.awaitingResponse.Store(r.ProtoAtLeast(1, 1))
-	if c.conn.isStream.Load() {
-		c.conn.isStream.Store(false)
-	}
-	c.routeContext.Reset()
-	c.routeContext.Routes = s.router
-	if s.gateway.serveHTTP(w, r, c.conn.allowedHost) && r.Host != c.conn.allowedHost {
-		c.conn.allowedHost = r.Host
-	}
-}
-
-// endAtEOF ends a request when the client closes its sending side.
-func endAtEOF(r *http.Request) {
-	if c, ok := r.Context().Value(connContextKey{}).(*connContext); ok {
-		c.conn.isStream.Store(true)
+	response := newResponseWriter(w, r, s.gateway.limits.WriteStallTimeout)
+	s.gateway.serveHTTP(response, r)
+	// A client that has closed only its sending side could still read what the cancelled handler has written.
+	// A refusal is sent anyway, because a body that arrives too slowly also cancels its request.
+	isCancelled := r.Context().Err() != nil && s.handlers.Err() == nil
+	if isCancelled && !response.isHTTP2 && response.status/100 != 4 {
+		panic(http.ErrAbortHandler)
 	}
 }
 
@@ -116,31 +77,21 @@ func (s *server) connState(c net.Conn, state http.ConnState) {
 	switch state {
 	case http.StateNew:
 		s.openConns.Add(1)
-		s.mu.Lock()
-		s.conns[c] = struct{}{}
-		s.mu.Unlock()
-	case http.StateIdle:
-		if c := connOf(c); c != nil {
-			c.inHandler = false
-		}
+		s.unusedConns.Store(c, nil)
+	case http.StateActive:
+		s.unusedConns.Delete(c)
 	case http.StateClosed, http.StateHijacked:
-		s.mu.Lock()
-		delete(s.conns, c)
-		s.mu.Unlock()
+		s.unusedConns.Delete(c)
 		s.openConns.Done()
-	default: // http.StateActive: ServeHTTP follows
+	case http.StateIdle: // http.Server.Shutdown closes such connections
 	}
 }
 
-// closeUnusedConns closes connections on which the client has sent nothing. http.Server.Shutdown
-// would wait 5 s for a request on them.
+// closeUnusedConns closes the connections that have had no request. http.Server.Shutdown would wait 5 s
+// for a request on them.
 func (s *server) closeUnusedConns() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for c := range s.conns {
-		if c := connOf(c); c != nil && !c.receivedData.Load() {
-			_ = c.Close() // the connection is of no use any more
-		}
+	for c := range s.unusedConns.Range {
+		_ = c.(net.Conn).Close() // the connection is of no use any more
 	}
 }
 
@@ -157,7 +108,7 @@ func (g *Gateway) Serve(l net.Listener) error {
 	clients := httpguard.Secure(limited, httpguard.SecureOptions{
 		Certificates: g.certificates, Timeout: g.limits.ReadHeaderTimeout, Header: headerNode + ": " + g.nodeHeader[0], Logger: g.log,
 	})
-	err := g.server.http.Serve(listener{clients, g.limits.WriteStallTimeout, g.nodeHeader[0]})
+	err := g.server.http.Serve(clients)
 	if errors.Is(err, http.ErrServerClosed) {
 		return nil
 	}

@@ -32,12 +32,10 @@ func TestClientThatDoesNotReadIsDisconnected(t *testing.T) {
 		eventually(t, "the request counts as truncated", func() bool {
 			return n.do("GET", "/metrics", "").hasLine(`holdfast_gateway_requests_total{method="get",outcome="truncated"} 1`)
 		})
-		n.client.CloseIdleConnections()
-		eventually(t, "the connection is closed", func() bool {
-			n.gateway.server.mu.Lock()
-			defer n.gateway.server.mu.Unlock()
-			return len(n.gateway.server.conns) == 0
-		})
+		c.SetReadDeadline(time.Now().Add(time.Second))
+		if got, err := io.Copy(io.Discard, c); got >= value || err != nil {
+			t.Errorf("got %d bytes, %v, want a part of the value and a closed connection", got, err)
+		}
 	})
 }
 
@@ -59,36 +57,42 @@ func TestBodyDeadlineEndsWithBody(t *testing.T) {
 	})
 }
 
-func TestMalformedHTTPOnKeptAliveConnection(t *testing.T) {
+// A request may wait for its primary for longer than the server's timeouts for reads and writes.
+func TestTimeoutsDoNotEndWaitingRequest(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		n := serve(t, newFakeBackend("n4"), Limits{})
-		c := n.dial(t)
-		in := bufio.NewReader(c)
-		send := func(request string) (*http.Response, string) {
-			if _, err := io.WriteString(c, request); err != nil {
-				t.Fatal(err)
-			}
-			r, err := http.ReadResponse(in, nil)
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer r.Body.Close()
-			b, err := io.ReadAll(r.Body)
-			if err != nil {
-				t.Fatal(err)
-			}
-			return r, string(b)
+		const limit = 100 * time.Millisecond
+		f := newFakeBackend("n4")
+		f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
+			time.AfterFunc(4*limit, func() { done(f.apply(&op), routing.Replied) })
 		}
-		for range 2 {
-			if r, body := send("PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\n\r\nv"); r.StatusCode/100 != 2 {
-				t.Fatalf("PUT: got %d %s, want a success", r.StatusCode, body)
-			}
-		}
-		if r, body := send("\x00\x01\r\n\r\n"); r.StatusCode != 400 || !strings.Contains(body, `"code":"bad-request"`) || r.Header.Get("Holdfast-Node") != "n4" {
-			t.Errorf("malformed request: got %d %q with node %q, want problem bad-request of n4", r.StatusCode, body, r.Header.Get("Holdfast-Node"))
+		n := serveSecure(t, f, Limits{ReadHeaderTimeout: limit, BodyStallTimeout: limit, WriteStallTimeout: limit})
+		for _, client := range []*http.Client{n.testNode.client, n.http2Client(t)} {
+			n.testNode.client = client
+			n.do("PUT", "/v1/kv/a", "v").want(t, 201, "")
+			n.do("GET", "/v1/kv/a", "").want(t, 200, "")
+			n.do("DELETE", "/v1/kv/a", "").want(t, 204, "")
 		}
 	})
+}
+
+// The write timeout also covers responses without a body, and those that net/http itself sends.
+func TestUnreadShortResponseClosesConnection(t *testing.T) {
+	t.Parallel()
+	for _, request := range []string{
+		"DELETE /v1/kv/a HTTP/1.1\r\nHost: localhost\r\n\r\n",
+		"PUT /v1/kv/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\nExpect: 100-continue\r\n\r\n",
+		"malformed\r\n\r\n",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			_, c := servePipes(t, newFakeBackend("n4"), Limits{WriteStallTimeout: time.Second})
+			fmt.Fprint(c, request)
+			advance(time.Minute)
+			if _, err := c.Read(make([]byte, 1)); err != io.EOF {
+				t.Errorf("%q: got %v, want a closed connection", request, err)
+			}
+		})
+	}
 }
 
 // Close closes unused connections at once, and others after their response.
@@ -106,16 +110,11 @@ func TestCloseWaitsForRequestInFlight(t *testing.T) {
 		answer := <-sent
 		closed := make(chan error, 1)
 		go func() { closed <- n.gateway.Close() }()
-		unused.SetReadDeadline(time.Now().Add(time.Minute))
-		if _, err := unused.Read(make([]byte, 1)); err == nil {
-			t.Error("got a response on an unused connection")
+		unused.SetReadDeadline(time.Now().Add(shutdownGrace / 2))
+		if _, err := unused.Read(make([]byte, 1)); err != io.EOF {
+			t.Errorf("unused connection: got %v, want it closed", err)
 		}
-		n.gateway.server.mu.Lock() // waits until closeUnusedConns has returned
-		open := len(n.gateway.server.conns)
-		n.gateway.server.mu.Unlock()
-		if open == 0 {
-			t.Error("Close closed a connection with a request in progress")
-		}
+		synctest.Wait()
 		answer()
 		if r, body := readResponse(t, used); r.StatusCode != 201 {
 			t.Errorf("request in progress: got %d %s, want 201", r.StatusCode, body)
@@ -146,8 +145,8 @@ func TestStalledReadersDoNotBlockOthers(t *testing.T) {
 	})
 }
 
-// A client that has closed its sending side still gets the response.
-func TestHalfClosedClientIsServed(t *testing.T) {
+// A client that has closed its sending side has disconnected.
+func TestHalfClosedClientGetsNoResponse(t *testing.T) {
 	t.Parallel()
 	f := newFakeBackend("n4")
 	sent := make(chan func(), 1)
@@ -159,15 +158,32 @@ func TestHalfClosedClientIsServed(t *testing.T) {
 	c := n.dial(t)
 	io.WriteString(c, "PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\n\r\nv")
 	c.(*net.TCPConn).CloseWrite()
-	answer, in := <-sent, bufio.NewReader(c)
-	for _, want := range []int{100, 201} { // the server sends 100 when it notices the half-closed connection
-		r, err := http.ReadResponse(in, nil)
-		if err != nil || r.StatusCode != want {
-			t.Fatalf("got %v, %v, want status %d", r, err, want)
-		}
-		if want == 100 {
-			answer()
-		}
+	answer := <-sent
+	defer answer()
+	c.SetReadDeadline(time.Now().Add(time.Minute))
+	if got, err := io.ReadAll(c); len(got) > 0 || err != nil {
+		t.Errorf("got %q, %v, want a closed connection", got, err)
+	}
+}
+
+// The budget may stop an upload just after the whole body has arrived. The connection must not serve
+// another request, because net/http would cancel it.
+func TestStopAfterLastReadClosesConnection(t *testing.T) {
+	t.Parallel()
+	const value = 3 * smallBodySize
+	g, c := servePipes(t, newFakeBackend("n4"), Limits{})
+	fmt.Fprintf(c, "PUT /v1/kv/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n", value)
+	c.Write(make([]byte, value-1)) // the write returns when the buffer has its final size
+	func() {
+		g.requestMemory.mu.Lock() // so that the transfer cannot end
+		defer g.requestMemory.mu.Unlock()
+		c.Write([]byte{0})
+		upload := g.requestMemory.transfers.Front().Value.(*transfer)
+		eventually(t, "the whole body is read", func() bool { return upload.transferred.Load() == value })
+		upload.ifNotStopped(func() { upload.stopped = true; upload.stop() })
+	}()
+	if r, body := readResponse(t, c); r.StatusCode != 429 || !r.Close {
+		t.Errorf("got %d %s %v, want 429 and Connection: close", r.StatusCode, body, r.Header)
 	}
 }
 

@@ -98,7 +98,6 @@ func (s *stream) run(r *http.Request, q watch.Request) outcome {
 	defer s.gateway.watches.remove(open)
 	s.ctx = ctx
 	defer context.AfterFunc(ctx, s.shortenDeadline)()
-	endAtEOF(r)
 	s.begin()
 	defer s.endRead()
 	var err error

@@ -10,7 +10,6 @@ import (
 	"net/http"
 	"sync"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -169,14 +168,6 @@ func (c *clientConn) Close() error {
 		c.stop()
 	}
 	return c.Conn.Close()
-}
-
-// SyscallConn implements syscall.Conn.
-func (c *clientConn) SyscallConn() (syscall.RawConn, error) {
-	if system, ok := c.Conn.(syscall.Conn); ok {
-		return system.SyscallConn()
-	}
-	return nil, errors.ErrUnsupported
 }
 
 type (
