@@ -73,22 +73,11 @@ func (b *batchRun) run() []batchResult {
 		reserved := b.body.reserved
 		b.body.body = body{} // the operations release its memory
 		b.pending = nil
-		for n, item := range b.gateway.runOperations(b.r.Context(), operations, reserved, func() error { return b.judge(running) }) {
+		for n, item := range b.gateway.runOperations(b.r.Context(), operations, reserved) {
 			b.take(running[n], &item.decision)
 		}
 	}
 	return b.results
-}
-
-// judge returns an error if the caller has lost the right to one of some operations.
-func (b *batchRun) judge(running []int) error {
-	s := b.gateway.session(b.r)
-	err := s.Renew()
-	for n := 0; err == nil && n < len(running); n++ {
-		op := &b.operations[running[n]]
-		err = s.CheckKey(verbsFor(op.Action, isConditional(&op.Condition)), string(op.Key))
-	}
-	return err
 }
 
 // valuesRight returns an error if a caller has lost the right to a value in the response.

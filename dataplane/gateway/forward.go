@@ -61,13 +61,9 @@ func (f *forwarder) unref() {
 	f.gateway.forwarders.Put(f)
 }
 
-// run makes attempts until there is a verdict, or until judgeAt. Then the decision has no step, and run may be
-// called again.
-func (f *forwarder) run(ctx context.Context, now, judgeAt replica.Time) routing.Decision {
+// run makes attempts until there is a verdict.
+func (f *forwarder) run(ctx context.Context, now replica.Time) routing.Decision {
 	for {
-		if now >= judgeAt {
-			return routing.Decision{}
-		}
 		if f.gateway.backend.Fenced() != nil {
 			return f.request.Abandon(now)
 		}
@@ -80,7 +76,6 @@ func (f *forwarder) run(ctx context.Context, now, judgeAt replica.Time) routing.
 		case routing.WaitForAnswer:
 			now = f.awaitAttempt(ctx, now, d.Until)
 		case routing.WaitForMap:
-			d.Until = min(d.Until, judgeAt)
 			now = f.waitMap(ctx, now, d)
 		default:
 			return d

@@ -31,8 +31,6 @@ type kvRequest struct {
 	idempotencyKey string                   // "" if there is none
 	role           string                   // of the caller; "" without authorization
 	hidesExistence bool                     // the caller must not learn whether the key exists
-	lostRight      *problem                 // why the caller lost its right while the request waited; nil: it has not
-	lostDetail     string                   // for lostRight
 	transaction    *transaction.Transaction // nil unless the request is one
 	deadline       replica.Time             // of each attempt of a GET that waits for a change; 0: query.timeout decides
 	mapWait        time.Duration            // how long the request waited for the node's first map
@@ -331,15 +329,7 @@ func (req *kvRequest) forward(f *forwarder) routing.Decision {
 	}
 	f.request.Reset(req.partition.id, action, f.op.Deadline)
 	f.trace = req.trace
-	d := f.run(req.r.Context(), now, req.gateway.judgeAt(now))
-	for d.Step == 0 {
-		now = req.gateway.backend.Now()
-		if req.hasRightStill() {
-			d = f.run(req.r.Context(), now, req.gateway.judgeAt(now))
-		} else if d = f.request.Abandon(now); req.isRead() {
-			d.Verdict = routing.Unavailable // also if there is an answer
-		}
-	}
+	d := f.run(req.r.Context(), now)
 	if n := f.request.Attempts(); n > 1 {
 		req.gateway.metrics.retries.Add(float64(n - 1))
 	}

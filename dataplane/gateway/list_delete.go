@@ -61,7 +61,7 @@ func (g *Gateway) deletePrefix(w http.ResponseWriter, r *http.Request) {
 		l.reject(denied(err))
 		return
 	}
-	counts := g.deleteAll(r.Context(), page.Items, q.timeout, judge)
+	counts := g.deleteAll(r.Context(), page.Items, q.timeout)
 	if p, detail := counts.problem(len(page.Items)); p != nil {
 		l.reject(p, detail)
 		return
@@ -95,8 +95,8 @@ func (c *deletionCounts) problem(keys int) (p *problem, detail string) {
 	return nil, ""
 }
 
-// deleteAll deletes keys. The timeout is that of all keys together, and judge is as for runOperations.
-func (g *Gateway) deleteAll(ctx context.Context, items []listing.Item, timeout time.Duration, judge func() error) (counts deletionCounts) {
+// deleteAll deletes keys. The timeout is that of all keys together.
+func (g *Gateway) deleteAll(ctx context.Context, items []listing.Item, timeout time.Duration) (counts deletionCounts) {
 	m := g.backend.Map()
 	if m == nil { // the node was fenced after the list
 		return deletionCounts{unavailable: len(items)}
@@ -107,7 +107,7 @@ func (g *Gateway) deleteAll(ctx context.Context, items []listing.Item, timeout t
 		key := items[i].Name
 		operations[i] = replica.Operation{Action: replica.Delete, Partition: partition.Of(key, len(m.Partitions)), Key: key, Deadline: deadline}
 	}
-	for _, item := range g.runOperations(ctx, operations, 0, judge) {
+	for _, item := range g.runOperations(ctx, operations, 0) {
 		switch d := &item.decision; {
 		case d.Verdict == routing.OutcomeUnknown:
 			counts.unknown++

@@ -17,7 +17,6 @@ type operationSet struct {
 	items   []setItem
 	pending int          // operations without a verdict
 	wakeAt  replica.Time // no request must be looked at before this time
-	judge   func() error // returns an error if the caller has lost its right
 
 	// refs counts the set and the attempts that have not completed: the backend may still use the
 	// values. The last one releases their memory.
@@ -53,9 +52,8 @@ const mapCheckInterval = 20 * time.Millisecond
 // runOperations runs operations until each has a verdict, and returns the verdicts in their order. The
 // caller does not use the operations meanwhile.
 // reserved is the memory that the operations hold. It is released when no attempt uses it any more.
-// judge is called now and then. If it returns an error, the operations end.
-func (g *Gateway) runOperations(ctx context.Context, operations []replica.Operation, reserved int64, judge func() error) []setItem {
-	s := &operationSet{gateway: g, items: make([]setItem, len(operations)), pending: len(operations), wakeAt: never, judge: judge, reserved: reserved, wake: make(chan struct{}, 1)}
+func (g *Gateway) runOperations(ctx context.Context, operations []replica.Operation, reserved int64) []setItem {
+	s := &operationSet{gateway: g, items: make([]setItem, len(operations)), pending: len(operations), wakeAt: never, reserved: reserved, wake: make(chan struct{}, 1)}
 	s.refs.Store(1)
 	defer s.unref()
 	for i := range operations {
@@ -85,17 +83,8 @@ func (s *operationSet) run(ctx context.Context) {
 	timer := time.NewTimer(time.Hour)
 	defer timer.Stop()
 	var results []setResult
-	judgeAt := s.gateway.judgeAt(s.gateway.backend.Now())
 	for s.pending > 0 {
-		now := s.gateway.backend.Now()
-		if now >= judgeAt {
-			if s.judge() != nil {
-				s.abandon()
-				return
-			}
-			judgeAt = s.gateway.judgeAt(now)
-		}
-		timer.Reset(min(s.wakeAt, judgeAt).Sub(now))
+		timer.Reset(s.wakeAt.Sub(s.gateway.backend.Now()))
 		select {
 		case <-s.wake:
 		case <-timer.C:
@@ -110,7 +99,7 @@ func (s *operationSet) run(ctx context.Context) {
 		s.mu.Lock()
 		results, s.results = s.results, results[:0]
 		s.mu.Unlock()
-		now = s.gateway.backend.Now()
+		now := s.gateway.backend.Now()
 		for i := range results {
 			s.take(now, &results[i])
 		}

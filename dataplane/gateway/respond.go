@@ -21,10 +21,6 @@ func (req *kvRequest) respondVerdict(d *routing.Decision) {
 	case routing.OutcomeUnknown:
 		req.fail(&outcomeUnknown, req.outcomeUnknownDetail(d.Reason))
 	default:
-		if req.lostRight != nil {
-			req.reject(req.lostRight, req.lostDetail)
-			return
-		}
 		req.fail(&unavailable, req.unavailableDetail(d.Reason))
 	}
 }

@@ -121,30 +121,6 @@ func (req *kvRequest) authorizeAfterBody() (p *problem, detail string) {
 	return nil, ""
 }
 
-// judgeInterval is how often the callers of requests that wait for a primary are judged again.
-const judgeInterval = time.Second
-
-// judgeAt returns when a request that begins to wait now is judged again.
-func (g *Gateway) judgeAt(now replica.Time) replica.Time {
-	if g.authorizer == nil {
-		return never
-	}
-	return now.Add(judgeInterval)
-}
-
-// hasRightStill judges the caller of a request that has waited. Otherwise a write could be applied long after its
-// token was revoked.
-func (req *kvRequest) hasRightStill() bool {
-	if err := req.gateway.session(req.r).Renew(); err != nil {
-		req.lostRight, req.lostDetail = denied(err)
-	} else if req.transaction != nil {
-		req.lostRight, req.lostDetail = req.authorizeTransaction(req.transaction)
-	} else {
-		req.lostRight, req.lostDetail = req.authorize()
-	}
-	return req.lostRight == nil
-}
-
 // endWithRight calls stop when the caller loses the right to read the values, until end is called. It is for large
 // responses, which a client may read slowly.
 func (req *kvRequest) endWithRight(stop func()) (end func()) {

@@ -262,66 +262,62 @@ func TestLocalWaitEndsWithRight(t *testing.T) {
 // A GET that waits for a change ends when its caller loses the right, also while its first read gets no answer.
 func TestWaitEndsWithRight(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		n := protect(t, access.Read)
-		sent := make(chan struct{}, 100)
-		n.send = func(partition.NodeID, replica.Operation, func(replica.Answer, routing.Delivery)) { sent <- struct{}{} }
-		got := make(chan response)
-		go func() { got <- n.as("read", "GET", "/v1/kv/a/x?wait=50s", "") }()
-		<-sent
-		n.change(access.SetRole{Role: access.Role{Name: "read"}})
-		(<-got).want(t, 403, "permission-denied")
-	})
+	for _, hasPrimary := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			n := protect(t, access.Read)
+			n.send = func(partition.NodeID, replica.Operation, func(replica.Answer, routing.Delivery)) {}
+			if !hasPrimary {
+				n.setMap(newFakeMap(2, 2, ""))
+			}
+			got := make(chan response)
+			go func() { got <- n.as("read", "GET", "/v1/kv/a/x?wait=50s", "") }()
+			advance(time.Second)
+			began := time.Now()
+			n.change(access.SetRole{Role: access.Role{Name: "read"}})
+			(<-got).want(t, 403, "permission-denied")
+			if took := time.Since(began); took > 2*time.Second {
+				t.Errorf("with a primary: %v: the request ended after %v, want at most 2s", hasPrimary, took)
+			}
+		})
+	}
 }
 
-// A request that waits for a primary ends when its caller loses the right. Otherwise it would be applied later.
-func TestWaitForPrimaryEndsWithRight(t *testing.T) {
+// A short request is judged once. So only its timeout limits how long it outlasts its caller's right.
+func TestShortRequestOutlastsRightUntilTimeout(t *testing.T) {
+	t.Parallel()
+	const put = `[{"op":"put","key":"a/x","value":""}]`
+	for request, body := range map[string]string{
+		"GET /v1/kv/a/x": "", "PUT /v1/kv/a/x": "value", "POST /v1/txn": `{"then":` + put + `}`, "POST /v1/batch": `{"operations":` + put + `}`,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			n := protect(t, access.Read|access.Write)
+			n.setMap(newFakeMap(2, 2, ""))
+			method, path, _ := strings.Cut(request, " ")
+			got, began := make(chan response), time.Now()
+			go func() { got <- n.as("read-write", method, path+"?timeout=60s", body, "Content-Type", jsonHeader) }()
+			advance(time.Second)
+			n.change(access.SetRole{Role: access.Role{Name: "read-write"}})
+			if r := <-got; !bytes.Contains(r.body, []byte(`"code":"unavailable"`)) || time.Since(began) > 61*time.Second {
+				t.Errorf("%s: got %d %s after %v, want unavailable after 60s", request, r.StatusCode, r.body, time.Since(began))
+			}
+		})
+	}
+}
+
+// The list and the deletions have a timeout each. So the caller is judged again between them.
+func TestDeletionByPrefixIsJudgedAfterList(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		n := protect(t, access.Read|access.Write)
-		n.setMap(newFakeMap(2, 2, ""))
-		got := map[string]chan response{}
-		for request, body := range map[string]string{"GET /v1/kv/a/x": "", "PUT /v1/kv/a/x": "value", "DELETE /v1/kv/a/x": "", "POST /v1/txn": `{"then":[{"op":"put","key":"a/x","value":""}]}`} {
-			answer := make(chan response)
-			got[request] = answer
-			method, path, _ := strings.Cut(request, " ")
-			go func() { answer <- n.as("read-write", method, path+"?timeout=10s", body, "Content-Type", jsonHeader) }()
-		}
-		begun := time.Now()
-		eventually(t, "the requests to wait", func() bool { return time.Since(begun) > judgeInterval/2 })
-		n.change(access.SetRole{Role: access.Role{Name: "read-write"}})
-		for request, answer := range got {
-			if r := <-answer; r.StatusCode != 403 {
-				t.Errorf("%s: got %d %s, want 403", request, r.StatusCode, r.body)
-			}
-		}
+		n := protect(t, access.Write|access.List)
+		n.values["a/x"] = fakeValue{value: []byte("v"), sequence: 1}
+		n.beforeList = func(int) { advance(2 * time.Second) }
+		got := make(chan response)
+		go func() { got <- n.as("write-list", "DELETE", "/v1/kv?prefix=a/", "") }()
+		advance(time.Second)
+		n.change(access.SetRole{Role: access.Role{Name: "write-list"}})
+		(<-got).want(t, 403, "permission-denied")
 		if attempts := n.attempts(); attempts != 0 {
 			t.Errorf("got %d attempts, want none", attempts)
-		}
-	})
-}
-
-// Operations of a batch, and deletions of many keys, end with the right too if a primary does not answer.
-func TestManyOperationsEndWithRight(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		n := protect(t, access.AllVerbs)
-		n.values["a/x"] = fakeValue{value: []byte("v"), sequence: 1}
-		sent := make(chan struct{}, 100)
-		n.send = func(partition.NodeID, replica.Operation, func(replica.Answer, routing.Delivery)) { sent <- struct{}{} }
-		got := make(chan response)
-		for request, body := range map[string]string{"DELETE /v1/kv?prefix=a/&timeout=10s": "", "POST /v1/batch?timeout=10s": `{"operations":[{"op":"put","key":"a/x","value":""}]}`} {
-			method, path, _ := strings.Cut(request, " ")
-			go func() { got <- n.as("read-write-list-watch", method, path, body, "Content-Type", jsonHeader) }()
-		}
-		<-sent
-		<-sent
-		begun := time.Now()
-		n.change(access.SetRole{Role: access.Role{Name: "read-write-list-watch"}})
-		for range 2 {
-			if r := <-got; time.Since(begun) > 8*time.Second {
-				t.Errorf("got %d %s after %v, want an earlier end", r.StatusCode, r.body, time.Since(begun))
-			}
 		}
 	})
 }

@@ -129,8 +129,8 @@ func wantEnd(t *testing.T, what string, after time.Time, code string, all []long
 	}
 }
 
-// Clients have the rights of their role, by token or certificate. Requests end within 2 s after their caller has
-// lost the right. Without coordinators, and after restarts, nodes judge as before.
+// Clients have the rights of their role, by token or certificate. Long requests end within 2 s after their caller
+// has lost the right. Without coordinators, and after restarts, nodes judge as before.
 func TestRightsOfClients(t *testing.T) {
 	t.Parallel()
 	c := &accessCluster{start(t, processes.Options{Nodes: 4, Replicas: 3, Partitions: 16, Secure: true}), t}
