@@ -401,9 +401,15 @@ linters:
           deny:
             - pkg: github.com/holdfast-io/holdfast/dataplane/storage/faultfiles
               desc: only tests and scripts/wholenode have disks that fail
-        coordinator-pb:
+        packtest-users:
           list-mode: lax
-          files: ["**/coordinator/internal/pb/*.go", "!$test"]
+          files: ["!$test"]
+          deny:
+            - pkg: github.com/holdfast-io/holdfast/coordinator/internal/pack/packtest
+              desc: only tests compare the types with their recorded format
+        coordinator-pack:
+          list-mode: lax
+          files: ["**/coordinator/internal/pack/*.go", "!$test"]
           deny: *project
           allow:
             - github.com/holdfast-io/holdfast/partition$
@@ -415,7 +421,7 @@ linters:
           allow:
             - github.com/holdfast-io/holdfast/partition$
             - github.com/holdfast-io/holdfast/transport/access$
-            - github.com/holdfast-io/holdfast/coordinator/internal/pb$
+            - github.com/holdfast-io/holdfast/coordinator/internal/pack$
         coordinator-liveness:
           list-mode: lax
           files: ["**/coordinator/liveness/*.go", "!$test"]
@@ -445,7 +451,7 @@ linters:
           allow:
             - github.com/holdfast-io/holdfast/partition$
             - github.com/holdfast-io/holdfast/transport/access$
-            - github.com/holdfast-io/holdfast/coordinator/internal/pb$
+            - github.com/holdfast-io/holdfast/coordinator/internal/pack$
             - github.com/holdfast-io/holdfast/coordinator/liveness$
             - github.com/holdfast-io/holdfast/coordinator/ownership$
         coordinator-cluster:

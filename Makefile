@@ -11,13 +11,10 @@ LDFLAGS   := -X main.version=$(VERSION)
 LINTER_VERSION := $(shell sed -n 's|.*github.com/golangci/golangci-lint/v2 \(v[^ ]*\).*|\1|p' .ci/go.mod)
 LINTER         := bin/tools/golangci-lint-$(LINTER_VERSION)-$(shell go env GOVERSION)
 
-PROTOBUF_VERSION := $(shell sed -n 's|.*google.golang.org/protobuf \(v[^ ]*\).*|\1|p' .ci/go.mod)
-PROTOC_GEN_GO    := bin/tools/protoc-gen-go-$(PROTOBUF_VERSION)
-
 VULN_VERSION := $(shell sed -n 's|.*golang.org/x/vuln \(v[^ ]*\).*|\1|p' .ci/go.mod)
 GOVULNCHECK  := bin/tools/govulncheck-$(VULN_VERSION)-$(shell go env GOVERSION)
 
-.PHONY: build run test ci nightly soak fuzz-test process-test bench etcd batches listing watches memory elastic routing largevalues idle failover chaos examples wholenode powerloss simulate rules mutants generate check-generated lint vulncheck fmt clean
+.PHONY: build run test ci nightly soak fuzz-test process-test bench etcd batches listing watches memory elastic routing largevalues idle failover chaos examples wholenode powerloss simulate rules mutants lint vulncheck fmt clean
 
 build: ## bin/holdfast
 	@mkdir -p bin
@@ -114,16 +111,6 @@ vulncheck: $(GOVULNCHECK) ## known vulnerabilities of the dependencies and of Go
 $(GOVULNCHECK):
 	@mkdir -p bin/tools
 	cd .ci && go build -o ../$(GOVULNCHECK) golang.org/x/vuln/cmd/govulncheck
-
-generate: $(PROTOC_GEN_GO) ## Go code of the protobuf schema; needs protoc (Debian: protobuf-compiler)
-	@scripts/generate.sh $(PROTOC_GEN_GO)
-
-check-generated: $(PROTOC_GEN_GO)
-	@scripts/generate.sh $(PROTOC_GEN_GO) check
-
-$(PROTOC_GEN_GO):
-	@mkdir -p bin/tools
-	cd .ci && go build -o ../$(PROTOC_GEN_GO) google.golang.org/protobuf/cmd/protoc-gen-go
 
 fmt: ## gofmt, in place
 	gofmt -w $$(git ls-files --cached --others --exclude-standard '*.go')

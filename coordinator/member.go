@@ -23,7 +23,7 @@ import (
 
 const (
 	memberFile    = "member.json"
-	memberFormat  = 2
+	memberFormat  = 3
 	raftFile      = "raft.db"
 	snapshotsPath = "snapshots"
 )

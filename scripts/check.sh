@@ -102,7 +102,7 @@ install_packages() {
   [[ -e /dev/fuse ]] || mknod /dev/fuse c 10 229 || return
   [[ -n "$(command -v apt-get)" ]] || return 0
   local need missing=()
-  for need in "$cc:gcc libc6-dev" ip:iproute2 protoc:protobuf-compiler chromium:chromium node:nodejs javac:default-jdk-headless "$@"; do
+  for need in "$cc:gcc libc6-dev" ip:iproute2 chromium:chromium node:nodejs javac:default-jdk-headless "$@"; do
     # shellcheck disable=SC2206 # a program may need several packages
     [[ -n "$(command -v "${need%%:*}")" ]] || missing+=(${need#*:})
   done
@@ -139,9 +139,6 @@ source_checks() {
   local run=$1 GOGC=400
   export GOGC
   shift
-  if has "generated code" protoc; then
-    $run "generated code" make check-generated || return
-  fi
   $run "lint" make lint &&
     $run "other systems" other_systems &&
     $run "planted defects" scripts/test.sh planted ${2:+"$2"} &&

@@ -3,14 +3,13 @@ package protocol
 import (
 	"fmt"
 
-	"github.com/holdfast-io/holdfast/coordinator/internal/pb"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
 // AdminAction is what an admin command does.
 type AdminAction uint8
 
-// The actions, as in the schema.
+// The actions. Their numbers are part of the protocol.
 const (
 	DrainNode AdminAction = iota + 1
 	UndrainNode
@@ -55,21 +54,4 @@ type AdminCommand struct {
 	// IncarnationNumber, of RemoveNode with DiskLost, is the incarnation that the operator
 	// decided about; 0 for the current one.
 	IncarnationNumber uint64
-}
-
-func (m AdminCommand) message() *pb.Message {
-	return &pb.Message{Kind: &pb.Message_AdminCommand{AdminCommand: &pb.AdminRequest{
-		Action: pb.AdminAction(m.Action), Node: string(m.Node), DiskLost: m.DiskLost, Confirmed: m.Confirmed, Weight: m.Weight,
-		Rebalance: pb.FromRebalanceChange(m.Rebalance), Store: uint64(m.Store), Moves: pb.FromIDs(m.Moves),
-		Operation: m.Operation, IncarnationNumber: m.IncarnationNumber,
-	}}}
-}
-
-func decodeAdminCommand(d *pb.Decoder, m *pb.AdminRequest) AdminCommand {
-	return AdminCommand{
-		Action: decodeEnum(d, "admin action", m.GetAction(), DrainNode, NewLineage), Node: d.NodeID(m.GetNode()),
-		DiskLost: m.GetDiskLost(), Confirmed: m.GetConfirmed(), Weight: m.GetWeight(),
-		Rebalance: d.RebalanceChange(m.GetRebalance()), Store: partition.StoreID(m.GetStore()), Moves: d.IDs(m.GetMoves()),
-		Operation: m.GetOperation(), IncarnationNumber: m.GetIncarnationNumber(),
-	}
 }

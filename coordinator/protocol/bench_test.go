@@ -9,7 +9,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// benchmarkMap returns a map of ten nodes and 4,096 partitions with three replicas each.
+// benchmarkMap returns a map of ten nodes and the most partitions, with three replicas each.
 func benchmarkMap() *partition.Map {
 	m := &partition.Map{Version: 1, ClusterID: "c", Application: "holdfast", Settings: settings, Rebalance: partition.DefaultRebalance}
 	for i := range 10 {
@@ -17,7 +17,7 @@ func benchmarkMap() *partition.Map {
 		n.ID, n.Store = partition.NodeID(fmt.Sprint("node-", i)), partition.StoreID(1<<60+i)
 		m.Nodes = append(m.Nodes, n)
 	}
-	for i := range 4096 {
+	for i := range partition.MaxPartitions {
 		c := partition.Configuration{ID: partition.ID(i), Epoch: 9, Lineage: uint32(i) + 1<<30}
 		for r := range 3 {
 			n := &m.Nodes[(i+3*r)%10]
@@ -30,7 +30,7 @@ func benchmarkMap() *partition.Map {
 }
 
 // BenchmarkCodec measures a whole map, a change of one partition and a heartbeat. CPU time
-// on a busy machine: 4 ms and 6 ms for the map, 1 to 3 µs for the others.
+// on a busy machine: 55 ms and 80 ms for the map, 10 to 15 µs for the others.
 func BenchmarkCodec(b *testing.B) {
 	m := benchmarkMap()
 	next := *m
@@ -49,10 +49,10 @@ func BenchmarkCodec(b *testing.B) {
 		encoded := Encode(m)
 		b.Run("encode/"+name, func(b *testing.B) {
 			b.ReportAllocs()
-			b.ReportMetric(float64(len(encoded)), "bytes")
 			for b.Loop() {
 				Encode(m)
 			}
+			b.ReportMetric(float64(len(encoded)), "bytes")
 		})
 		b.Run("decode/"+name, func(b *testing.B) {
 			b.ReportAllocs()

@@ -4,97 +4,137 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/holdfast-io/holdfast/coordinator/internal/pb"
+	"github.com/holdfast-io/holdfast/coordinator/internal/pack"
 )
 
 // ErrMalformed means that bytes are no message of this protocol, or that the sender may not
 // send the message.
 var ErrMalformed = errors.New("malformed message")
 
-// Message is one of the message types of this package, by value.
-type Message interface{ message() *pb.Message }
+// Message is one of the message types of this package, by value. The order of its fields is the
+// format: add new ones at the end.
+type Message interface{ isMessage() }
+
+var messages = pack.Kinds[Message]{
+	1:  Heartbeat{},
+	2:  Follow{},
+	3:  Snapshot{},
+	4:  Delta{},
+	5:  Chunk{},
+	6:  Keepalive{},
+	7:  Register{},
+	8:  SetMetadata{},
+	9:  ProposeChanges{},
+	10: CopyHints{},
+	11: AdminCommand{},
+	12: RecoverPartition{},
+	13: RecoverMap{},
+	14: ReportRestore{},
+	15: TimedRequest{},
+	16: ForwardedRequest{},
+	17: DiscoveryRequest{},
+	18: DiscoveryResponse{},
+	19: Reply{},
+	20: RenewOwnership{},
+	21: ConfirmTerm{},
+	22: AccessVersion{},
+	23: AccessTable{},
+	24: ChangeAccess{},
+}
+
+func (Heartbeat) isMessage()         {}
+func (Follow) isMessage()            {}
+func (Snapshot) isMessage()          {}
+func (Delta) isMessage()             {}
+func (Chunk) isMessage()             {}
+func (Keepalive) isMessage()         {}
+func (Register) isMessage()          {}
+func (SetMetadata) isMessage()       {}
+func (ProposeChanges) isMessage()    {}
+func (CopyHints) isMessage()         {}
+func (AdminCommand) isMessage()      {}
+func (RecoverPartition) isMessage()  {}
+func (RecoverMap) isMessage()        {}
+func (ReportRestore) isMessage()     {}
+func (TimedRequest) isMessage()      {}
+func (ForwardedRequest) isMessage()  {}
+func (DiscoveryRequest) isMessage()  {}
+func (DiscoveryResponse) isMessage() {}
+func (Reply) isMessage()             {}
+func (RenewOwnership) isMessage()    {}
+func (ConfirmTerm) isMessage()       {}
+func (AccessVersion) isMessage()     {}
+func (AccessTable) isMessage()       {}
+func (ChangeAccess) isMessage()      {}
 
 // Encode returns the encoded message. Two equal messages have equal encodings within
 // one release of holdfast.
-func Encode(m Message) []byte { return pb.Marshal(m.message()) }
+func Encode(m Message) []byte {
+	b := messages.Append(pack.Begin(Version), m)
+	if m, ok := m.(ChangeAccess); ok {
+		b = pack.AccessChanges.Append(b, m.Change)
+	}
+	return b
+}
 
 // Decode returns the message that b encodes, and keeps nothing of b. Its error wraps
 // ErrMalformed.
 func Decode(b []byte) (Message, error) {
-	var encoded pb.Message
-	if err := pb.Unmarshal(b, &encoded); err != nil {
+	d := pack.NewDecoder(b, Version)
+	m := messages.Read(d)
+	if change, ok := m.(ChangeAccess); ok {
+		change.Change = pack.AccessChanges.Read(d)
+		m = change
+	}
+	if err := d.Finish(); err != nil {
 		return nil, fmt.Errorf("%w of %d bytes: %w", ErrMalformed, len(b), err)
 	}
-	var d pb.Decoder
-	m := decodeMessage(&d, &encoded)
-	if err := d.Err(); err != nil {
+	if err := validate(m); err != nil {
 		return nil, fmt.Errorf("%w: %T: %w", ErrMalformed, m, err)
 	}
 	return m, nil
 }
 
-func decodeMessage(d *pb.Decoder, m *pb.Message) Message {
-	switch k := m.GetKind().(type) {
-	case *pb.Message_Heartbeat:
-		return Heartbeat{Report: decodeReport(d, k.Heartbeat)}
-	case *pb.Message_Follow:
-		return decodeFollow(d, k.Follow)
-	case *pb.Message_Snapshot:
-		return Snapshot{Map: d.Map(k.Snapshot)}
-	case *pb.Message_Delta:
-		return Delta{Delta: d.Delta(k.Delta)}
-	case *pb.Message_Chunk:
-		return decodeChunk(d, k.Chunk)
-	case *pb.Message_Keepalive:
-		return decodeKeepalive(d, k.Keepalive)
-	case *pb.Message_Register:
-		return decodeRegister(d, k.Register)
-	case *pb.Message_SetMetadata:
-		return decodeSetMetadata(d, k.SetMetadata)
-	case *pb.Message_ProposeChanges:
-		return ProposeChanges{Changes: pb.Values(k.ProposeChanges.GetChanges(), d.Change)}
-	case *pb.Message_CopyHints:
-		return decodeCopyHints(d, k.CopyHints)
-	case *pb.Message_AdminCommand:
-		return decodeAdminCommand(d, k.AdminCommand)
-	case *pb.Message_RecoverPartition:
-		return decodeRecoverPartition(d, k.RecoverPartition)
-	case *pb.Message_RecoverMap:
-		return decodeRecoverMap(d, k.RecoverMap)
-	case *pb.Message_ReportRestore:
-		return ReportRestore{Term: k.ReportRestore.GetTerm(), Index: k.ReportRestore.GetIndex()}
-	case *pb.Message_TimedRequest:
-		return decodeTimedRequest(k.TimedRequest)
-	case *pb.Message_ForwardedRequest:
-		r := decodeTimedRequest(k.ForwardedRequest)
-		return ForwardedRequest{Timeout: r.Timeout, Request: r.Request, AccessVersion: k.ForwardedRequest.GetAccessVersion()}
-	case *pb.Message_DiscoveryRequest:
-		return decodeDiscoveryRequest(k.DiscoveryRequest)
-	case *pb.Message_DiscoveryResponse:
-		return decodeDiscoveryResponse(k.DiscoveryResponse)
-	case *pb.Message_RenewOwnership:
-		return decodeRenewOwnership(d, k.RenewOwnership)
-	case *pb.Message_ConfirmTerm:
-		return ConfirmTerm{}
-	case *pb.Message_AccessVersion:
-		return AccessVersion{Version: k.AccessVersion.GetVersion()}
-	case *pb.Message_AccessTable:
-		return decodeAccessTable(d, k.AccessTable)
-	case *pb.Message_ChangeAccess:
-		return decodeChangeAccess(d, k.ChangeAccess)
-	case *pb.Message_Reply:
-		return decodeReply(d, k.Reply)
+// validate checks the values of this package. Package pack checks those of the map and the access table.
+func validate(m Message) error {
+	switch m := m.(type) {
+	case nil:
+		return errors.New("no kind of message")
+	case Snapshot:
+		if m.Map == nil {
+			return errors.New("no map")
+		}
+	case Chunk:
+		return m.validate()
+	case CopyHints:
+		for _, h := range m.List {
+			if err := checkEnum("kind of hint", h.Kind, CopyFinished); err != nil {
+				return err
+			}
+		}
+	case AdminCommand:
+		return checkEnum("admin action", m.Action, NewLineage)
+	case Reply:
+		return checkEnum("reply code", m.Code, UnknownRole)
+	case AccessTable:
+		if m.Table == nil {
+			return errors.New("no access table")
+		}
+	case ChangeAccess:
+		if m.Change == nil {
+			return errors.New("no change of the access table")
+		}
+		if m.TTL < 0 {
+			return fmt.Errorf("a ttl of %v", m.TTL)
+		}
 	}
-	d.Fail("unknown kind of message")
 	return nil
 }
 
-// decodeEnum converts an enumerated value. The numbers of the schema and of the Go
-// constants are the same. It refuses all but those from first to last.
-func decodeEnum[T ~uint8, M ~int32](d *pb.Decoder, name string, m M, first, last T) T {
-	if m < M(first) || m > M(last) {
-		d.Fail("unknown %s %d", name, m)
-		return first
+// checkEnum refuses all values but those from 1 to last.
+func checkEnum[T ~uint8](name string, value, last T) error {
+	if value == 0 || value > last {
+		return fmt.Errorf("unknown %s %d", name, value)
 	}
-	return T(m)
+	return nil
 }

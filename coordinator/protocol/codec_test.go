@@ -2,15 +2,14 @@ package protocol
 
 import (
 	"errors"
+	"fmt"
 	"reflect"
 	"slices"
 	"testing"
 	"time"
 
-	"google.golang.org/protobuf/encoding/protowire"
-	"google.golang.org/protobuf/reflect/protoreflect"
-
-	"github.com/holdfast-io/holdfast/coordinator/internal/pb"
+	"github.com/holdfast-io/holdfast/coordinator/internal/pack"
+	"github.com/holdfast-io/holdfast/coordinator/internal/pack/packtest"
 	"github.com/holdfast-io/holdfast/coordinator/liveness"
 	"github.com/holdfast-io/holdfast/coordinator/ownership"
 	"github.com/holdfast-io/holdfast/partition"
@@ -124,15 +123,38 @@ func TestMessageRoundTrip(t *testing.T) {
 // The tests of this file do not cover a kind of message without a sample.
 func TestSamplesHaveEveryKindOfMessage(t *testing.T) {
 	t.Parallel()
-	kinds := (&pb.Message{}).ProtoReflect().Descriptor().Oneofs().ByName("kind")
-	sampled := map[protoreflect.FieldNumber]bool{}
-	for _, m := range sampleMessages() {
-		sampled[m.message().ProtoReflect().WhichOneof(kinds).Number()] = true
-	}
-	for i := range kinds.Fields().Len() {
-		if kind := kinds.Fields().Get(i); !sampled[kind.Number()] {
-			t.Errorf("no sample of %s", kind.Name())
+	for _, kind := range messages[1:] {
+		if !slices.ContainsFunc(sampleMessages(), func(v Message) bool { return reflect.TypeOf(v) == reflect.TypeOf(kind) }) {
+			t.Errorf("no sample of %T", kind)
 		}
+	}
+}
+
+// The order and the types of the fields are the protocol.
+func TestFormatIsUnchanged(t *testing.T) {
+	t.Parallel()
+	f := packtest.Format{}
+	f.Add(reflect.TypeFor[Handshake]())
+	packtest.AddKinds(f, messages)
+	packtest.AddKinds(f, pack.AccessChanges)
+	f.Compare(t, fmt.Sprintf("testdata/messages-v%d.txt", Version))
+}
+
+func TestEveryFieldSurvives(t *testing.T) {
+	t.Parallel()
+	for _, kind := range messages[1:] {
+		want := packtest.Filled(kind)
+		if m, ok := want.(ChangeAccess); ok {
+			m.Change = packtest.Filled(access.SetRole{})
+			want = m
+		}
+		if got, err := Decode(Encode(want)); err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("%T:\n got %+v, %v\nwant %+v", want, got, err, want)
+		}
+	}
+	want := packtest.Filled(Handshake{})
+	if got, err := DecodeHandshake(want.Encode()); err != nil || got != want {
+		t.Errorf("got %+v, %v, want %+v", got, err, want)
 	}
 }
 
@@ -156,6 +178,7 @@ func TestMessageWithInvalidValueIsRefused(t *testing.T) {
 		Register{Node: partition.Node{Membership: partition.Replaced + 1}},
 		Register{Settings: partition.Settings{Partitions: -1}}, Register{Settings: partition.Settings{ExpectNodes: 1 << 31}},
 		Snapshot{Map: &partition.Map{Rebalance: partition.RebalanceSettings{Throttle: -1}}},
+		nil, Snapshot{}, AccessTable{}, ChangeAccess{}, ChangeAccess{Change: access.DeleteUser{}, TTL: -1},
 	} {
 		if got, err := Decode(Encode(m)); !errors.Is(err, ErrMalformed) {
 			t.Errorf("%+v: got %+v, %v, want %v", m, got, err, ErrMalformed)
@@ -166,13 +189,22 @@ func TestMessageWithInvalidValueIsRefused(t *testing.T) {
 // A later release may add fields and kinds of messages.
 func TestUnknownFieldsAreIgnored(t *testing.T) {
 	t.Parallel()
-	unknown := protowire.AppendString(protowire.AppendTag(nil, 999, protowire.BytesType), "from a later release")
-	want := Follow{ClusterID: "c"}
-	if got, err := Decode(append(Encode(want), unknown...)); err != nil || got != want {
-		t.Errorf("an unknown field: got %+v, %v, want %+v", got, err, want)
+	type laterAccessVersion struct {
+		Version uint64
+		Added   []string
 	}
-	if got, err := Decode(unknown); !errors.Is(err, ErrMalformed) {
-		t.Errorf("an unknown message: got %+v, %v, want %v", got, err, ErrMalformed)
+	beginning := Encode(AccessVersion{})[:2] // the version and the kind
+	later := pack.Append(beginning, laterAccessVersion{Version: 7, Added: []string{"from a later release"}})
+	if got, err := Decode(later); err != nil || got != (AccessVersion{Version: 7}) {
+		t.Errorf("an unknown field: got %+v, %v, want version 7", got, err)
+	}
+	for name, b := range map[string][]byte{
+		"an unknown message": pack.Append([]byte{Version, byte(len(messages))}, ConfirmTerm{}),
+		"a later version":    messages.Append(pack.Begin(Version+1), ConfirmTerm{}),
+	} {
+		if got, err := Decode(b); !errors.Is(err, ErrMalformed) {
+			t.Errorf("%s: got %+v, %v, want %v", name, got, err, ErrMalformed)
+		}
 	}
 }
 

@@ -1,7 +1,6 @@
 package protocol
 
 import (
-	"github.com/holdfast-io/holdfast/coordinator/internal/pb"
 	"github.com/holdfast-io/holdfast/coordinator/liveness"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -41,33 +40,4 @@ type CopyHint struct {
 	Partition partition.ID
 	Epoch     partition.Epoch // in the sender's map
 	Sequence  uint64          // names the copy; 0 for none
-}
-
-func (m CopyHints) message() *pb.Message {
-	return &pb.Message{Kind: &pb.Message_CopyHints{CopyHints: &pb.CopyHints{
-		From: nodeIncarnationMessage(&m.From), To: nodeIncarnationMessage(&m.To),
-		Hints: pb.Messages(m.List, func(h *CopyHint) *pb.CopyHint {
-			return &pb.CopyHint{Kind: pb.CopyHintKind(h.Kind), Partition: uint32(h.Partition), Epoch: uint64(h.Epoch), Sequence: h.Sequence}
-		}),
-	}}}
-}
-
-func decodeCopyHints(d *pb.Decoder, m *pb.CopyHints) CopyHints {
-	return CopyHints{
-		From: decodeNodeIncarnation(d, m.GetFrom()), To: decodeNodeIncarnation(d, m.GetTo()),
-		List: pb.Values(m.GetHints(), func(h *pb.CopyHint) CopyHint {
-			return CopyHint{
-				Kind:      decodeEnum(d, "kind of hint", h.GetKind(), CopyRequested, CopyFinished),
-				Partition: partition.ID(h.GetPartition()), Epoch: partition.Epoch(h.GetEpoch()), Sequence: h.GetSequence(),
-			}
-		}),
-	}
-}
-
-func nodeIncarnationMessage(n *NodeIncarnation) *pb.NodeIncarnation {
-	return &pb.NodeIncarnation{Node: string(n.Node), Store: uint64(n.Store), Incarnation: pb.FromIncarnation(&n.Incarnation)}
-}
-
-func decodeNodeIncarnation(d *pb.Decoder, m *pb.NodeIncarnation) NodeIncarnation {
-	return NodeIncarnation{Node: d.NodeID(m.GetNode()), Store: partition.StoreID(m.GetStore()), Incarnation: d.Incarnation(m.GetIncarnation())}
 }

@@ -1,7 +1,6 @@
 package protocol
 
 import (
-	"github.com/holdfast-io/holdfast/coordinator/internal/pb"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -42,44 +41,4 @@ type DiscoveryResponse struct {
 	// starts Raft with an empty log, and the leader sends the rest.
 	VoterAssigned bool
 	ForeignNodes  []ForeignNode
-}
-
-func (m DiscoveryRequest) message() *pb.Message {
-	return &pb.Message{Kind: &pb.Message_DiscoveryRequest{DiscoveryRequest: &pb.DiscoveryRequest{
-		Self: identityMessage(&m.Self), ForeignNodes: pb.Messages(m.ForeignNodes, foreignNodeMessage),
-	}}}
-}
-
-func decodeDiscoveryRequest(m *pb.DiscoveryRequest) DiscoveryRequest {
-	return DiscoveryRequest{Self: decodeIdentity(m.GetSelf()), ForeignNodes: pb.Values(m.GetForeignNodes(), decodeForeignNode)}
-}
-
-func (m DiscoveryResponse) message() *pb.Message {
-	return &pb.Message{Kind: &pb.Message_DiscoveryResponse{DiscoveryResponse: &pb.DiscoveryResponse{
-		Self: identityMessage(&m.Self), Group: pb.Messages(m.Group, identityMessage), ClusterId: m.ClusterID, ExistingClusterId: m.ExistingClusterID,
-		RaftToken: m.RaftToken, VoterVacant: m.VoterVacant, VoterAssigned: m.VoterAssigned, ForeignNodes: pb.Messages(m.ForeignNodes, foreignNodeMessage),
-	}}}
-}
-
-func decodeDiscoveryResponse(m *pb.DiscoveryResponse) DiscoveryResponse {
-	return DiscoveryResponse{
-		Self: decodeIdentity(m.GetSelf()), Group: pb.Values(m.GetGroup(), decodeIdentity), ClusterID: m.GetClusterId(), ExistingClusterID: m.GetExistingClusterId(),
-		RaftToken: m.GetRaftToken(), VoterVacant: m.GetVoterVacant(), VoterAssigned: m.GetVoterAssigned(), ForeignNodes: pb.Values(m.GetForeignNodes(), decodeForeignNode),
-	}
-}
-
-func identityMessage(c *CoordinatorIdentity) *pb.CoordinatorIdentity {
-	return &pb.CoordinatorIdentity{Id: c.ID, Store: uint64(c.Store)}
-}
-
-func decodeIdentity(m *pb.CoordinatorIdentity) CoordinatorIdentity {
-	return CoordinatorIdentity{ID: m.GetId(), Store: partition.StoreID(m.GetStore())}
-}
-
-func foreignNodeMessage(n *ForeignNode) *pb.ForeignNode {
-	return &pb.ForeignNode{Node: n.Node, ClusterId: n.ClusterID}
-}
-
-func decodeForeignNode(m *pb.ForeignNode) ForeignNode {
-	return ForeignNode{Node: m.GetNode(), ClusterID: m.GetClusterId()}
 }

@@ -1,15 +1,16 @@
 package protocol
 
 import (
+	"errors"
 	"fmt"
 
-	"github.com/holdfast-io/holdfast/coordinator/internal/pb"
+	"github.com/holdfast-io/holdfast/coordinator/internal/pack"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
 // Version is the version of the protocol. Both sides of a connection must have the same
 // one. It rises when the meaning of a message changes, not when a field is added.
-const Version = 2
+const Version = 3
 
 // Role is what a side of a connection is.
 type Role uint8
@@ -52,31 +53,22 @@ func (h Handshake) NodeIncarnation() NodeIncarnation {
 }
 
 // Encode returns the encoded handshake.
-func (h Handshake) Encode() []byte {
-	return pb.Marshal(&pb.Handshake{Version: Version, Peer: &pb.Peer{
-		Role: pb.Role(h.Role), Name: h.Name, ClusterId: h.ClusterID, Application: h.Application,
-		Store: uint64(h.Store), Incarnation: pb.FromIncarnation(&h.Incarnation), HttpAddr: h.HTTPAddr, PeerAddr: h.PeerAddr,
-	}})
-}
+func (h Handshake) Encode() []byte { return pack.Append(pack.Begin(Version), h) }
 
 // DecodeHandshake decodes the other side's handshake. It returns an error for the
 // operator if the other side has another version of the protocol.
 func DecodeHandshake(b []byte) (Handshake, error) {
-	var m pb.Handshake
-	if err := pb.Unmarshal(b, &m); err != nil {
-		return Handshake{}, fmt.Errorf("handshake: %w: %w", ErrMalformed, err)
+	var h Handshake
+	d := pack.NewDecoder(b, Version)
+	d.Read(&h)
+	err := d.Finish()
+	if other, ok := errors.AsType[*pack.VersionError](err); ok {
+		return Handshake{}, fmt.Errorf("the other side has version %d of the coordinator protocol, this one has version %d: run the same version of holdfast everywhere", other.Got, Version)
 	}
-	if m.GetVersion() != Version {
-		return Handshake{}, fmt.Errorf("the other side has version %d of the coordinator protocol, this one has version %d: run the same version of holdfast everywhere", m.GetVersion(), Version)
+	if err == nil {
+		err = checkEnum("role", h.Role, RoleCoordinator)
 	}
-	var d pb.Decoder
-	peer := m.GetPeer()
-	h := Handshake{
-		Role: decodeEnum(&d, "role", peer.GetRole(), RoleNode, RoleCoordinator),
-		Name: peer.GetName(), ClusterID: peer.GetClusterId(), Application: peer.GetApplication(),
-		Store: partition.StoreID(peer.GetStore()), Incarnation: d.Incarnation(peer.GetIncarnation()), HTTPAddr: peer.GetHttpAddr(), PeerAddr: peer.GetPeerAddr(),
-	}
-	if err := d.Err(); err != nil {
+	if err != nil {
 		return Handshake{}, fmt.Errorf("handshake: %w: %w", ErrMalformed, err)
 	}
 	return h, nil

@@ -5,8 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"google.golang.org/protobuf/encoding/protowire"
-
+	"github.com/holdfast-io/holdfast/coordinator/internal/pack"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -38,7 +37,7 @@ func TestInvalidHandshakeIsRefused(t *testing.T) {
 
 func TestHandshakeOfOtherVersionIsRefused(t *testing.T) {
 	t.Parallel()
-	later := protowire.AppendVarint(protowire.AppendTag(sampleHandshake.Encode(), 1, protowire.VarintType), Version+1)
+	later := pack.Append(pack.Begin(Version+1), sampleHandshake)
 	want := fmt.Sprintf("the other side has version %d of the coordinator protocol, this one has version %d: run the same version of holdfast everywhere", Version+1, Version)
 	if _, err := DecodeHandshake(later); err == nil || !strings.Contains(err.Error(), want) {
 		t.Errorf("got %v, want %q", err, want)

@@ -1,7 +1,6 @@
 package protocol
 
 import (
-	"github.com/holdfast-io/holdfast/coordinator/internal/pb"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -38,38 +37,10 @@ type Register struct {
 	StartsEmpty          bool // the program has no store: every incarnation starts without data
 }
 
-func (m Register) message() *pb.Message {
-	return &pb.Message{Kind: &pb.Message_Register{Register: &pb.RegisterRequest{
-		Node: pb.FromNode(&m.Node), ClusterId: m.ClusterID, Application: m.Application, Replicas: pb.Messages(m.Replicas, pb.FromStoredReplica),
-		AcceptedIncarnation: pb.FromIncarnation(&m.AcceptedIncarnation), LaterIncarnations: pb.Messages(m.LaterIncarnations, pb.FromIncarnation),
-		AcceptedMapVersion: m.AcceptedMapVersion, SupersededMapVersion: m.SupersededMapVersion, Stateless: m.Stateless,
-		MapStamp: pb.FromStamp(m.MapStamp), Settings: pb.FromSettings(m.Settings), AnswersAddressChecks: m.AnswersAddressChecks, StartsEmpty: m.StartsEmpty,
-	}}}
-}
-
-func decodeRegister(d *pb.Decoder, m *pb.RegisterRequest) Register {
-	return Register{
-		Node: d.Node(m.GetNode()), ClusterID: m.GetClusterId(), Application: m.GetApplication(), Replicas: pb.Values(m.GetReplicas(), d.StoredReplica),
-		AcceptedIncarnation: d.Incarnation(m.GetAcceptedIncarnation()), LaterIncarnations: pb.Values(m.GetLaterIncarnations(), d.Incarnation),
-		AcceptedMapVersion: m.GetAcceptedMapVersion(), SupersededMapVersion: m.GetSupersededMapVersion(), Stateless: m.GetStateless(),
-		MapStamp: d.Stamp(m.GetMapStamp()), Settings: d.Settings(m.GetSettings()), AnswersAddressChecks: m.GetAnswersAddressChecks(), StartsEmpty: m.GetStartsEmpty(),
-	}
-}
-
 // SetMetadata asks the leader to change the metadata of the sending node.
 type SetMetadata struct {
 	Sender   NodeIncarnation
 	Metadata map[string]string
 	// Revision counts the changes in this incarnation. The leader ignores a lower one than it has.
 	Revision uint64
-}
-
-func (m SetMetadata) message() *pb.Message {
-	return &pb.Message{Kind: &pb.Message_SetMetadata{SetMetadata: &pb.SetMetadataRequest{
-		Sender: nodeIncarnationMessage(&m.Sender), Metadata: m.Metadata, Revision: m.Revision,
-	}}}
-}
-
-func decodeSetMetadata(d *pb.Decoder, m *pb.SetMetadataRequest) SetMetadata {
-	return SetMetadata{Sender: decodeNodeIncarnation(d, m.GetSender()), Metadata: m.GetMetadata(), Revision: m.GetRevision()}
 }

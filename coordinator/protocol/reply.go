@@ -1,7 +1,6 @@
 package protocol
 
 import (
-	"github.com/holdfast-io/holdfast/coordinator/internal/pb"
 	"github.com/holdfast-io/holdfast/coordinator/ownership"
 )
 
@@ -43,19 +42,4 @@ type Reply struct {
 	Body               []byte           // JSON for the operator
 	Ownership          ownership.Answer // to RenewOwnership, if the code is OK
 	Term               uint64           // to ConfirmTerm
-}
-
-func (m Reply) message() *pb.Message {
-	return &pb.Message{Kind: &pb.Message_Reply{Reply: &pb.Reply{
-		Code: pb.ReplyCode(m.Code), Text: m.Text, Version: m.Version, HighestIncarnation: m.HighestIncarnation, Body: m.Body,
-		Ownership: ownershipAnswerMessage(&m.Ownership), Term: m.Term,
-	}}}
-}
-
-func decodeReply(d *pb.Decoder, m *pb.Reply) Reply {
-	return Reply{
-		Code: decodeEnum(d, "reply code", m.GetCode(), OK, UnknownRole), Text: m.GetText(), Version: m.GetVersion(),
-		HighestIncarnation: m.GetHighestIncarnation(), Body: m.GetBody(),
-		Ownership: decodeOwnershipAnswer(d, m.GetOwnership()), Term: m.GetTerm(),
-	}
 }

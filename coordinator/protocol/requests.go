@@ -3,7 +3,6 @@ package protocol
 import (
 	"time"
 
-	"github.com/holdfast-io/holdfast/coordinator/internal/pb"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -56,52 +55,4 @@ type ForwardedRequest struct {
 	// AccessVersion is that of the access table by which the sender has judged the caller. The leader
 	// accepts no admin command if a caller has lost a right since that table.
 	AccessVersion uint64
-}
-
-func (m ProposeChanges) message() *pb.Message {
-	return &pb.Message{Kind: &pb.Message_ProposeChanges{ProposeChanges: &pb.ProposeChangesRequest{Changes: pb.Messages(m.Changes, pb.FromChange)}}}
-}
-
-func (m RecoverPartition) message() *pb.Message {
-	return &pb.Message{Kind: &pb.Message_RecoverPartition{RecoverPartition: &pb.RecoverPartitionRequest{
-		Partition: uint32(m.Partition), Node: string(m.Node), AllowDataLoss: m.AllowDataLoss, Confirmed: m.Confirmed,
-		Epoch: uint64(m.Epoch), Operation: m.Operation,
-	}}}
-}
-
-func decodeRecoverPartition(d *pb.Decoder, m *pb.RecoverPartitionRequest) RecoverPartition {
-	return RecoverPartition{
-		Partition: partition.ID(m.GetPartition()), Node: d.NodeID(m.GetNode()), AllowDataLoss: m.GetAllowDataLoss(), Confirmed: m.GetConfirmed(),
-		Epoch: partition.Epoch(m.GetEpoch()), Operation: m.GetOperation(),
-	}
-}
-
-func (m RecoverMap) message() *pb.Message {
-	return &pb.Message{Kind: &pb.Message_RecoverMap{RecoverMap: &pb.RecoverMapRequest{
-		ReportsRevision: m.ReportsRevision, LostNodes: pb.FromNodeIDs(m.LostNodes), Confirmed: m.Confirmed, Operation: m.Operation,
-	}}}
-}
-
-func decodeRecoverMap(d *pb.Decoder, m *pb.RecoverMapRequest) RecoverMap {
-	return RecoverMap{
-		ReportsRevision: m.GetReportsRevision(), LostNodes: d.NodeIDs(m.GetLostNodes()), Confirmed: m.GetConfirmed(), Operation: m.GetOperation(),
-	}
-}
-
-func (m ReportRestore) message() *pb.Message {
-	return &pb.Message{Kind: &pb.Message_ReportRestore{ReportRestore: &pb.ReportRestoreRequest{Term: m.Term, Index: m.Index}}}
-}
-
-func (m TimedRequest) message() *pb.Message {
-	return &pb.Message{Kind: &pb.Message_TimedRequest{TimedRequest: &pb.EnclosedRequest{Timeout: int64(m.Timeout), Request: m.Request}}}
-}
-
-func (m ForwardedRequest) message() *pb.Message {
-	return &pb.Message{Kind: &pb.Message_ForwardedRequest{ForwardedRequest: &pb.EnclosedRequest{
-		Timeout: int64(m.Timeout), Request: m.Request, AccessVersion: m.AccessVersion,
-	}}}
-}
-
-func decodeTimedRequest(m *pb.EnclosedRequest) TimedRequest {
-	return TimedRequest{Timeout: time.Duration(m.GetTimeout()), Request: m.GetRequest()}
 }

@@ -3,7 +3,6 @@ package state
 import (
 	"fmt"
 
-	"github.com/holdfast-io/holdfast/coordinator/internal/pb"
 	"github.com/holdfast-io/holdfast/transport/access"
 )
 
@@ -22,10 +21,10 @@ func (m *Machine) Access() *access.Table {
 func (m *Machine) CheckAdoptAccess(t *access.Table) error { return m.bookkeeping.checkAdoptAccess(t) }
 
 func (m *bookkeeping) accessTable() *access.Table {
-	if m.access == nil {
+	if m.Access == nil {
 		return firstAccess
 	}
-	return m.access
+	return m.Access
 }
 
 func (t *txn) changeAccess(c ChangeAccess) error {
@@ -35,8 +34,8 @@ func (t *txn) changeAccess(c ChangeAccess) error {
 	if err != nil {
 		return err
 	}
-	if b.sealKey == (access.SealKey{}) && b.frozen.Since == 0 { // otherwise nodes may have a table with another key
-		b.sealKey = c.SealKey
+	if b.SealKey == (access.SealKey{}) && b.Frozen.Since == 0 { // otherwise nodes may have a table with another key
+		b.SealKey = c.SealKey
 	}
 	b.setAccess(next)
 	return nil
@@ -44,8 +43,8 @@ func (t *txn) changeAccess(c ChangeAccess) error {
 
 // setAccess seals a table, if there is a key.
 func (m *bookkeeping) setAccess(t *access.Table) {
-	if m.access = t; m.sealKey != (access.SealKey{}) {
-		m.access = t.Sealed(m.sealKey)
+	if m.Access = t; m.SealKey != (access.SealKey{}) {
+		m.Access = t.Sealed(m.SealKey)
 	}
 }
 
@@ -55,7 +54,7 @@ func (m *bookkeeping) adoptAccess(t *access.Table) error {
 	if err := m.checkAdoptAccess(t); err != nil {
 		return err
 	}
-	if m.frozen.Since != 0 {
+	if m.Frozen.Since != 0 {
 		t = t.WithRevocations(m.accessTable().Revocations)
 	}
 	m.setAccess(t)
@@ -66,7 +65,7 @@ func (m *bookkeeping) checkAdoptAccess(t *access.Table) error {
 	if current := m.accessTable().Version; t.Version <= current {
 		return fmt.Errorf("adopt access table %d: %w: it has version %d", t.Version, ErrStale, current)
 	}
-	if m.sealKey == (access.SealKey{}) || !t.HasSeal(m.sealKey) {
+	if m.SealKey == (access.SealKey{}) || !t.HasSeal(m.SealKey) {
 		return fmt.Errorf("adopt access table %d: %w", t.Version, ErrBadSeal)
 	}
 	return nil
@@ -78,8 +77,8 @@ func (m *bookkeeping) checkAdoptAccess(t *access.Table) error {
 func (m *Machine) HasLostAccess() bool { return m.bookkeeping.hasLostAccess() }
 
 func (m *bookkeeping) hasLostAccess() bool {
-	isRestored := m.frozen.Since == m.lastRestore.Index || m.recreated && m.recoveredVersion == 0
-	return m.frozen.Since != 0 && isRestored && m.sealKey == (access.SealKey{})
+	isRestored := m.Frozen.Since == m.LastRestore.Index || m.Recreated && m.RecoveredVersion == 0
+	return m.Frozen.Since != 0 && isRestored && m.SealKey == (access.SealKey{})
 }
 
 // restoreAccess takes the access table of a RecoverMap over. Certificates that were revoked while the map is
@@ -97,41 +96,4 @@ func (m *bookkeeping) supersedeAccess() {
 	next := *m.accessTable()
 	next.Version += recoveryVersionGap
 	m.setAccess(&next)
-}
-
-func (c ChangeAccess) message() *pb.Command {
-	return &pb.Command{Kind: &pb.Command_ChangeAccess{ChangeAccess: &pb.ChangeAccess{
-		Change: pb.FromAccessChange(c.Change), Time: int64(c.Time), SealKey: sealKeyMessage(c.SealKey),
-	}}}
-}
-
-func decodeChangeAccess(d *pb.Decoder, m *pb.ChangeAccess) ChangeAccess {
-	return ChangeAccess{Change: d.AccessChange(m.GetChange()), Time: access.Time(m.GetTime()), SealKey: decodeSealKey(d, m.GetSealKey())}
-}
-
-func (c AdoptAccess) message() *pb.Command {
-	return &pb.Command{Kind: &pb.Command_AdoptAccess{AdoptAccess: &pb.AdoptAccess{Table: pb.FromAccessTable(c.Table)}}}
-}
-
-func decodeAdoptAccess(d *pb.Decoder, m *pb.AdoptAccess) AdoptAccess {
-	c := AdoptAccess{Table: d.AccessTable(m.GetTable())}
-	if c.Table == nil {
-		d.Fail("%w: no access table to adopt", ErrInvalid)
-	}
-	return c
-}
-
-// sealKeyMessage returns nil for the zero key.
-func sealKeyMessage(key access.SealKey) []byte {
-	if key == (access.SealKey{}) {
-		return nil
-	}
-	return key[:]
-}
-
-func decodeSealKey(d *pb.Decoder, key []byte) access.SealKey {
-	if len(key) == 0 {
-		return access.SealKey{}
-	}
-	return d.Bytes32(key)
 }

@@ -36,7 +36,7 @@ func (m *Machine) Apply(index uint64, c Command) Result { return m.applyEntry(in
 // applyEntry adds the entry to the map's history as it stands in the log, not encoded again:
 // another release may encode the same command differently.
 func (m *Machine) applyEntry(index uint64, entry []byte, c Command) Result {
-	m.bookkeeping.history.addCommand(index, entry)
+	m.bookkeeping.History.addCommand(index, entry)
 	if a, admin := c.(AdminCommand); admin {
 		return m.applyAdmin(index, a)
 	}
@@ -48,24 +48,24 @@ func (m *Machine) apply(index uint64, c Command) Result {
 	if _, creates := c.(CreateCluster); !creates && t.old.ClusterID == "" {
 		return Result{Err: fmt.Errorf("apply %T: %w", c, ErrNoCluster)}
 	}
-	if t.bookkeeping.frozen.Since != 0 && !isAllowedWhileFrozen(c) {
+	if t.bookkeeping.Frozen.Since != 0 && !isAllowedWhileFrozen(c) {
 		return Result{Err: fmt.Errorf("apply %T: %w", c, ErrMapFrozen)}
 	}
 	r := t.execute(c)
 	if next := t.commit(); next != t.old {
 		m.current.Store(next)
-		m.bookkeeping.history.addStamp(next.Stamp())
+		m.bookkeeping.History.addStamp(next.Stamp())
 		if t.partitions != nil {
 			_, recovers := c.(RecoverMap)
 			m.bookkeeping.recordEpochs(t.old, next, recovers)
 		}
 		if _, described := c.(SetMetadata); !described && (t.nodes != nil || t.rebalance != nil) {
-			m.bookkeeping.planInputsVersion = next.Version
+			m.bookkeeping.PlanInputsVersion = next.Version
 		}
 		t.revokeMovedOwners(next)
 	}
 	if t.owners != nil {
-		m.bookkeeping.owners = t.owners
+		m.bookkeeping.Owners = t.owners
 	}
 	for i := range r.Partitions {
 		current, _ := m.Map().Partition(r.Partitions[i].Partition)
@@ -138,7 +138,7 @@ func (t *txn) execute(c Command) Result {
 }
 
 func (t *txn) createCluster(c CreateCluster) error {
-	existing := CreateCluster{ClusterID: t.old.ClusterID, Application: t.old.Application, Settings: t.old.Settings, Recreated: t.bookkeeping.recreated}
+	existing := CreateCluster{ClusterID: t.old.ClusterID, Application: t.old.Application, Settings: t.old.Settings, Recreated: t.bookkeeping.Recreated}
 	switch {
 	case existing == c && c.ClusterID != "":
 		return nil
@@ -155,7 +155,7 @@ func (t *txn) createCluster(c CreateCluster) error {
 	}
 	t.created = &c
 	if c.Recreated {
-		t.bookkeeping.recreated = true
+		t.bookkeeping.Recreated = true
 		t.freeze()
 	}
 	return nil

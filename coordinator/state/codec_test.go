@@ -8,10 +8,8 @@ import (
 	"slices"
 	"testing"
 
-	"google.golang.org/protobuf/encoding/protowire"
-	"google.golang.org/protobuf/reflect/protoreflect"
-
-	"github.com/holdfast-io/holdfast/coordinator/internal/pb"
+	"github.com/holdfast-io/holdfast/coordinator/internal/pack"
+	"github.com/holdfast-io/holdfast/coordinator/internal/pack/packtest"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/access"
 )
@@ -93,14 +91,67 @@ func TestCommandRoundTrip(t *testing.T) {
 // The tests of this file do not cover a kind of command without a sample.
 func TestSamplesHaveEveryKindOfCommand(t *testing.T) {
 	t.Parallel()
-	kinds := (&pb.Command{}).ProtoReflect().Descriptor().Oneofs().ByName("kind")
-	sampled := map[protoreflect.FieldNumber]bool{}
-	for _, c := range sampleCommands() {
-		sampled[c.message().ProtoReflect().WhichOneof(kinds).Number()] = true
+	for _, kind := range commands[1:] {
+		if !slices.ContainsFunc(sampleCommands(), func(v Command) bool { return reflect.TypeOf(v) == reflect.TypeOf(kind) }) {
+			t.Errorf("no sample of %T", kind)
+		}
 	}
-	for i := range kinds.Fields().Len() {
-		if kind := kinds.Fields().Get(i); !sampled[kind.Number()] {
-			t.Errorf("no sample of %s", kind.Name())
+}
+
+// The order and the types of the fields are the format of Raft's log and snapshots.
+func TestFormatIsUnchanged(t *testing.T) {
+	t.Parallel()
+	entries, snapshots := packtest.Format{}, packtest.Format{}
+	packtest.AddKinds(entries, commands)
+	packtest.AddKinds(entries, pack.AccessChanges)
+	entries.Compare(t, fmt.Sprintf("testdata/entries-v%d.txt", entryVersion))
+	snapshots.Add(reflect.TypeFor[snapshot]())
+	snapshots.Compare(t, fmt.Sprintf("testdata/snapshots-v%d.txt", snapshotVersion))
+}
+
+func TestEveryFieldOfCommandSurvives(t *testing.T) {
+	t.Parallel()
+	var all []Command
+	for _, kind := range commands[1:] {
+		if _, ok := kind.(ChangeAccess); !ok {
+			all = append(all, packtest.Filled(kind))
+		}
+	}
+	for _, kind := range pack.AccessChanges[1:] {
+		c := packtest.Filled(ChangeAccess{})
+		c.Change = packtest.Filled(kind)
+		all = append(all, c, AdminCommand{ID: "a", Command: c})
+	}
+	for _, want := range all {
+		if got, err := Decode(encode(want)); err != nil || !reflect.DeepEqual(got, want) {
+			t.Errorf("%T:\n got %+v, %v\nwant %+v", want, got, err, want)
+		}
+	}
+}
+
+func TestEveryFieldOfSnapshotSurvives(t *testing.T) {
+	t.Parallel()
+	want := packtest.Filled(snapshot{})
+	m := &Machine{bookkeeping: *want.Bookkeeping}
+	m.current.Store(want.Map)
+	var got snapshot
+	d := pack.NewDecoder(m.Snapshot(), snapshotVersion) // Restore would refuse the invalid map
+	if d.Read(&got); d.Finish() != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("got %+v\n%+v, %v, want %+v\n%+v", got.Map, got.Bookkeeping, d.Finish(), want.Map, want.Bookkeeping)
+	}
+}
+
+func TestSnapshotWithInvalidOwnersIsRefused(t *testing.T) {
+	t.Parallel()
+	c := threeReplicas(t, 3)
+	partitions := len(c.m.Map().Partitions)
+	for name, owners := range map[string][]Owner{
+		"too many owners":          make([]Owner, partitions+1),
+		"an owner without a token": slices.Repeat([]Owner{{Session: session(1)}}, partitions),
+	} {
+		c.m.bookkeeping.Owners = owners
+		if _, err := Restore(c.m.Snapshot()); !errors.Is(err, ErrInvalid) {
+			t.Errorf("%s: got %v, want %v", name, err, ErrInvalid)
 		}
 	}
 }
@@ -127,6 +178,9 @@ func TestInvalidCommandIsNotEncoded(t *testing.T) {
 		CreateCluster{Settings: partition.Settings{Partitions: 1 << 31}},
 		RegisterNode{Settings: partition.Settings{MinInSync: -1}},
 		AdminCommand{ID: "a", Command: AdminCommand{ID: "b"}},
+		AdminCommand{ID: "a", Command: SetRebalance{Change: partition.RebalanceChange{Throttle: new(int64(-1))}}},
+		ChangeAccess{},
+		AdoptAccess{},
 	} {
 		if _, err := Encode(c); !errors.Is(err, ErrInvalid) {
 			t.Errorf("%+v: got %v, want %v", c, err, ErrInvalid)
@@ -137,21 +191,24 @@ func TestInvalidCommandIsNotEncoded(t *testing.T) {
 // A coordinator that does not know a command must stop rather than guess.
 func TestUnknownVersionOrCommandIsRefused(t *testing.T) {
 	t.Parallel()
-	for name, m := range map[string]*pb.LogEntry{
-		"no version":      {Command: SetWeight{}.message()},
-		"a later version": {Version: entryVersion + 1, Command: SetWeight{}.message()},
-		"no command":      {Version: entryVersion},
-		"unknown command": {Version: entryVersion, Command: &pb.Command{}},
+	unknown := byte(len(commands))
+	admin := commands.Append(pack.Begin(entryVersion), AdminCommand{ID: "a"})
+	for name, entry := range map[string][]byte{
+		"an earlier version":                  appendCommand(pack.Begin(entryVersion-1), SetWeight{}),
+		"a later version":                     appendCommand(pack.Begin(entryVersion+1), SetWeight{}),
+		"no command":                          encode(nil),
+		"an unknown command":                  pack.Append([]byte{entryVersion, unknown}, SetWeight{}),
+		"an unknown command in an admin step": pack.Append(append(admin, unknown), SetWeight{}),
 	} {
-		if _, err := Decode(pb.Marshal(m)); !errors.Is(err, ErrUnknown) {
+		if _, err := Decode(entry); !errors.Is(err, ErrUnknown) {
 			t.Errorf("entry with %s: got %v, want %v", name, err, ErrUnknown)
 		}
 	}
-	for name, m := range map[string]*pb.Snapshot{
-		"a later version": {Version: snapshotVersion + 1, Machine: New().message()},
-		"no machine":      {Version: snapshotVersion},
+	for name, b := range map[string][]byte{
+		"a later version": append(pack.Begin(snapshotVersion+1), New().Snapshot()[1:]...),
+		"no machine":      pack.Append(pack.Begin(snapshotVersion), snapshot{}),
 	} {
-		if _, err := Restore(pb.Marshal(m)); !errors.Is(err, ErrUnknown) {
+		if _, err := Restore(b); !errors.Is(err, ErrUnknown) {
 			t.Errorf("snapshot with %s: got %v, want %v", name, err, ErrUnknown)
 		}
 	}
@@ -165,14 +222,18 @@ func TestUnknownFieldIsPartOfHistory(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	later := protowire.AppendVarint(protowire.AppendTag(slices.Clone(entry), 999, protowire.VarintType), 1)
+	type laterConfirmReplicas struct {
+		Nodes []partition.Replica
+		Added bool
+	}
+	later := pack.Append(slices.Clone(entry[:2]), laterConfirmReplicas{Nodes: replicas(1), Added: true})
 	a, b := threeReplicas(t, 3), threeReplicas(t, 3)
 	for c, entry := range map[*cluster][]byte{a: entry, b: later} {
 		if r, err := c.m.ApplyEntry(1, c.index+1, entry); err != nil || r.Err != nil {
 			t.Fatalf("got %+v, %v, want the command applied", r, err)
 		}
 	}
-	if a.m.bookkeeping.history.hash == b.m.bookkeeping.history.hash {
+	if a.m.bookkeeping.History.Hash == b.m.bookkeeping.History.Hash {
 		t.Error("two different entries give the same history")
 	}
 }
@@ -187,7 +248,7 @@ func TestApplyEntrySetsTermOfRestore(t *testing.T) {
 	if _, err := c.m.ApplyEntry(7, c.index+1, entry); err != nil {
 		t.Fatal(err)
 	}
-	if got, want := c.m.bookkeeping.lastRestore, (LogPosition{Term: 7, Index: c.index + 1}); got != want {
+	if got, want := c.m.bookkeeping.LastRestore, (LogPosition{Term: 7, Index: c.index + 1}); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }

@@ -1,13 +1,13 @@
 package state
 
 import (
-	"github.com/holdfast-io/holdfast/coordinator/internal/pb"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/access"
 )
 
-// Command is an entry of the coordinators' Raft log: one of the types of this file.
-type Command interface{ message() *pb.Command }
+// Command is an entry of the coordinators' Raft log: one of the types in commands, by value. The order
+// of its fields is the format: add new ones at the end.
+type Command interface{ isCommand() }
 
 // CreateCluster creates the cluster. Later it is refused with ErrClusterExists, unless it
 // repeats the first one.
@@ -195,10 +195,10 @@ type AdminCommand struct {
 	// refused.
 	Fingerprint uint64
 	// Command is applied if the ID is new. It is nil if the leader refused the request, or if
-	// the step only changes the recorded operation.
-	Command    Command
-	Refused    string // why the leader refused the request
-	Unfinished bool   // more steps follow
+	// the step only changes the recorded operation. In the log it follows the admin command.
+	Command    Command `codec:"-"`
+	Refused    string  // why the leader refused the request
+	Unfinished bool    // more steps follow
 	// RemovedStore, of the first step of a coordinator's removal, is its data directory.
 	RemovedStore partition.StoreID
 	// Node, Partition and Note are part of the recorded result.
@@ -217,7 +217,7 @@ type ReportForeignMap struct{ Stamp partition.Stamp }
 // one was applied after the last entry of the backup.
 type ReportRestore struct {
 	LastEntry LogPosition // the last entry in the backup's Raft log
-	Term      uint64      // of this command itself; ApplyEntry sets it
+	Term      uint64      `codec:"-"` // of this command itself; ApplyEntry sets it
 }
 
 // LogPosition identifies an entry of the coordinators' Raft log.
@@ -249,8 +249,8 @@ type RecoverMap struct {
 
 // ChangeAccess changes the access table.
 type ChangeAccess struct {
-	Change access.Change
-	Time   access.Time // of the change, by the leader's clock
+	Change access.Change `codec:"-"` // follows the command in the log
+	Time   access.Time   // of the change, by the leader's clock
 	// SealKey is random. The machine keeps the first one, and seals all its tables with it.
 	SealKey access.SealKey
 }

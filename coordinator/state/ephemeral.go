@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 
-	"github.com/holdfast-io/holdfast/coordinator/internal/pb"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -19,7 +18,7 @@ type ExpireNode struct {
 	Incarnation partition.Incarnation
 	LiveNodes   []partition.NodeID // may become primary
 	Term        uint64
-	AppliedTerm uint64 // of the command itself; ApplyEntry sets it
+	AppliedTerm uint64 `codec:"-"` // of the command itself; ApplyEntry sets it
 }
 
 // PlaceEmpty places partitions of an ephemeral cluster anew that have lost all replicas. They start
@@ -54,7 +53,7 @@ func (t *txn) checkEphemeral(known *partition.Node, c *RegisterNode) error {
 func (m *Machine) CheckLease(c *RegisterNode) error {
 	t := &txn{old: m.Map(), bookkeeping: &m.bookkeeping}
 	known, exists := t.old.Node(c.Node.ID)
-	if !t.old.Settings.Ephemeral || !exists || known.Incarnation() == c.Node.Incarnation() || t.bookkeeping.frozen.Since != 0 || t.showsForeignHistory(c) {
+	if !t.old.Settings.Ephemeral || !exists || known.Incarnation() == c.Node.Incarnation() || t.bookkeeping.Frozen.Since != 0 || t.showsForeignHistory(c) {
 		return nil
 	}
 	if err := t.checkEphemeral(known, c); errors.Is(err, ErrPreviousMayRun) {
@@ -73,7 +72,7 @@ func (t *txn) expireNode(c ExpireNode) error {
 	}
 	t.deleteNodeWithReplicas(n, c.LiveNodes)
 	t.bookkeeping.retireStore(n)
-	t.bookkeeping.retiredStores = t.bookkeeping.retiredStores[max(0, len(t.bookkeeping.retiredStores)-maxExpiredNodes):]
+	t.bookkeeping.RetiredStores = t.bookkeeping.RetiredStores[max(0, len(t.bookkeeping.RetiredStores)-maxExpiredNodes):]
 	for i := range t.partitions {
 		t.partitions[i].Unavailable = nil // no replica comes back
 	}
@@ -113,18 +112,4 @@ func (t *txn) checkEmpty(next *partition.Configuration) error {
 		return fmt.Errorf("%w: node %q", ErrUnknownStore, next.Primary)
 	}
 	return nil
-}
-
-func (c ExpireNode) message() *pb.Command {
-	return &pb.Command{Kind: &pb.Command_ExpireNode{ExpireNode: &pb.ExpireNode{
-		Node: string(c.Node), Incarnation: pb.FromIncarnation(&c.Incarnation), Term: c.Term, LiveNodes: pb.FromNodeIDs(c.LiveNodes),
-	}}}
-}
-
-func decodeExpireNode(d *pb.Decoder, m *pb.ExpireNode) ExpireNode {
-	return ExpireNode{Node: d.NodeID(m.GetNode()), Incarnation: d.Incarnation(m.GetIncarnation()), Term: m.GetTerm(), LiveNodes: d.NodeIDs(m.GetLiveNodes())}
-}
-
-func (c PlaceEmpty) message() *pb.Command {
-	return &pb.Command{Kind: &pb.Command_PlaceEmpty{PlaceEmpty: &pb.PlaceEmpty{Configurations: pb.Messages(c.Configurations, pb.FromConfiguration)}}}
 }

@@ -105,7 +105,7 @@ func TestExpiredIncarnationMayNotReturn(t *testing.T) {
 		c.mustApply(RegisterNode{Node: next, StartsEmpty: true, Stateless: true})
 		c.mustApply(expire(1000 + i))
 	}
-	if got := len(c.m.bookkeeping.retiredStores); got != maxExpiredNodes {
+	if got := len(c.m.bookkeeping.RetiredStores); got != maxExpiredNodes {
 		t.Errorf("%d expired incarnations are remembered, want %d", got, maxExpiredNodes)
 	}
 }

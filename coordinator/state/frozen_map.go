@@ -39,7 +39,7 @@ type RecoveryReport struct {
 }
 
 // FrozenMap returns what is known while the map is frozen. The value is immutable.
-func (m *Machine) FrozenMap() FrozenMap { return m.bookkeeping.frozen }
+func (m *Machine) FrozenMap() FrozenMap { return m.bookkeeping.Frozen }
 
 // isAllowedWhileFrozen reports whether a command is applied while the map is frozen. Others would
 // change the map, or users and tokens, on the basis of old data.
@@ -65,10 +65,10 @@ func IsAccessChangeAllowedWhileFrozen(c access.Change) bool {
 }
 
 func (t *txn) reportForeignMap(stamp partition.Stamp) {
-	if t.bookkeeping.history.compare(stamp) == KnownStamp {
+	if t.bookkeeping.History.compare(stamp) == KnownStamp {
 		return
 	}
-	b := &t.bookkeeping.frozen
+	b := &t.bookkeeping.Frozen
 	t.freeze()
 	if stamp.Version > b.HighestVersion {
 		b.HighestVersion, b.ReportsRevision = stamp.Version, t.index
@@ -78,29 +78,29 @@ func (t *txn) reportForeignMap(stamp partition.Stamp) {
 // reportRestore freezes the map of restored coordinators. It drops the reports in the backup,
 // because they are from the time of the backup.
 func (t *txn) reportRestore(c ReportRestore) {
-	if t.bookkeeping.lastRestore.IsAfter(c.LastEntry) {
+	if t.bookkeeping.LastRestore.IsAfter(c.LastEntry) {
 		return
 	}
-	t.bookkeeping.lastRestore = LogPosition{Term: c.Term, Index: t.index}
-	highest := t.bookkeeping.frozen.HighestVersion
-	t.bookkeeping.frozen = FrozenMap{}
+	t.bookkeeping.LastRestore = LogPosition{Term: c.Term, Index: t.index}
+	highest := t.bookkeeping.Frozen.HighestVersion
+	t.bookkeeping.Frozen = FrozenMap{}
 	t.freeze()
-	t.bookkeeping.frozen.HighestVersion = highest
+	t.bookkeeping.Frozen.HighestVersion = highest
 }
 
 // freeze freezes the map, unless it is frozen already.
 func (t *txn) freeze() {
-	if t.bookkeeping.frozen.Since != 0 {
+	if t.bookkeeping.Frozen.Since != 0 {
 		return
 	}
-	t.bookkeeping.frozen = FrozenMap{Since: t.index, ReportsRevision: t.index}
+	t.bookkeeping.Frozen = FrozenMap{Since: t.index, ReportsRevision: t.index}
 }
 
 // showsForeignHistory reports whether a registration proves that the coordinators went back to an
 // old map: the process has a map of another history, or has adopted a configuration that this
 // map never had.
 func (t *txn) showsForeignHistory(c *RegisterNode) bool {
-	return t.bookkeeping.history.compare(c.MapStamp) != KnownStamp || slices.ContainsFunc(c.Replicas, t.isForeignReplica)
+	return t.bookkeeping.History.compare(c.MapStamp) != KnownStamp || slices.ContainsFunc(c.Replicas, t.isForeignReplica)
 }
 
 // isForeignReplica reports whether a node has adopted a higher epoch than the map has, or another
@@ -151,7 +151,7 @@ func (t *txn) registerWhileFrozen(n partition.Node, c *RegisterNode, incarnation
 // another machine with the same node ID. A store that the lost history had accepted may report.
 func (t *txn) checkFirstReport(n *partition.Node, c *RegisterNode) error {
 	known, ok := t.old.Node(n.ID)
-	if !ok || known.Store == n.Store || n.SameAddress(known) || !c.AcceptedIncarnation.IsZero() || t.bookkeeping.history.compare(c.MapStamp) != KnownStamp {
+	if !ok || known.Store == n.Store || n.SameAddress(known) || !c.AcceptedIncarnation.IsZero() || t.bookkeeping.History.compare(c.MapStamp) != KnownStamp {
 		return nil
 	}
 	return fmt.Errorf("%w: store %v at %s, not %v at %s; start the node at its known address, which proves that the other process has ended, or with another node ID",
@@ -162,7 +162,7 @@ func (t *txn) checkFirstReport(n *partition.Node, c *RegisterNode) error {
 // directory, although its history conflicts with the map's.
 func (t *txn) recordReport(n partition.Node, c *RegisterNode, approved bool) error {
 	t.freeze()
-	b := &t.bookkeeping.frozen
+	b := &t.bookkeeping.Frozen
 	b.HighestVersion = max(b.HighestVersion, c.MapStamp.Version, c.AcceptedMapVersion)
 	sorted := slices.SortedStableFunc(slices.Values(c.Replicas), func(a, b StoredReplica) int { return cmp.Compare(a.Partition, b.Partition) })
 	r := RecoveryReport{Node: n, Replicas: sorted, Settings: c.Settings, Stateless: c.Stateless}
@@ -211,7 +211,7 @@ func checkNextReport(previous, n *partition.Node, c *RegisterNode) error {
 
 // latestNode returns the node as it has reported last, or as the map has it.
 func (t *txn) latestNode(id partition.NodeID) (*partition.Node, bool) {
-	if r, reported := t.bookkeeping.frozen.report(id); reported {
+	if r, reported := t.bookkeeping.Frozen.report(id); reported {
 		return &r.Node, true
 	}
 	return t.old.Node(id)
@@ -220,7 +220,7 @@ func (t *txn) latestNode(id partition.NodeID) (*partition.Node, bool) {
 // detectAddressChange sets AddressChanged and Approved of a new report.
 func (t *txn) detectAddressChange(r *RecoveryReport, c *RegisterNode) {
 	n := &r.Node
-	if previous, reported := t.bookkeeping.frozen.report(n.ID); reported && previous.Node.Store == n.Store {
+	if previous, reported := t.bookkeeping.Frozen.report(n.ID); reported && previous.Node.Store == n.Store {
 		r.AddressChanged, r.Approved = previous.AddressChanged, previous.Approved
 	}
 	previous, known := t.latestNode(n.ID)
@@ -235,7 +235,7 @@ func (t *txn) detectAddressChange(r *RecoveryReport, c *RegisterNode) {
 // approveReports marks the reports of an incarnation that an operator has approved. The map
 // changes only with RecoverMap.
 func (t *txn) approveReports(unsettled *UnsettledIncarnation) {
-	b := &t.bookkeeping.frozen
+	b := &t.bookkeeping.Frozen
 	b.ReportsRevision = t.index
 	b.Reports = slices.Clone(b.Reports)
 	for i := range b.Reports {

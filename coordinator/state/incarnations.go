@@ -47,9 +47,9 @@ func (t *txn) lastIncarnation(node partition.NodeID, store partition.StoreID) (l
 	if known, ok := t.old.Node(node); ok && known.Store == store {
 		return known.Incarnation(), false
 	}
-	for _, r := range t.bookkeeping.retiredStores {
-		if r.node == node && r.store == store {
-			return r.incarnation, true
+	for _, r := range t.bookkeeping.RetiredStores {
+		if r.Node == node && r.Store == store {
+			return r.Incarnation, true
 		}
 	}
 	return partition.Incarnation{}, false
@@ -74,9 +74,9 @@ func (t *txn) checkIncarnation(c *RegisterNode) error {
 		return fmt.Errorf("%w: store %v has replaced this one", ErrOldIncarnation, t.storeOf(n.ID))
 	case last.IsZero() && c.AcceptedIncarnation.IsZero(), last == n.Incarnation():
 		return nil
-	case last.Number < c.AcceptedIncarnation.Number && c.AcceptedMapVersion != 0 && c.AcceptedMapVersion < t.bookkeeping.recoveredVersion:
+	case last.Number < c.AcceptedIncarnation.Number && c.AcceptedMapVersion != 0 && c.AcceptedMapVersion < t.bookkeeping.RecoveredVersion:
 		return fmt.Errorf("%w: incarnation %v was accepted in map version %d, and recover-map continued without it in version %d; start the node with an empty data directory",
-			ErrStoreAbandoned, c.AcceptedIncarnation, c.AcceptedMapVersion, t.bookkeeping.recoveredVersion)
+			ErrStoreAbandoned, c.AcceptedIncarnation, c.AcceptedMapVersion, t.bookkeeping.RecoveredVersion)
 	case last.IsZero():
 		return fmt.Errorf("%w: it does not have store %v, whose incarnation %v was accepted",
 			ErrMapFrozen, n.Store, c.AcceptedIncarnation)
@@ -173,7 +173,7 @@ func (t *txn) isApprovedAboveConflict(c *RegisterNode) bool {
 // continues with the incarnation that the directory names as accepted.
 func (t *txn) acceptIncarnation(c AcceptIncarnation) error {
 	unsettled, ok := t.bookkeeping.unsettledIncarnation(c.Node, c.Store)
-	frozen := t.bookkeeping.frozen.Since != 0
+	frozen := t.bookkeeping.Frozen.Since != 0
 	switch {
 	case !ok:
 		return fmt.Errorf("approve node %q with store %v: %w: no incarnation of it waits for approval", c.Node, c.Store, ErrStale)
@@ -229,28 +229,28 @@ func (b *nodeUpdate) demoteReplicas() {
 }
 
 func (m *bookkeeping) unsettledIncarnation(node partition.NodeID, store partition.StoreID) (UnsettledIncarnation, bool) {
-	i, ok := slices.BinarySearchFunc(m.unsettled, UnsettledIncarnation{Node: node, Store: store}, compareUnsettled)
+	i, ok := slices.BinarySearchFunc(m.Unsettled, UnsettledIncarnation{Node: node, Store: store}, compareUnsettled)
 	if !ok {
 		return UnsettledIncarnation{}, false
 	}
-	return m.unsettled[i], true
+	return m.Unsettled[i], true
 }
 
 func (m *bookkeeping) setUnsettled(u UnsettledIncarnation) {
-	list := slices.Clone(m.unsettled)
+	list := slices.Clone(m.Unsettled)
 	i, known := slices.BinarySearchFunc(list, u, compareUnsettled)
 	if known {
 		list[i] = u
 	} else {
 		list = slices.Insert(list, i, u)
 	}
-	m.unsettled = list[max(0, len(list)-maxUnsettled):]
+	m.Unsettled = list[max(0, len(list)-maxUnsettled):]
 }
 
 // forgetUnsettled forgets the unsettled incarnations of a node's store, or of all its stores if
 // store is zero.
 func (m *bookkeeping) forgetUnsettled(node partition.NodeID, store partition.StoreID) {
-	m.unsettled = slices.DeleteFunc(slices.Clone(m.unsettled), func(u UnsettledIncarnation) bool {
+	m.Unsettled = slices.DeleteFunc(slices.Clone(m.Unsettled), func(u UnsettledIncarnation) bool {
 		return u.Node == node && (store == 0 || u.Store == store)
 	})
 }

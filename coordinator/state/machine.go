@@ -35,12 +35,12 @@ type Override struct {
 }
 
 // Overrides returns all overrides, oldest first. The list is immutable.
-func (m *Machine) Overrides() []Override { return m.bookkeeping.overrides }
+func (m *Machine) Overrides() []Override { return m.bookkeeping.Overrides }
 
 // RemovedStores returns the stores that were removed from the cluster, oldest first. The
 // list is immutable.
-func (m *Machine) RemovedStores() []partition.Replica { return m.bookkeeping.removedStores }
+func (m *Machine) RemovedStores() []partition.Replica { return m.bookkeeping.RemovedStores }
 
 // UnsettledIncarnations returns the incarnations that wait for an operator, sorted by node
 // and store. The list is immutable.
-func (m *Machine) UnsettledIncarnations() []UnsettledIncarnation { return m.bookkeeping.unsettled }
+func (m *Machine) UnsettledIncarnations() []UnsettledIncarnation { return m.bookkeeping.Unsettled }

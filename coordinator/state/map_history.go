@@ -19,11 +19,11 @@ const maxRecentStamps = 1024
 // restored from an old backup use the same versions again, so a version alone does not
 // identify a map.
 type mapHistory struct {
-	// hash covers every command so far, with its index. Restored coordinators apply other
+	// Hash covers every command so far, with its index. Restored coordinators apply other
 	// commands, so they never get the same hash again.
-	hash uint64
-	// recentStamps are the stamps of the last maps, oldest first, including the current one.
-	recentStamps []partition.Stamp
+	Hash uint64
+	// RecentStamps are the stamps of the last maps, oldest first, including the current one.
+	RecentStamps []partition.Stamp
 }
 
 // StampRelation is the relation of a map to the machine's maps.
@@ -41,17 +41,17 @@ const (
 
 // CompareStamp returns the relation of a map to this machine's maps.
 func (m *Machine) CompareStamp(s partition.Stamp) StampRelation {
-	return m.bookkeeping.history.compare(s)
+	return m.bookkeeping.History.compare(s)
 }
 
 func (l *mapHistory) compare(s partition.Stamp) StampRelation {
-	switch n := len(l.recentStamps); {
-	case n == 0 && s.Version > 0, n > 0 && s.Version > l.recentStamps[n-1].Version:
+	switch n := len(l.RecentStamps); {
+	case n == 0 && s.Version > 0, n > 0 && s.Version > l.RecentStamps[n-1].Version:
 		return NewerStamp
-	case n == 0, s.Version < l.recentStamps[0].Version:
+	case n == 0, s.Version < l.RecentStamps[0].Version:
 		return KnownStamp
 	}
-	if _, found := slices.BinarySearchFunc(l.recentStamps, s, compareStamps); !found {
+	if _, found := slices.BinarySearchFunc(l.RecentStamps, s, compareStamps); !found {
 		return ForeignStamp
 	}
 	return KnownStamp
@@ -63,26 +63,26 @@ func compareStamps(x, y partition.Stamp) int {
 
 // addCommand adds a log entry to the hash.
 func (l *mapHistory) addCommand(index uint64, entry []byte) {
-	b := binary.LittleEndian.AppendUint64(make([]byte, 0, 24), l.hash)
+	b := binary.LittleEndian.AppendUint64(make([]byte, 0, 24), l.Hash)
 	b = binary.LittleEndian.AppendUint64(b, index)
 	b = binary.LittleEndian.AppendUint64(b, xxhash.Sum64(entry))
-	l.hash = xxhash.Sum64(b)
+	l.Hash = xxhash.Sum64(b)
 }
 
 // addStamp remembers the stamp of a new map.
 func (l *mapHistory) addStamp(s partition.Stamp) {
-	l.recentStamps = append(l.recentStamps, s)
-	if n := len(l.recentStamps); n > maxRecentStamps {
-		l.recentStamps = slices.Clone(l.recentStamps[n-maxRecentStamps/2:])
+	l.RecentStamps = append(l.RecentStamps, s)
+	if n := len(l.RecentStamps); n > maxRecentStamps {
+		l.RecentStamps = slices.Clone(l.RecentStamps[n-maxRecentStamps/2:])
 	}
 }
 
 func (l *mapHistory) validate(m *partition.Map) error {
-	n := len(l.recentStamps)
+	n := len(l.RecentStamps)
 	if m.Version == 0 && n == 0 {
 		return nil
 	}
-	if n == 0 || l.recentStamps[n-1] != m.Stamp() || !slices.IsSortedFunc(l.recentStamps, compareStamps) {
+	if n == 0 || l.RecentStamps[n-1] != m.Stamp() || !slices.IsSortedFunc(l.RecentStamps, compareStamps) {
 		return fmt.Errorf("%w: the stamps of the last maps are not sorted, or do not end with the current map", ErrInvalid)
 	}
 	return nil

@@ -118,7 +118,7 @@ func TestRecentStampsAreLimited(t *testing.T) {
 	first := c.m.Map().Stamp()
 	for range 3 * maxRecentStamps {
 		c.mustApply(c.nextIncarnation(4))
-		if n := len(c.m.bookkeeping.history.recentStamps); n > maxRecentStamps {
+		if n := len(c.m.bookkeeping.History.RecentStamps); n > maxRecentStamps {
 			t.Fatalf("got %d stamps, want at most %d", n, maxRecentStamps)
 		}
 	}

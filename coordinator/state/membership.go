@@ -113,7 +113,7 @@ func (t *txn) removeNode(c RemoveNode) error {
 	}
 	t.deleteNodeWithReplicas(n, c.LiveNodes)
 	t.bookkeeping.retireStore(n)
-	t.bookkeeping.removedStores = append(slices.Clip(t.bookkeeping.removedStores), partition.Replica{Node: n.ID, Store: n.Store})
+	t.bookkeeping.RemovedStores = append(slices.Clip(t.bookkeeping.RemovedStores), partition.Replica{Node: n.ID, Store: n.Store})
 	return nil
 }
 

@@ -9,9 +9,9 @@ import (
 // beginMoves starts moves, unless the nodes or the rebalancing settings have changed since the
 // moves were planned.
 func (t *txn) beginMoves(c BeginMoves) Result {
-	if c.Version < t.bookkeeping.planInputsVersion {
+	if c.Version < t.bookkeeping.PlanInputsVersion {
 		return Result{Err: fmt.Errorf("start moves planned from version %d: %w: the nodes or the rebalancing settings changed in version %d",
-			c.Version, ErrStale, t.bookkeeping.planInputsVersion)}
+			c.Version, ErrStale, t.bookkeeping.PlanInputsVersion)}
 	}
 	results := make([]PartitionResult, len(c.Moves))
 	for i := range c.Moves {

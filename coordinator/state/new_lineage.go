@@ -33,7 +33,7 @@ func (t *txn) newLineage(c NewLineage) error {
 		p.Epoch, p.Lineage = p.Epoch+1, p.Lineage^c.Mask
 		t.setPartition(p)
 	}
-	t.bookkeeping.lineageMasks = append(slices.Clip(t.bookkeeping.lineageMasks), c.Mask)
+	t.bookkeeping.LineageMasks = append(slices.Clip(t.bookkeeping.LineageMasks), c.Mask)
 	return nil
 }
 
@@ -41,13 +41,13 @@ func (t *txn) newLineage(c NewLineage) error {
 // stopped before it learned of a NewLineage, or of the unsafe recovery that chose it.
 func (m *bookkeeping) continuesLineage(c *partition.Configuration, r partition.Replica, stored *StoredReplica) bool {
 	lineage := c.Lineage
-	for i := len(m.lineageMasks); ; i-- {
+	for i := len(m.LineageMasks); ; i-- {
 		if stored.Lineage == lineage || m.isOverrideSource(c.ID, lineage, r, stored.Epoch) {
 			return true
 		}
 		if i == 0 {
 			return false
 		}
-		lineage ^= m.lineageMasks[i-1]
+		lineage ^= m.LineageMasks[i-1]
 	}
 }

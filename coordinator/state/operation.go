@@ -44,7 +44,7 @@ func (m *Machine) Operation(id string) (Operation, bool) {
 	if i < 0 {
 		return Operation{}, false
 	}
-	return m.bookkeeping.operations[i], true
+	return m.bookkeeping.Operations[i], true
 }
 
 // ValidateOperationID returns an error if the ID cannot be an operation ID.
@@ -98,16 +98,16 @@ func truncate(text string) string {
 
 // operationIndex returns the position of an operation in the list, or -1.
 func (m *bookkeeping) operationIndex(id string) int {
-	return slices.IndexFunc(m.operations, func(o Operation) bool { return o.ID == id })
+	return slices.IndexFunc(m.Operations, func(o Operation) bool { return o.ID == id })
 }
 
 // setOperation adds or replaces an operation. Beyond MaxOperations, it drops the oldest.
 func (m *bookkeeping) setOperation(o Operation) {
 	if i := m.operationIndex(o.ID); i >= 0 {
-		m.operations = slices.Clone(m.operations)
-		m.operations[i] = o
+		m.Operations = slices.Clone(m.Operations)
+		m.Operations[i] = o
 		return
 	}
-	m.operations = append(slices.Clip(m.operations), o)
-	m.operations = m.operations[max(0, len(m.operations)-MaxOperations):]
+	m.Operations = append(slices.Clip(m.Operations), o)
+	m.Operations = m.Operations[max(0, len(m.Operations)-MaxOperations):]
 }

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/holdfast-io/holdfast/coordinator/internal/pb"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -36,12 +35,12 @@ type ChangeOwners struct {
 type EndOwners struct {
 	Term        uint64
 	Tokens      []partition.OwnerToken
-	AppliedTerm uint64 // of the command itself; ApplyEntry sets it
+	AppliedTerm uint64 `codec:"-"` // of the command itself; ApplyEntry sets it
 }
 
 // Owners returns the owner of each partition. The list is immutable, and nil before the first
 // owner.
-func (m *Machine) Owners() []Owner { return m.bookkeeping.owners }
+func (m *Machine) Owners() []Owner { return m.bookkeeping.Owners }
 
 // NeededOwnerChanges returns the parts of a command that would have an effect now, and whether
 // there are any.
@@ -66,8 +65,8 @@ func (t *txn) changeOwners(c ChangeOwners) {
 	}
 	for _, id := range c.Acquire {
 		if t.canAcquire(id, &c.Session) {
-			t.bookkeeping.lastOwnerToken = max(t.bookkeeping.lastOwnerToken+1, c.Time)
-			t.setOwner(id, Owner{Token: t.bookkeeping.lastOwnerToken, Session: c.Session})
+			t.bookkeeping.LastOwnerToken = max(t.bookkeeping.LastOwnerToken+1, c.Time)
+			t.setOwner(id, Owner{Token: t.bookkeeping.LastOwnerToken, Session: c.Session})
 		}
 	}
 }
@@ -87,7 +86,7 @@ func (t *txn) endOwners(c EndOwners) error {
 // revokeMovedOwners revokes the ownerships of nodes that are not the primary in the next map, or
 // that have restarted. They stay revoked if such a node becomes primary again.
 func (t *txn) revokeMovedOwners(next *partition.Map) {
-	for i := range t.bookkeeping.owners {
+	for i := range t.bookkeeping.Owners {
 		id := partition.ID(i)
 		if o := t.owner(id); o.Token != 0 && !o.Revoked && !isPrimary(next, id, &o.Session) {
 			t.revokeOwner(id)
@@ -119,7 +118,7 @@ func (t *txn) owns(o partition.OwnerToken) bool {
 func (t *txn) owner(id partition.ID) Owner {
 	owners := t.owners
 	if owners == nil {
-		owners = t.bookkeeping.owners
+		owners = t.bookkeeping.Owners
 	}
 	if uint64(id) >= uint64(len(owners)) {
 		return Owner{}
@@ -138,57 +137,17 @@ func (t *txn) revokeOwner(id partition.ID) {
 func (t *txn) setOwner(id partition.ID, o Owner) {
 	if t.owners == nil {
 		t.owners = make([]Owner, len(t.old.Partitions))
-		copy(t.owners, t.bookkeeping.owners)
+		copy(t.owners, t.bookkeeping.Owners)
 	}
 	t.owners[id] = o
 }
 
-func (c ChangeOwners) message() *pb.Command {
-	return &pb.Command{Kind: &pb.Command_ChangeOwners{ChangeOwners: &pb.ChangeOwners{
-		Session: pb.FromOwnerSession(&c.Session), Acquire: pb.FromIDs(c.Acquire),
-		Release: pb.Messages(c.Release, pb.FromOwnerToken), Revoke: pb.Messages(c.Revoke, pb.FromOwnerToken), Time: c.Time,
-	}}}
-}
-
-func decodeChangeOwners(d *pb.Decoder, m *pb.ChangeOwners) ChangeOwners {
-	return ChangeOwners{
-		Session: d.OwnerSession(m.GetSession()), Acquire: d.IDs(m.GetAcquire()),
-		Release: pb.Values(m.GetRelease(), d.OwnerToken), Revoke: pb.Values(m.GetRevoke(), d.OwnerToken), Time: m.GetTime(),
+func (m *bookkeeping) validateOwners(c *partition.Map) error {
+	if n := len(m.Owners); n != 0 && n != len(c.Partitions) {
+		return fmt.Errorf("%w: owners of %d partitions are remembered, the map has %d", ErrInvalid, n, len(c.Partitions))
 	}
-}
-
-func (c EndOwners) message() *pb.Command {
-	return &pb.Command{Kind: &pb.Command_EndOwners{EndOwners: &pb.EndOwners{Term: c.Term, Tokens: pb.Messages(c.Tokens, pb.FromOwnerToken)}}}
-}
-
-func decodeEndOwners(d *pb.Decoder, m *pb.EndOwners) EndOwners {
-	return EndOwners{Term: m.GetTerm(), Tokens: pb.Values(m.GetTokens(), d.OwnerToken)}
-}
-
-func ownersMessage(owners []Owner) []*pb.Owner {
-	var out []*pb.Owner
-	for id := range owners {
-		if o := &owners[id]; o.Token != 0 {
-			out = append(out, &pb.Owner{
-				Owned: &pb.OwnerToken{Partition: uint32(id), Token: o.Token}, Session: pb.FromOwnerSession(&o.Session), Revoked: o.Revoked,
-			})
-		}
+	if i := slices.IndexFunc(m.Owners, func(o Owner) bool { return o.Token == 0 && o != Owner{} }); i >= 0 {
+		return fmt.Errorf("%w: the owner of %v has no token", ErrInvalid, partition.ID(i))
 	}
-	return out
-}
-
-func decodeOwners(d *pb.Decoder, list []*pb.Owner, partitions int) []Owner {
-	if len(list) == 0 {
-		return nil
-	}
-	owners := make([]Owner, partitions)
-	for _, o := range list {
-		owned := d.OwnerToken(o.GetOwned())
-		if owned.Token == 0 || uint64(owned.Partition) >= uint64(partitions) || owners[owned.Partition].Token != 0 {
-			d.Fail("owner with token %d of %s, of %d partitions", owned.Token, owned.Partition, partitions)
-			return nil
-		}
-		owners[owned.Partition] = Owner{Token: owned.Token, Session: d.OwnerSession(o.GetSession()), Revoked: o.GetRevoked()}
-	}
-	return owners
+	return nil
 }

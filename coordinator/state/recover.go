@@ -56,7 +56,7 @@ func (t *txn) unsafeRecoverPartition(c UnsafeRecoverPartition) error {
 // no operator decided it, and the record would grow without limit.
 func (t *txn) applyOverride(cur *partition.Configuration, next partition.Configuration, r partition.Replica, unsafe bool) {
 	if !t.old.Settings.Ephemeral {
-		t.bookkeeping.overrides = append(slices.Clip(t.bookkeeping.overrides), Override{
+		t.bookkeeping.Overrides = append(slices.Clip(t.bookkeeping.Overrides), Override{
 			Index: t.index, Unsafe: unsafe, Partition: cur.ID, Replica: r, Epoch: next.Epoch, Lineage: next.Lineage, Before: *cur,
 		})
 	}

@@ -79,22 +79,22 @@ func (t *txn) recoverMap(c RecoverMap) error {
 		}
 	}
 	t.nodes, t.partitions, t.moves, t.movesChanged, t.version = next.Nodes, next.Partitions, nil, true, p.Version
-	for i := range t.bookkeeping.frozen.Reports {
-		t.bookkeeping.forgetUnsettled(t.bookkeeping.frozen.Reports[i].Node.ID, 0)
+	for i := range t.bookkeeping.Frozen.Reports {
+		t.bookkeeping.forgetUnsettled(t.bookkeeping.Frozen.Reports[i].Node.ID, 0)
 	}
 	t.bookkeeping.markAllAdopted(len(next.Partitions))
 	if c.Access != nil {
 		t.bookkeeping.restoreAccess(c.Access)
 	}
-	t.bookkeeping.frozen, t.bookkeeping.recoveredVersion = FrozenMap{}, p.Version
-	t.bookkeeping.history.recentStamps = nil // the nodes still have maps of the lost history
+	t.bookkeeping.Frozen, t.bookkeeping.RecoveredVersion = FrozenMap{}, p.Version
+	t.bookkeeping.History.RecentStamps = nil // the nodes still have maps of the lost history
 	t.bookkeeping.supersedeAccess()
 	return nil
 }
 
 // planRecovery computes the new map from the reports.
 func (t *txn) planRecovery(lostNodes []partition.NodeID) (RecoveryPlan, error) {
-	b := &t.bookkeeping.frozen
+	b := &t.bookkeeping.Frozen
 	if b.Since == 0 {
 		return RecoveryPlan{}, ErrMapNotFrozen
 	}

@@ -46,8 +46,8 @@ func (v *recoveryPlanner) mayHaveLostWrites(s *partitionSource) bool {
 	if placed {
 		v.addLostDisks(cur, lost)
 	}
-	for i := range v.bookkeeping.frozen.Reports {
-		if replica, ok := v.bookkeeping.frozen.Reports[i].replica(s.configuration.ID); ok && replica.Configuration != nil {
+	for i := range v.bookkeeping.Frozen.Reports {
+		if replica, ok := v.bookkeeping.Frozen.Reports[i].replica(s.configuration.ID); ok && replica.Configuration != nil {
 			v.addLostDisks(replica.Configuration, lost)
 		}
 	}

@@ -74,7 +74,7 @@ type partitionSource struct {
 // adopted. The map's own configuration counts like an adopted one.
 func (v *recoveryPlanner) findSources() ([]partitionSource, error) {
 	count := len(v.old.Partitions)
-	if count == 0 && (v.bookkeeping.recreated || slices.ContainsFunc(v.reports, func(r *RecoveryReport) bool { return len(r.Replicas) > 0 })) {
+	if count == 0 && (v.bookkeeping.Recreated || slices.ContainsFunc(v.reports, func(r *RecoveryReport) bool { return len(r.Replicas) > 0 })) {
 		count = v.old.Settings.Partitions // the map is from before the first placement
 	}
 	if err := v.checkSettings(); err != nil {
@@ -86,8 +86,8 @@ func (v *recoveryPlanner) findSources() ([]partitionSource, error) {
 		if cur, placed := v.old.Partition(partition.ID(i)); placed {
 			s.configuration, s.highestEpoch = cur, cur.Epoch
 		}
-		for j := range v.bookkeeping.frozen.Reports {
-			r := &v.bookkeeping.frozen.Reports[j]
+		for j := range v.bookkeeping.Frozen.Reports {
+			r := &v.bookkeeping.Frozen.Reports[j]
 			have, ok := r.replica(partition.ID(i))
 			if !ok {
 				continue
@@ -112,12 +112,12 @@ func (v *recoveryPlanner) findSources() ([]partitionSource, error) {
 // With another number of partitions, keys would belong to other partitions. With another
 // min-in-sync, it would be unknown which replicas have every acknowledged write.
 func (v *recoveryPlanner) checkSettings() error {
-	if !v.bookkeeping.recreated || len(v.old.Partitions) > 0 {
+	if !v.bookkeeping.Recreated || len(v.old.Partitions) > 0 {
 		return nil
 	}
 	configured, known, count := v.old.Settings, false, 0
-	for i := range v.bookkeeping.frozen.Reports {
-		r := &v.bookkeeping.frozen.Reports[i]
+	for i := range v.bookkeeping.Frozen.Reports {
+		r := &v.bookkeeping.Frozen.Reports[i]
 		if !v.counts(r.Node.ID) && !v.lostNodes[r.Node.ID] {
 			continue
 		}
@@ -186,7 +186,7 @@ func (v *recoveryPlanner) missingNodes(sources []partitionSource) []partition.No
 		c := sources[i].configuration
 		for _, list := range [][]partition.Replica{c.Replicas, c.Learners, c.Eligible, c.Unavailable} {
 			for _, r := range list {
-				if !slices.Contains(v.bookkeeping.removedStores, r) {
+				if !slices.Contains(v.bookkeeping.RemovedStores, r) {
 					named[r.Node] = true
 				}
 			}

@@ -20,15 +20,15 @@ func (t *txn) registerNode(c RegisterNode) Result {
 		return Result{Err: fmt.Errorf("%w: node ID %q, store %v and incarnation %d must be set", ErrInvalid, n.ID, n.Store, n.IncarnationNumber)}
 	}
 	incarnationErr := t.checkIncarnation(&c)
-	if slices.ContainsFunc(t.bookkeeping.removedStores, func(r partition.Replica) bool { return r.Store == n.Store }) {
+	if slices.ContainsFunc(t.bookkeeping.RemovedStores, func(r partition.Replica) bool { return r.Store == n.Store }) {
 		return Result{Err: fmt.Errorf("%w; to add it again, start it with an empty data directory", ErrStoreRemoved)}
 	}
-	if t.bookkeeping.frozen.Since == 0 {
+	if t.bookkeeping.Frozen.Since == 0 {
 		if err := t.checkNotTaken(&n, &c); err != nil {
 			return Result{Err: err}
 		}
 	}
-	if t.bookkeeping.frozen.Since != 0 || t.showsForeignHistory(&c) || errors.Is(incarnationErr, ErrMapFrozen) {
+	if t.bookkeeping.Frozen.Since != 0 || t.showsForeignHistory(&c) || errors.Is(incarnationErr, ErrMapFrozen) {
 		return t.registerWhileFrozen(n, &c, incarnationErr)
 	}
 	known, exists := t.old.Node(n.ID)

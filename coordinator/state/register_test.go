@@ -281,7 +281,7 @@ func TestRetiredStoresAreLimited(t *testing.T) {
 		c.mustApply(emptyStore(c, 1))
 	}
 	c.mustApply(emptyStore(c, 2))
-	if n := len(c.m.bookkeeping.retiredStores); n != maxRetiredStores+1 {
+	if n := len(c.m.bookkeeping.RetiredStores); n != maxRetiredStores+1 {
 		t.Errorf("got %d retired stores, want %d of n1 and one of n2", n, maxRetiredStores)
 	}
 }

@@ -34,7 +34,7 @@ func (t *txn) commit() *partition.Map {
 	if next.Version = max(t.index, t.old.Version+1); t.version != 0 {
 		next.Version = t.version
 	}
-	next.History = t.bookkeeping.history.hash
+	next.History = t.bookkeeping.History.Hash
 	if t.created != nil {
 		next.ClusterID, next.Application, next.Settings = t.created.ClusterID, t.created.Application, t.created.Settings
 		next.Rebalance = partition.DefaultRebalance

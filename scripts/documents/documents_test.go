@@ -23,11 +23,11 @@ func sourceFiles(t *testing.T) (paths []string) {
 	}
 	for _, path := range strings.Fields(string(out)) {
 		switch filepath.Ext(path) {
-		case ".go", ".md", ".sh", ".yml", ".yaml", ".proto", "":
+		case ".go", ".md", ".sh", ".yml", ".yaml", "":
 		default:
 			continue
 		}
-		if strings.Contains(path, "testdata/") || strings.HasSuffix(path, ".pb.go") || filepath.Base(path) == "LICENSE" {
+		if strings.Contains(path, "testdata/") || filepath.Base(path) == "LICENSE" {
 			continue
 		}
 		if _, err := os.Stat(filepath.Join(root, path)); err == nil { // it may be deleted and not committed

@@ -64,7 +64,7 @@ var accessMutants = []mutant{
 	{"a program that only follows the map can freeze it", "coordinator/leader.go",
 		"sender.Role == protocol.RoleNode && isPlausible(", "sender.Name != \"\" && isPlausible(", ""},
 	{"a node can give itself rights after a restore", "coordinator/state/access.go",
-		"m.frozen.Since == m.lastRestore.Index", "m.lastRestore.Index != 0", ""},
+		"m.Frozen.Since == m.LastRestore.Index", "m.LastRestore.Index != 0", ""},
 	{"a watch goes on with an access table that is too old", "transport/httpaccess/session.go",
 		"if err == nil && hasToken {", "if false {", ""},
 	{"a deletion shows that there was nothing to delete", "dataplane/gateway/rights.go",

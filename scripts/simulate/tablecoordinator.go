@@ -94,7 +94,7 @@ var coordinatorRules = []rule{
 		`case move.From != "" && c.Primary == move.From:`, "case false:"}},
 		scenario{"coordinator/state", "TestMoveOfPrimaryNeedsHandover"}},
 	{"4 a frozen map is changed", []edit{{stateDir + "apply.go",
-		"if t.bookkeeping.frozen.Since != 0 && !isAllowedWhileFrozen(c) {", "if false {"}},
+		"if t.bookkeeping.Frozen.Since != 0 && !isAllowedWhileFrozen(c) {", "if false {"}},
 		scenario{"coordinator/state", "TestOldMapIsFrozen"}},
 	{"4 recover-map ignores configurations newer than the coordinators' map", []edit{{stateDir + "recover_map_plan.go",
 		"case c == nil || s.configuration != nil && c.Epoch < s.configuration.Epoch:", "case c == nil || s.configuration != nil:"}},
