@@ -176,6 +176,8 @@ linters:
           deny:
             - pkg: github.com/holdfast-io/holdfast/transport/memnet
               desc: only tests run on a network in memory
+            - pkg: github.com/holdfast-io/holdfast/transport/waittest
+              desc: only tests wait for conditions by polling
         logging:
           list-mode: lax
           files: ["**/internal/logging/*.go", "!$test"]

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/transport/access"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 // getWithToken returns the status of a GET with a token.
@@ -85,8 +86,8 @@ func TestTokensNeedCoordinators(t *testing.T) {
 		if err := c.clusterClient("n1").config.OnAccessTable(table); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "the token to be valid", func() bool { return c.getWithToken("/v1/kv/a/k", text) == http.StatusNotFound })
+		waittest.Eventually(t, "the token to be valid", func() bool { return c.getWithToken("/v1/kv/a/k", text) == http.StatusNotFound })
 		c.coordinators.isAway.Store(true)
-		eventually(t, "the token to be refused", func() bool { return c.getWithToken("/v1/kv/a/k", text) == http.StatusServiceUnavailable })
+		waittest.Eventually(t, "the token to be refused", func() bool { return c.getWithToken("/v1/kv/a/k", text) == http.StatusServiceUnavailable })
 	})
 }

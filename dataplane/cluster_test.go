@@ -330,21 +330,3 @@ func (c *testCluster) metric(id partition.NodeID, name string, labels ...string)
 	}
 	return total
 }
-
-// eventuallyTimeout limits every wait of eventually.
-const eventuallyTimeout = time.Minute
-
-// eventually waits until a condition holds.
-func eventually(t *testing.T, condition string, holds func() bool) {
-	t.Helper()
-	check := time.NewTicker(2 * time.Millisecond)
-	defer check.Stop()
-	deadline := time.After(eventuallyTimeout)
-	for !holds() {
-		select {
-		case <-check.C:
-		case <-deadline:
-			t.Fatalf("after %v: want %s", eventuallyTimeout, condition)
-		}
-	}
-}

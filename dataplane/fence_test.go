@@ -11,6 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/dataplane/peer"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 func TestFencedNodeServesNothing(t *testing.T) {
@@ -19,7 +20,7 @@ func TestFencedNodeServesNothing(t *testing.T) {
 		c := newCluster(t, 3, 8)
 		c.putAll(0, 20, "n1", "n2", "n3")
 		n1, client := c.nodes["n1"], c.clusterClient("n1")
-		eventually(t, "n1 ready", func() bool {
+		waittest.Eventually(t, "n1 ready", func() bool {
 			status, _ := c.request(n1, http.MethodGet, "/readyz", nil)
 			return status == http.StatusOK
 		})
@@ -38,7 +39,7 @@ func TestFencedNodeServesNothing(t *testing.T) {
 			t.Errorf("/livez: got %d, want 200", status)
 		}
 		for _, other := range []partition.NodeID{"n2", "n3"} {
-			eventually(t, string(other)+" without a connection to n1", func() bool {
+			waittest.Eventually(t, string(other)+" without a connection to n1", func() bool {
 				link := c.nodes[other].links.Get("n1", peer.Data)
 				return link != nil && !link.Connected()
 			})
@@ -65,7 +66,7 @@ func TestFencedNodeServesNothing(t *testing.T) {
 		}
 		c.stop("n1")
 		c.start("n1") // with the same data directory
-		eventually(t, "n1 in sync again", c.isFullyReplicated)
+		waittest.Eventually(t, "n1 in sync again", c.isFullyReplicated)
 		c.checkAll(0, 40, "n1")
 	})
 }
@@ -77,7 +78,7 @@ func TestFenceEndsWritesInProgress(t *testing.T) {
 		c := newCluster(t, 3, 8)
 		c.coordinators.propose = func(partition.Change) {}
 		key := ""
-		eventually(t, "n1 primary of a key", func() bool {
+		waittest.Eventually(t, "n1 primary of a key", func() bool {
 			m := c.coordinators.currentMap()
 			for _, name := range []string{"a", "b", "c", "d", "e", "f", "g", "h", "i", "j"} {
 				if at, _ := m.Partition(partition.OfString(name, len(m.Partitions))); at.Primary == "n1" {
@@ -102,7 +103,7 @@ func TestFenceEndsWritesInProgress(t *testing.T) {
 			status, body := c.request(n1, http.MethodPut, "/v1/kv/"+key+"?timeout=50s", nil)
 			responses <- response{status, body}
 		}()
-		eventually(t, "the write in the log", func() bool {
+		waittest.Eventually(t, "the write in the log", func() bool {
 			return n1.executors.Of(partition.OfString(key, 8)).Status().Uncommitted > 0
 		})
 		client.fence(errors.New("another incarnation runs at elsewhere:1"))

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 func TestFailedNodeReportsReason(t *testing.T) {
@@ -40,7 +41,7 @@ func TestThrottleFollowsMap(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := newCluster(t, 1, 8).nodes["n1"]
-		eventually(t, "the newest map on all executors", func() bool { return n.executors.MapStamp().Version >= n.cluster.Map().Version })
+		waittest.Eventually(t, "the newest map on all executors", func() bool { return n.executors.MapStamp().Version >= n.cluster.Map().Version })
 		for _, want := range []int64{123 << 10, 0, 456 << 10} {
 			m := *n.cluster.Map()
 			m.Rebalance.Throttle = want
@@ -132,7 +133,7 @@ func TestHeartbeatReportsRoom(t *testing.T) {
 			c.do("n1", http.MethodPut, fmt.Sprint("big-", i), make([]byte, 2000))
 		}
 		n := c.node("n1")
-		eventually(t, "partition files in a heartbeat", func() bool { return n.heartbeat().Load.StoredBytes > 0 })
+		waittest.Eventually(t, "partition files in a heartbeat", func() bool { return n.heartbeat().Load.StoredBytes > 0 })
 		if load := n.heartbeat().Load; load.HeadroomBytes <= uint64(max(0, n.cfg.DiskReserve)) || load.HeadroomBytes >= load.FreeBytes+load.StoredBytes {
 			t.Errorf("got %+v, want a headroom above the reserve, and below the usable space", load)
 		}

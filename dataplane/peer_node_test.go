@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/replica"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 // A connection reads its next frame when Operation returns. The goroutine that reads a value also
@@ -39,7 +40,7 @@ func TestForwardedColdReadDoesNotBlockConnection(t *testing.T) {
 			return blocks
 		}
 		// Otherwise an executor would answer both reads, and the test would show nothing.
-		eventually(t, "a key in the memtable read by the connection's goroutine", blocksConnection)
+		waittest.Eventually(t, "a key in the memtable read by the connection's goroutine", blocksConnection)
 		s, err := n.storage.Snapshot(0) // flushes the key
 		if err != nil {
 			t.Fatal(err)

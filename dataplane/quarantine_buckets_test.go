@@ -15,6 +15,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 // Requests may not read some buckets of a partition's file for hours. The scrub must find damage
@@ -45,7 +46,7 @@ func TestReplicaWithDamagedIndexIsReplaced(t *testing.T) {
 				})
 				defer load.Wait()
 				defer end.Store(true)
-				eventually(t, "the damage found by n2", func() bool {
+				waittest.Eventually(t, "the damage found by n2", func() bool {
 					c.corruptItem("n2", bucket) // again, in case a flush has just moved the item
 					<-time.After(time.Second)
 					return c.isQuarantined("n2")
@@ -86,7 +87,7 @@ func (c *testCluster) tryPut(key, idempotencyKey string, body []byte) int {
 // corruptItem changes a byte of one item of a bucket in a partition file of a running node.
 func (c *testCluster) corruptItem(id partition.NodeID, bucket string) {
 	c.t.Helper()
-	eventually(c.t, "an item in bucket "+bucket, func() bool {
+	waittest.Eventually(c.t, "an item in bucket "+bucket, func() bool {
 		files, err := filepath.Glob(filepath.Join(c.dirs[id], "partitions", "*.db"))
 		if err != nil {
 			c.t.Fatal(err)

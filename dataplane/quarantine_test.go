@@ -15,6 +15,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/dataplane/storage"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 // isQuarantined reports whether a node has found a corrupt replica.
@@ -25,7 +26,7 @@ func (c *testCluster) isQuarantined(id partition.NodeID) bool {
 // waitReplaced waits until a node has replaced its corrupt replicas.
 func (c *testCluster) waitReplaced(id partition.NodeID) {
 	c.t.Helper()
-	eventually(c.t, string(id)+" in sync again with another copy", func() bool {
+	waittest.Eventually(c.t, string(id)+" in sync again with another copy", func() bool {
 		return c.isQuarantined(id) && c.metric(id, "holdfast_snapshots_total", "in") > 0 && len(c.node(id).heartbeat().CorruptReplicas) == 0 && c.isFullyReplicated()
 	})
 }
@@ -73,13 +74,13 @@ func TestReplicaThatDiffersIsReplaced(t *testing.T) {
 				})
 				c.putAll(0, 50, "n1", "n2", "n3")
 				equal := func(id partition.NodeID) float64 { return c.metric(id, "holdfast_hash_checks_total", "equal") }
-				eventually(t, "a hash check with equal hashes", func() bool { return equal("n1")+equal("n2") > 0 })
+				waittest.Eventually(t, "a hash check with equal hashes", func() bool { return equal("n1")+equal("n2") > 0 })
 				c.stop(id)
 				c.corruptLog(id)
 				c.start(id)
 				c.waitReplaced(id)
 				c.checkAll(0, 50, id)
-				eventually(t, "hash checks with equal hashes afterwards", func() bool {
+				waittest.Eventually(t, "hash checks with equal hashes afterwards", func() bool {
 					return max(equal("n1"), equal("n2"), equal("n3")) > 2
 				})
 			})
@@ -117,7 +118,7 @@ func TestReplicaWithDamagedFileIsReplaced(t *testing.T) {
 // node.
 func (c *testCluster) corruptFiles(id partition.NodeID, text []byte) {
 	c.t.Helper()
-	eventually(c.t, "the text in a partition file", func() bool {
+	waittest.Eventually(c.t, "the text in a partition file", func() bool {
 		files, err := filepath.Glob(filepath.Join(c.dirs[id], "partitions", "*.db"))
 		if err != nil {
 			c.t.Fatal(err)
@@ -169,7 +170,7 @@ func TestOnlyReplicaIsKeptWhenDamaged(t *testing.T) {
 		for id := range partition.ID(3) {
 			n.onCorruption(id, storage.ErrCorrupt)
 		}
-		eventually(t, "three corrupt replicas in heartbeats", func() bool { return len(n.heartbeat().CorruptReplicas) == 3 })
+		waittest.Eventually(t, "three corrupt replicas in heartbeats", func() bool { return len(n.heartbeat().CorruptReplicas) == 3 })
 		c.checkAll(0, 20, "n1")
 	})
 }

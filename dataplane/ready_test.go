@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 // replicasOn returns one replica for each node.
@@ -69,14 +70,14 @@ func TestNodeWithoutPrimariesIsNotReady(t *testing.T) {
 				return true
 			}
 		}
-		eventually(t, "all nodes in sync", allNodes(backend.InSync))
+		waittest.Eventually(t, "all nodes in sync", allNodes(backend.InSync))
 		m := backend{c.nodes["n1"]}.Map()
 		first, primary := all[0], m.Partitions[0].Primary
 		if primary == first {
 			first = all[1]
 		}
 		c.stop(primary)
-		eventually(t, "a secondary without its primary not in sync", func() bool { return backend{c.nodes[first]}.InSync() != nil })
+		waittest.Eventually(t, "a secondary without its primary not in sync", func() bool { return backend{c.nodes[first]}.InSync() != nil })
 		for _, id := range all {
 			if id != primary {
 				c.stop(id)
@@ -91,7 +92,7 @@ func TestNodeWithoutPrimariesIsNotReady(t *testing.T) {
 				c.start(id)
 			}
 		}
-		eventually(t, "all nodes ready", allNodes(backend.Ready))
+		waittest.Eventually(t, "all nodes ready", allNodes(backend.Ready))
 	})
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 func TestReturningNodeCatchesUp(t *testing.T) {
@@ -23,7 +24,7 @@ func TestReturningNodeCatchesUp(t *testing.T) {
 		c.putAll(40, 80, "n1", "n3")
 		c.checkAll(0, 80, "n1", "n3")
 		c.start("n2")
-		eventually(t, "n2 in sync again", c.isFullyReplicated)
+		waittest.Eventually(t, "n2 in sync again", c.isFullyReplicated)
 		c.checkAll(0, 80, "n1", "n2", "n3")
 	})
 }
@@ -37,7 +38,7 @@ func TestWipedNodeIsRebuiltFromLogs(t *testing.T) {
 		c.removeFromInSync("n2")
 		c.wipe("n2")
 		c.start("n2")
-		eventually(t, "n2 in sync again", c.isFullyReplicated)
+		waittest.Eventually(t, "n2 in sync again", c.isFullyReplicated)
 		c.makePrimary("n2") // so that it answers from its own replicas
 		c.checkAll(0, 40, "n2")
 	})
@@ -52,7 +53,7 @@ func TestWipedNodeIsRebuiltFromSnapshots(t *testing.T) {
 		c.removeFromInSync("n2")
 		c.wipe("n2")
 		c.start("n2")
-		eventually(t, "n2 in sync again", c.isFullyReplicated)
+		waittest.Eventually(t, "n2 in sync again", c.isFullyReplicated)
 		if got := c.metric("n2", "holdfast_snapshots_total", "in", "done"); got == 0 {
 			t.Error("n2 received no snapshot")
 		}
@@ -85,7 +86,7 @@ func TestWipedNodeIsRebuiltWhileConnectionsBreak(t *testing.T) {
 			}
 		})
 		checks := 0
-		eventually(t, "n2 in sync again", func() bool {
+		waittest.Eventually(t, "n2 in sync again", func() bool {
 			if checks++; checks%20 == 0 && checks < 300 {
 				c.network.Break("n1", "n2")
 				c.network.Break("n3", "n2")
@@ -144,7 +145,7 @@ func TestUnsafeRecoveryRemovesLostWritesEverywhere(t *testing.T) {
 		for _, id := range []partition.NodeID{"n1", "n2"} {
 			c.start(id) // gets the map, but no data, because n3 is down
 			n := c.nodes[id]
-			eventually(t, "the new epochs adopted by "+string(id), func() bool {
+			waittest.Eventually(t, "the new epochs adopted by "+string(id), func() bool {
 				return !slices.ContainsFunc(c.coordinators.currentMap().Partitions, func(p partition.Configuration) bool {
 					a, ok := n.published.ReadStale(&replica.Operation{Action: replica.Get, Partition: p.ID, Key: []byte("k")})
 					return !ok || a.Epoch != p.Epoch
@@ -156,7 +157,7 @@ func TestUnsafeRecoveryRemovesLostWritesEverywhere(t *testing.T) {
 		for _, id := range all {
 			c.start(id)
 		}
-		eventually(t, "all replicas in sync again", c.isFullyReplicated)
+		waittest.Eventually(t, "all replicas in sync again", c.isFullyReplicated)
 		for _, id := range all {
 			c.makePrimary(id)
 			c.checkLarge(id, "kept-", 20)

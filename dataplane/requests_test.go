@@ -19,6 +19,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/metrics"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 func TestEveryNodeHandlesAllKeys(t *testing.T) {
@@ -60,7 +61,7 @@ func TestEveryReplicaAnswersReads(t *testing.T) {
 				key := fmt.Appendf(nil, "key-%d", i)
 				op := replica.Operation{Action: replica.Get, Partition: partition.Of(key, 8), Key: key}
 				var a replica.Answer
-				eventually(t, "a read from the replica of "+string(id), func() bool {
+				waittest.Eventually(t, "a read from the replica of "+string(id), func() bool {
 					answer, read := n.published.Read(&op, c.now)
 					a = answer
 					return read == metrics.ReadLocal
@@ -234,7 +235,7 @@ func TestRepeatedWriteIsAppliedOnce(t *testing.T) {
 		repeat("without n2", "n1", "n3")
 		c.wipe("n2")
 		c.start("n2")
-		eventually(t, "n2 in sync again, from snapshots", c.isFullyReplicated)
+		waittest.Eventually(t, "n2 in sync again, from snapshots", c.isFullyReplicated)
 		for _, id := range all {
 			c.stop(id)
 		}
@@ -256,14 +257,14 @@ func TestExpiredValuesAreDeleted(t *testing.T) {
 			}
 		}
 		for _, id := range []partition.NodeID{"n1", "n2", "n3"} {
-			eventually(t, "the value gone at "+string(id), func() bool {
+			waittest.Eventually(t, "the value gone at "+string(id), func() bool {
 				status, _ := c.do(id, http.MethodGet, "read", nil)
 				return status == http.StatusNotFound
 			})
 		}
 		id := partition.Of([]byte("unread"), 4)
 		for _, n := range c.nodes {
-			eventually(t, "the unread value deleted on every replica", func() bool {
+			waittest.Eventually(t, "the unread value deleted on every replica", func() bool {
 				a, ok := n.published.ReadStale(&replica.Operation{Action: replica.Get, Partition: id, Key: []byte("unread")})
 				return ok && a.Outcome == replica.NotFound
 			})
@@ -294,7 +295,7 @@ func TestConfiguredClockIsUsed(t *testing.T) {
 		c.client.CloseIdleConnections() // to the nodes, this is a pause
 		<-time.After(5 * time.Second)
 		for _, id := range all {
-			eventually(t, "the value gone at "+string(id), func() bool {
+			waittest.Eventually(t, "the value gone at "+string(id), func() bool {
 				status, _ := c.do(id, http.MethodGet, "k", nil)
 				return status == http.StatusNotFound
 			})

@@ -12,6 +12,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 // The acknowledgements of n3 are slow. Its primary reports that, and removes it from the in-sync
@@ -32,18 +33,18 @@ func TestSlowNodeIsReportedAndRemoved(t *testing.T) {
 			status, _ := c.do("n1", http.MethodPut, "key", []byte("v"))
 			return status
 		}
-		eventually(t, "writes accepted by n1", func() bool { return put()/100 == 2 })
+		waittest.Eventually(t, "writes accepted by n1", func() bool { return put()/100 == 2 })
 		isInSync := func() bool {
 			p, _ := c.coordinators.currentMap().Partition(0)
 			return p.InSync("n3")
 		}
 		c.network.Delay("n3", "n1", 400*time.Millisecond)
-		eventually(t, "n3 reported as slow and removed", func() bool {
+		waittest.Eventually(t, "n3 reported as slow and removed", func() bool {
 			put()
 			return slices.Equal(c.nodes["n1"].heartbeat().SlowNodes, []partition.NodeID{"n3"}) && c.metric("n1", "holdfast_slow_nodes") == 1 && !isInSync()
 		})
 		c.network.Delay("n3", "n1", 0)
-		eventually(t, "n3 in sync again", func() bool {
+		waittest.Eventually(t, "n3 in sync again", func() bool {
 			put()
 			return isInSync() && len(c.nodes["n1"].heartbeat().SlowNodes) == 0
 		})
@@ -91,7 +92,7 @@ func TestNoWriteIsRefusedForASlowLearner(t *testing.T) {
 			status, _ := c.do("n1", http.MethodPut, key, []byte(value))
 			return status
 		}
-		eventually(t, "writes accepted by both partitions", func() bool {
+		waittest.Eventually(t, "writes accepted by both partitions", func() bool {
 			return put(keyOf(0, 2, 0), "v")/100 == 2 && put(keyOf(1, 2, 0), "v")/100 == 2
 		})
 		// The learner has much to copy from the start. Otherwise it could get in sync before the first
@@ -121,7 +122,7 @@ func TestNoWriteIsRefusedForASlowLearner(t *testing.T) {
 			t.Errorf("learner was paused %v times, want at least 2", got)
 		}
 		c.network.Throttle("n1", "n4", 0)
-		eventually(t, "n4 in sync", func() bool {
+		waittest.Eventually(t, "n4 in sync", func() bool {
 			p, _ := c.coordinators.currentMap().Partition(0)
 			return p.InSync("n4")
 		})

@@ -12,6 +12,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/watch"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 // watcher has the keys that a watch has seen.
@@ -82,7 +83,7 @@ func (w *watcher) receive(c *watch.Content) error {
 // awaitKeys waits until the watch has the values of putAll for some keys.
 func (w *watcher) awaitKeys(from, to int) {
 	w.t.Helper()
-	eventually(w.t, fmt.Sprintf("a watch with keys %d to %d", from, to), func() bool {
+	waittest.Eventually(w.t, fmt.Sprintf("a watch with keys %d to %d", from, to), func() bool {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		for i := from; i < to; i++ {
@@ -116,12 +117,12 @@ func TestEveryNodeWatchesAllKeys(t *testing.T) {
 		}
 		for _, w := range watchers {
 			w.awaitKeys(20, 60)
-			eventually(t, "a large value", func() bool {
+			waittest.Eventually(t, "a large value", func() bool {
 				w.mu.Lock()
 				defer w.mu.Unlock()
 				return w.keys["key-large"] == large
 			})
-			eventually(t, "a cursor", func() bool {
+			waittest.Eventually(t, "a cursor", func() bool {
 				w.mu.Lock()
 				defer w.mu.Unlock()
 				return w.cursor != ""

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/transport/memnet"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 func newMemoryPair(t *testing.T) (*memnet.Network, *connPair) {
@@ -129,7 +130,7 @@ func TestUnsentCallEndsWithErrDown(t *testing.T) {
 	done := func(_ []byte, err error) { ended <- err }
 	p.link.Call(make([]byte, 2*memnet.Window), time.Hour, done) // more than the connection buffers
 	c := p.clientSide.lastConn().(*conn)
-	eventually(t, "the writer to take it", func() bool {
+	waittest.Eventually(t, "the writer to take it", func() bool {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		return c.writing

@@ -91,20 +91,6 @@ func (r *recorder) waitDowns(t testing.TB, n int) {
 	r.wait(t, "end of connection", func() bool { return len(r.downs) >= n })
 }
 
-// eventually polls until the condition holds.
-func eventually(t testing.TB, what string, condition func() bool) {
-	t.Helper()
-	tick := time.NewTicker(time.Millisecond)
-	defer tick.Stop()
-	for range 30_000 {
-		if condition() {
-			return
-		}
-		<-tick.C
-	}
-	t.Fatalf("timed out waiting for %s", what)
-}
-
 // eventList returns a copy of the events.
 func (r *recorder) eventList() []string {
 	r.mu.Lock()

@@ -10,6 +10,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/transport/certs"
 	"github.com/holdfast-io/holdfast/transport/memnet"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 // A connection that ends makes room for another one.
@@ -36,7 +37,7 @@ func TestConnectionLimits(t *testing.T) {
 		return link, failed
 	}
 	first, _ := dial("a")
-	eventually(t, "the first connection", first.Connected)
+	waittest.Eventually(t, "the first connection", first.Connected)
 	if _, err := New(m.Host("a")).DialStream(t.Context(), l.Addr(), 'R', nil, nil); err != nil {
 		t.Fatal(err)
 	}
@@ -51,12 +52,12 @@ func TestConnectionLimits(t *testing.T) {
 	third, failed := dial("a")
 	wantFailure(failed, "one address has three connections, want at most 2")
 	other, _ := dial("b")
-	eventually(t, "a connection of another address", other.Connected)
+	waittest.Eventually(t, "a connection of another address", other.Connected)
 	last, failed := dial("c")
 	wantFailure(failed, "the listener has four connections, want at most 3")
 	_ = stream.Close()
 	_ = stream.Close() // the second call must not count
-	eventually(t, "a connection in place of one that ended", func() bool { return third.Connected() || last.Connected() })
+	waittest.Eventually(t, "a connection in place of one that ended", func() bool { return third.Connected() || last.Connected() })
 	if third.Connected() && last.Connected() {
 		t.Error("one closed connection made room for two")
 	}

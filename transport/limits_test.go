@@ -5,6 +5,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 // Each priority has its own limit. A full queue does not keep messages of other priorities
@@ -22,7 +24,7 @@ func TestSendBufferPerPriority(t *testing.T) {
 				t.Fatalf("priority %d: got %v with an empty queue", priority, err)
 			}
 			sent := 0
-			eventually(t, "ErrBacklog", func() bool {
+			waittest.Eventually(t, "ErrBacklog", func() bool {
 				for {
 					err := p.link.SendPriority(priority, body)
 					if errors.Is(err, ErrBacklog) {

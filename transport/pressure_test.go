@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/transport/memnet"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 func TestSlowPeerCausesErrBacklog(t *testing.T) {
@@ -24,7 +25,7 @@ func TestSlowPeerCausesErrBacklog(t *testing.T) {
 		t.Cleanup(release) // even if the test fails
 		body := make([]byte, 10_000)
 		callRefused := make(chan error, 1)
-		eventually(t, "ErrBacklog from Send and Call", func() bool {
+		waittest.Eventually(t, "ErrBacklog from Send and Call", func() bool {
 			for {
 				err := p.link.Send(body)
 				if errors.Is(err, ErrBacklog) {
@@ -107,7 +108,7 @@ func TestUnreadRepliesDoNotStopMessages(t *testing.T) {
 		if err := p.link.Send([]byte("entry")); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "the message behind the requests", hasMessage.Load)
+		waittest.Eventually(t, "the message behind the requests", hasMessage.Load)
 		server := p.serverSide.lastConn().(*conn)
 		server.mu.Lock()
 		if server.backlog() > 500_000 {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/transport/certs"
 	"github.com/holdfast-io/holdfast/transport/certs/authority"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 // testAuthority signs the certificates of all tests in this package.
@@ -178,16 +179,16 @@ func TestConnectionsPerPeerAreLimited(t *testing.T) {
 	p.connect(Options{Certificates: newStore(t, "n1"), MaxConnsPerPeer: 2}, Options{Certificates: store})
 	second := TCP().Dial(p.addr, Options{Certificates: store})
 	defer second.Close()
-	eventually(t, "the second connection", second.Connected)
+	waittest.Eventually(t, "the second connection", second.Connected)
 	failed := make(chan error, 100)
 	third := TCP().Dial(p.addr, Options{Certificates: store, OnDialError: func(err error) { failed <- err }})
 	defer third.Close()
 	<-failed
 	other := TCP().Dial(p.addr, Options{Certificates: newStore(t, "n3")})
 	defer other.Close()
-	eventually(t, "a connection of another node", other.Connected)
+	waittest.Eventually(t, "a connection of another node", other.Connected)
 	_ = second.Close()
-	eventually(t, "a connection in place of the closed one", third.Connected)
+	waittest.Eventually(t, "a connection in place of the closed one", third.Connected)
 }
 
 // A connection whose certificate ends is replaced before, and no call fails.
@@ -262,7 +263,7 @@ func TestConnectionsAreReplacedAfterChangeOfListener(t *testing.T) {
 		if err := server.Reload(); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "the end of the old connection", func() bool {
+		waittest.Eventually(t, "the end of the old connection", func() bool {
 			if _, err := callAndWait(p.link, "x", time.Minute); err != nil {
 				t.Fatalf("call during the replacement: %v", err)
 			}
@@ -302,7 +303,7 @@ func TestRevokedPeerIsDisconnected(t *testing.T) {
 		if took := time.Since(began); took > 2*time.Second {
 			t.Errorf("the connections ended after %v, want at most 2s", took)
 		}
-		eventually(t, "an error that says where to look", func() bool {
+		waittest.Eventually(t, "an error that says where to look", func() bool {
 			err := p.link.Err()
 			return err != nil && strings.Contains(err.Error(), "its log says why")
 		})

@@ -5,6 +5,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 // stallServer makes the peer stop reading until release is called. The peer's handler
@@ -20,7 +22,7 @@ func (p *connPair) stallServer(server Options) (release func()) {
 		p.t.Fatal(err)
 	}
 	c := p.clientSide.lastConn().(*conn)
-	eventually(p.t, "a blocked write", func() bool {
+	waittest.Eventually(p.t, "a blocked write", func() bool {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		return c.writing && c.now()-c.lastWrite.Load() > int64(100*time.Millisecond)

@@ -8,6 +8,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 // Timeout limits every wait of this package.
@@ -17,16 +18,7 @@ const Timeout = 20 * time.Second
 // names the condition in the failure message.
 func Eventually(t testing.TB, what string, condition func() bool) {
 	t.Helper()
-	ticks := time.NewTicker(5 * time.Millisecond)
-	defer ticks.Stop()
-	timeout := time.After(Timeout)
-	for !condition() {
-		select {
-		case <-ticks.C:
-		case <-timeout:
-			t.Fatalf("timed out after %v waiting for %s", Timeout, what)
-		}
-	}
+	waittest.Within(t, Timeout, what, condition)
 }
 
 // Leader waits until a coordinator leads a created cluster, and returns it. It ignores the

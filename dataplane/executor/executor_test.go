@@ -12,6 +12,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/dataplane/routing"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 // memoryState is a replica's state, without idempotency keys and expiry.
@@ -81,21 +82,6 @@ func (d *testDisk) sync() (n int) {
 		done()
 	}
 	return len(waiting)
-}
-
-// eventually waits until a condition holds.
-func eventually(t *testing.T, condition string, holds func() bool) {
-	t.Helper()
-	check := time.NewTicker(2 * time.Millisecond)
-	defer check.Stop()
-	deadline := time.After(time.Minute)
-	for !holds() {
-		select {
-		case <-check.C:
-		case <-deadline:
-			t.Fatalf("after 15 s: want %s", condition)
-		}
-	}
 }
 
 // startExecutor starts the executor of a node that has the only replica of each of 16 partitions.
@@ -209,7 +195,7 @@ func TestStatusCountsServedPartitions(t *testing.T) {
 	var d testDisk
 	e, stop := startExecutor(t, 1<<20, &d)
 	defer stop()
-	eventually(t, "all partitions served", func() bool {
+	waittest.Eventually(t, "all partitions served", func() bool {
 		d.sync()
 		s := e.Status()
 		return s.Serving == 16 && s.NotServing == 0

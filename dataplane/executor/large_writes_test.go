@@ -6,6 +6,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 // written returns how many records were written.
@@ -20,7 +21,7 @@ func TestLargeWritesInFlightAreLimited(t *testing.T) {
 	var d testDisk
 	e, stop := startExecutor(t, 1<<30, &d)
 	defer stop()
-	eventually(t, "all partitions served", func() bool { d.sync(); return e.Status().Serving == 16 })
+	waittest.Eventually(t, "all partitions served", func() bool { d.sync(); return e.Status().Serving == 16 })
 	before := d.written()
 	value := make([]byte, maxLargeBytes/2)
 	var large []<-chan result
@@ -28,7 +29,7 @@ func TestLargeWritesInFlightAreLimited(t *testing.T) {
 		large = append(large, submitPut(e, id+2, uint64(id)+1, value))
 	}
 	small := submitPut(e, 1, 100, []byte("v"))
-	eventually(t, "two large writes and the small one in the log", func() bool { return d.written()-before >= 3 })
+	waittest.Eventually(t, "two large writes and the small one in the log", func() bool { return d.written()-before >= 3 })
 	if n := d.written() - before; n > 3 {
 		t.Errorf("got %d writes in the log, want two large ones and the small one", n)
 	}
@@ -37,7 +38,7 @@ func TestLargeWritesInFlightAreLimited(t *testing.T) {
 		t.Errorf("small write: got %+v, want Done", got)
 	}
 	for i, end := range large {
-		eventually(t, "a large write answered", func() bool { d.sync(); return len(end) == 1 })
+		waittest.Eventually(t, "a large write answered", func() bool { d.sync(); return len(end) == 1 })
 		if got := <-end; got.answer.Outcome != replica.Done {
 			t.Errorf("large write %d: got %+v, want Done", i, got)
 		}

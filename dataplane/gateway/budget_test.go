@@ -13,6 +13,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/dataplane/routing"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 // isMemoryFree reports whether no memory is reserved.
@@ -57,7 +58,7 @@ func TestLargeValuesReleaseMemory(t *testing.T) {
 			n.do("GET", "/v1/kv/a", "", "If-None-Match", tag)
 			n.do("GET", "/v1/kv/a", "", "If-Match", `"0-0"`)
 			n.do("PUT", "/v1/kv/a", large+"x").want(t, 413, "")
-			eventually(t, "all memory is released", n.isMemoryFree)
+			waittest.Within(t, soon, "all memory is released", n.isMemoryFree)
 		}
 	})
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/dataplane/routing"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 // scriptedSends returns a replacement for Backend.Send with one result for each attempt. The last
@@ -162,7 +163,7 @@ func TestSilentPrimaryIsReplaced(t *testing.T) {
 			t.Fatal("the body's memory is released while the attempt at n2 uses it")
 		}
 		(<-late)()
-		eventually(t, "the body's memory is released", n.isMemoryFree)
+		waittest.Within(t, soon, "the body's memory is released", n.isMemoryFree)
 	})
 }
 
@@ -193,12 +194,12 @@ func TestClientDisconnect(t *testing.T) {
 		a.Body.Close()
 		t.Fatal("got a response after the client had disconnected")
 	}
-	eventually(t, "the handler ends", func() bool { f.mu.Lock(); defer f.mu.Unlock(); return len(f.openRequests) == 0 })
+	waittest.Within(t, soon, "the handler ends", func() bool { f.mu.Lock(); defer f.mu.Unlock(); return len(f.openRequests) == 0 })
 	if n.isMemoryFree() {
 		t.Fatal("the body's memory is released while the backend uses it")
 	}
 	close(answer)
-	eventually(t, "the body's memory is released", n.isMemoryFree)
+	waittest.Within(t, soon, "the body's memory is released", n.isMemoryFree)
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if got := string(f.values["a"].value); got != "value" {
@@ -214,7 +215,7 @@ func TestCloseAnswersWaitingRequests(t *testing.T) {
 		n := serve(t, f, Limits{})
 		answered := make(chan response, 1)
 		go func() { answered <- n.do("PUT", "/v1/kv/a", "v") }()
-		eventually(t, "the write waits", func() bool { f.mu.Lock(); defer f.mu.Unlock(); return len(f.openRequests) == 1 })
+		waittest.Within(t, soon, "the write waits", func() bool { f.mu.Lock(); defer f.mu.Unlock(); return len(f.openRequests) == 1 })
 		if err := n.gateway.Close(); err != nil {
 			t.Fatal(err)
 		}
@@ -224,17 +225,9 @@ func TestCloseAnswersWaitingRequests(t *testing.T) {
 	})
 }
 
-// eventually waits up to 10 s for a condition.
-func eventually(t *testing.T, condition string, holds func() bool) {
-	t.Helper()
-	ticker := time.NewTicker(time.Millisecond)
-	defer ticker.Stop()
-	for end := time.Now().Add(10 * time.Second); !holds(); <-ticker.C {
-		if time.Now().After(end) {
-			t.Fatalf("not within 10 s: %s", condition)
-		}
-	}
-}
+// soon limits the waits of tests. It is shorter than the gateway's own limits for stalled clients, which
+// would release memory and end requests anyway.
+const soon = 10 * time.Second
 
 func TestRequestWaitsForFirstMap(t *testing.T) {
 	t.Parallel()

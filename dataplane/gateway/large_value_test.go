@@ -4,6 +4,8 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 // The gateway reserves memory before a node reads a large value. It does not read a value that the
@@ -40,7 +42,7 @@ func TestMemoryIsReservedBeforeLargeRead(t *testing.T) {
 		if sizes := read("HEAD", 200); len(sizes) != 1 {
 			t.Errorf("HEAD: sent %d reads, want 1", len(sizes))
 		}
-		eventually(t, "all memory is released", n.isMemoryFree)
+		waittest.Within(t, soon, "all memory is released", n.isMemoryFree)
 		if !n.gateway.responseMemory.tryReserve(1) {
 			t.Fatal("tryReserve failed with an empty budget")
 		}

@@ -11,6 +11,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 // sendRaw sends bytes on a new connection and returns the response.
@@ -94,10 +96,10 @@ func TestStalledUploads(t *testing.T) {
 			})
 		}
 		stalled.Wait()
-		eventually(t, "the uploads have used up the memory", n.gateway.requestMemory.hasWaiting)
-		eventually(t, "a small value is accepted", func() bool { return n.do("PUT", "/v1/kv/small", "v").StatusCode < 300 })
+		waittest.Within(t, soon, "the uploads have used up the memory", n.gateway.requestMemory.hasWaiting)
+		waittest.Within(t, soon, "a small value is accepted", func() bool { return n.do("PUT", "/v1/kv/small", "v").StatusCode < 300 })
 		large := strings.Repeat("y", value)
-		eventually(t, "a large value is accepted", func() bool { return n.do("PUT", "/v1/kv/large", large).StatusCode < 300 })
+		waittest.Within(t, soon, "a large value is accepted", func() bool { return n.do("PUT", "/v1/kv/large", large).StatusCode < 300 })
 		n.do("GET", "/v1/kv/large", "").want(t, 200, "")
 	})
 }
@@ -117,7 +119,7 @@ func TestStalledBodyTimesOut(t *testing.T) {
 		if r.StatusCode != 408 {
 			t.Errorf("chunked: got %d %s, want 408", r.StatusCode, body)
 		}
-		eventually(t, "the memory is released", n.isMemoryFree)
+		waittest.Within(t, soon, "the memory is released", n.isMemoryFree)
 	})
 }
 

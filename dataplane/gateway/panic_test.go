@@ -10,6 +10,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/dataplane/routing"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 func TestPanicIsLoggedAndReleasesMemory(t *testing.T) {
@@ -32,7 +33,7 @@ func TestPanicIsLoggedAndReleasesMemory(t *testing.T) {
 				t.Error("got a response after the handler panicked")
 			}
 		}
-		eventually(t, "the memory is released", n.isMemoryFree)
+		waittest.Within(t, soon, "the memory is released", n.isMemoryFree)
 		if err := n.gateway.Close(); err != nil { // so that the log is complete
 			t.Error(err)
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/transaction"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/access"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 // runTransactions makes the node's backend run transactions: all checks hold, and all keys exist.
@@ -146,7 +147,7 @@ func TestWatchesEndWithRight(t *testing.T) {
 				cursor := s.want("synced").Cursor
 				waiting := make(chan response)
 				go func() { waiting <- n.do("GET", "/v1/kv/a/k?wait=50s", "", "Authorization", authorization) }()
-				eventually(t, "both wait", func() bool { return n.gateway.openWatches() == 2 })
+				waittest.Within(t, soon, "both wait", func() bool { return n.gateway.openWatches() == 2 })
 				n.change(access.SetUser{User: access.User{Name: "other", Role: "viewer"}}) // does not matter here
 				began := time.Now()
 				n.change(test.change(n))

@@ -21,6 +21,7 @@ import (
 	"github.com/holdfast-io/holdfast/docs/openapitest"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/access"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 // protectedNode is a node with authorization, and tokens for it.
@@ -253,7 +254,7 @@ func TestLocalWaitEndsWithRight(t *testing.T) {
 		n := addTokens(serve(t, newFakeBackend("n2"), Limits{}, withAuthorization), []access.Verbs{access.Read})
 		got := make(chan response)
 		go func() { got <- n.as("read", "GET", "/v1/kv/a/x?wait=50s", "") }()
-		eventually(t, "the request waits", func() bool { return n.gateway.openWatches() == 1 })
+		waittest.Within(t, soon, "the request waits", func() bool { return n.gateway.openWatches() == 1 })
 		n.change(access.SetRole{Role: access.Role{Name: "read"}})
 		(<-got).want(t, 403, "permission-denied")
 	})
@@ -340,7 +341,7 @@ func TestSlowBodyIsJudgedAgain(t *testing.T) {
 			}
 		}
 		begun := time.Now()
-		eventually(t, "the bodies to be slow", func() bool { return time.Since(begun) > slowBodyTime })
+		waittest.Within(t, soon, "the bodies to be slow", func() bool { return time.Since(begun) > slowBodyTime })
 		n.change(access.SetRole{Role: access.Role{Name: "write"}})
 		for request, c := range conns {
 			fmt.Fprint(c, bodies[request])

@@ -23,6 +23,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 	"github.com/holdfast-io/holdfast/transport/certs/authority"
 	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 // secureNode is a testNode with certificates.
@@ -146,7 +147,7 @@ func TestStalledStreamIsReset(t *testing.T) {
 			t.Errorf("other request: got %v, %v", other, err)
 		}
 		other.Body.Close()
-		eventually(t, "the memory is released", n.isMemoryFree)
+		waittest.Within(t, soon, "the memory is released", n.isMemoryFree)
 		if _, err := io.Copy(io.Discard, stalled.Body); err == nil {
 			t.Error("the client got a truncated value without an error")
 		}
@@ -212,7 +213,7 @@ func TestDisconnectOverTLS(t *testing.T) {
 	fmt.Fprint(left, "PUT /v1/kv/a HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\n\r\nv")
 	answer := <-sent
 	left.Close()
-	eventually(t, "the disconnect is noticed", func() bool {
+	waittest.Within(t, soon, "the disconnect is noticed", func() bool {
 		return strings.Contains(string(n.metricsText(t)), "holdfast_gateway_client_disconnects_total 1\n")
 	})
 	answer()

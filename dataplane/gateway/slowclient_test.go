@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/dataplane/routing"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 func TestClientThatDoesNotReadIsDisconnected(t *testing.T) {
@@ -27,9 +28,9 @@ func TestClientThatDoesNotReadIsDisconnected(t *testing.T) {
 		if _, err := io.WriteString(c, "GET /v1/kv/a HTTP/1.1\r\nHost: a\r\n\r\n"); err != nil {
 			t.Fatal(err)
 		}
-		eventually(t, "memory is reserved for the value", func() bool { return !n.isMemoryFree() })
-		eventually(t, "the memory is released", n.isMemoryFree)
-		eventually(t, "the request counts as truncated", func() bool {
+		waittest.Within(t, soon, "memory is reserved for the value", func() bool { return !n.isMemoryFree() })
+		waittest.Within(t, soon, "the memory is released", n.isMemoryFree)
+		waittest.Within(t, soon, "the request counts as truncated", func() bool {
 			return n.do("GET", "/metrics", "").hasLine(`holdfast_gateway_requests_total{method="get",outcome="truncated"} 1`)
 		})
 		c.SetReadDeadline(time.Now().Add(time.Second))
@@ -137,11 +138,11 @@ func TestStalledReadersDoNotBlockOthers(t *testing.T) {
 		for range 20 {
 			fmt.Fprint(n.dial(t), "GET /v1/kv/large HTTP/1.1\r\nHost: a\r\n\r\n")
 		}
-		eventually(t, "the memory for responses is used up", n.gateway.responseMemory.hasWaiting)
+		waittest.Within(t, soon, "the memory for responses is used up", n.gateway.responseMemory.hasWaiting)
 		n.do("PUT", "/v1/kv/small", "v").want(t, 201, "")
 		n.do("PUT", "/v1/kv/other", strings.Repeat("x", value)).want(t, 201, "")
 		n.do("GET", "/v1/kv/small", "").want(t, 200, "")
-		eventually(t, "a large value is read", func() bool { return n.do("GET", "/v1/kv/large", "").StatusCode == 200 })
+		waittest.Within(t, soon, "a large value is read", func() bool { return n.do("GET", "/v1/kv/large", "").StatusCode == 200 })
 	})
 }
 
@@ -179,7 +180,7 @@ func TestStopAfterLastReadClosesConnection(t *testing.T) {
 		defer g.requestMemory.mu.Unlock()
 		c.Write([]byte{0})
 		upload := g.requestMemory.transfers.Front().Value.(*transfer)
-		eventually(t, "the whole body is read", func() bool { return upload.transferred.Load() == value })
+		waittest.Within(t, soon, "the whole body is read", func() bool { return upload.transferred.Load() == value })
 		upload.ifNotStopped(func() { upload.stopped = true; upload.stop() })
 	}()
 	if r, body := readResponse(t, c); r.StatusCode != 429 || !r.Close {
@@ -204,7 +205,7 @@ func TestStopAfterLastWriteIsHarmless(t *testing.T) {
 			t.Fatal(err)
 		}
 		reader := g.responseMemory.transfers.Front().Value.(*transfer)
-		eventually(t, "the whole value is written", func() bool { return reader.transferred.Load() == value })
+		waittest.Within(t, soon, "the whole value is written", func() bool { return reader.transferred.Load() == value })
 		reader.ifNotStopped(func() { reader.stopped = true; reader.stop() })
 	}()
 	if rest, err := io.ReadAll(r.Body); err != nil || len(rest) != value-writeChunkSize {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 func TestWaitForChange(t *testing.T) {
@@ -42,7 +43,7 @@ func TestWaitForChange(t *testing.T) {
 						}
 						got := make(chan response, 1)
 						go func() { got <- n.do(method, "/v1/kv/a"+test.path, "", headers...) }()
-						eventually(t, "the request waits", func() bool { return n.gateway.openWatches() == 1 || len(got) == 1 })
+						waittest.Within(t, soon, "the request waits", func() bool { return n.gateway.openWatches() == 1 || len(got) == 1 })
 						test.change(n)
 						r := <-got
 						if r.StatusCode != test.status || method == "GET" && test.body != "" && string(r.body) != test.body {
@@ -93,9 +94,9 @@ func TestDisconnectEndsWait(t *testing.T) {
 	if _, err := c.Write([]byte("GET /v1/kv/a?wait=50s HTTP/1.1\r\nHost: a\r\n\r\n")); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the request waits", func() bool { return n.gateway.openWatches() == 1 })
+	waittest.Within(t, soon, "the request waits", func() bool { return n.gateway.openWatches() == 1 })
 	c.Close()
-	eventually(t, "the watch ends", func() bool { return n.gateway.openWatches() == 0 })
+	waittest.Within(t, soon, "the watch ends", func() bool { return n.gateway.openWatches() == 0 })
 }
 
 // The deadline of the last read is behind the end of the time.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/dataplane/watch"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 // wantEnd checks the last event of a stream.
@@ -44,7 +45,7 @@ func TestShutdownEndsWatches(t *testing.T) {
 		cursor := s.want("synced").Cursor
 		waiting := make(chan response)
 		go func() { waiting <- n.do("GET", "/v1/kv/a?wait=50s", "", "If-None-Match", "*") }()
-		eventually(t, "both wait", func() bool { return n.gateway.openWatches() == 2 })
+		waittest.Within(t, soon, "both wait", func() bool { return n.gateway.openWatches() == 2 })
 		shutDown := make(chan error)
 		go func() { shutDown <- n.gateway.Shutdown(t.Context()) }()
 		s.wantEnd("leaving", 0.5, 5, cursor)
@@ -83,7 +84,7 @@ func TestDisconnectEndsWatch(t *testing.T) {
 		s := n.watch(t, "GET", "/v1/watch?prefix=", "")
 		s.want("synced")
 		s.response.Body.Close()
-		eventually(t, "the watch ends", func() bool { return n.gateway.openWatches() == 0 })
+		waittest.Within(t, soon, "the watch ends", func() bool { return n.gateway.openWatches() == 0 })
 	}
 	if r := n.do("GET", "/metrics", ""); !r.hasLine("holdfast_gateway_watches 0") || !r.hasLine(`holdfast_gateway_requests_total{method="watch",outcome="ok"} 3`) {
 		t.Errorf("got %s, want 3 ended watches", r.body)

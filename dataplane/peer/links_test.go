@@ -11,6 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/certs"
 	"github.com/holdfast-io/holdfast/transport/memnet"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 // testCluster is a cluster with the ID "c".
@@ -82,21 +83,6 @@ func listen(t *testing.T, network *memnet.Network, addr string, self replica.Pee
 	}
 }
 
-// eventually waits until a condition holds.
-func eventually(t *testing.T, condition string, holds func() bool) {
-	t.Helper()
-	check := time.NewTicker(2 * time.Millisecond)
-	defer check.Stop()
-	deadline := time.After(time.Minute)
-	for !holds() {
-		select {
-		case <-check.C:
-		case <-deadline:
-			t.Fatalf("after 15 s: want %s", condition)
-		}
-	}
-}
-
 func TestLinksFollowMap(t *testing.T) {
 	t.Parallel()
 	network := memnet.New()
@@ -110,9 +96,9 @@ func TestLinksFollowMap(t *testing.T) {
 		t.Error("got a link from the node to itself")
 	}
 	for c := Data; c <= lastClass; c++ {
-		eventually(t, c.String()+" link connected", func() bool { return accepted(c) == 1 && l.Get("n2", c).Connected() })
+		waittest.Eventually(t, c.String()+" link connected", func() bool { return accepted(c) == 1 && l.Get("n2", c).Connected() })
 	}
-	eventually(t, "n2 reported as connected", func() bool { return l.isUp("n2") })
+	waittest.Eventually(t, "n2 reported as connected", func() bool { return l.isUp("n2") })
 
 	same := *twoNodes
 	same.Version++
@@ -137,13 +123,13 @@ func TestLinkFollowsAddress(t *testing.T) {
 	accepted := listen(t, network, "n2:2", self, twoNodes)
 	l := newTestLinks(t, network, twoNodes)
 	l.SetMap(twoNodes)
-	eventually(t, "link to the first address", func() bool { return l.isUp("n2") })
+	waittest.Eventually(t, "link to the first address", func() bool { return l.isUp("n2") })
 
 	moved := *twoNodes
 	moved.Nodes = append([]partition.Node(nil), twoNodes.Nodes...)
 	moved.Nodes[1].PeerAddr = "n2:2"
 	l.SetMap(&moved)
-	eventually(t, "link to the second address", func() bool { return accepted(Data) == 1 && l.isUp("n2") })
+	waittest.Eventually(t, "link to the second address", func() bool { return accepted(Data) == 1 && l.isUp("n2") })
 	l.Close()
 	if l.Get("n2", Data) != nil {
 		t.Error("got a link after Close")
@@ -156,7 +142,7 @@ func TestLinkToOtherStoreIsRefused(t *testing.T) {
 	listen(t, network, "n2:1", peerOf("n2", 23, 1), twoNodes)
 	l := newTestLinks(t, network, twoNodes)
 	l.SetMap(twoNodes)
-	eventually(t, "the link refused", func() bool { return l.Get("n2", Data).Err() != nil })
+	waittest.Eventually(t, "the link refused", func() bool { return l.Get("n2", Data).Err() != nil })
 	if l.isUp("n2") {
 		t.Error("connected to a node with another store than in the map")
 	}
@@ -225,7 +211,7 @@ func TestUnreachableNodes(t *testing.T) {
 		t.Errorf("unreachable for an hour: got %v, want none", got)
 	}
 	listen(t, network, "n2:1", peerOf("n2", 22, 7), twoNodes)
-	eventually(t, "n2 reachable", func() bool { return len(l.Unreachable(0)) == 0 })
+	waittest.Eventually(t, "n2 reachable", func() bool { return len(l.Unreachable(0)) == 0 })
 }
 
 // When a link replaces its connection, the end of the old one must not look like the end of the link.

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 // unthrottled lets a compaction run at full speed.
@@ -196,7 +197,7 @@ func TestSnapshotSurvivesCompaction(t *testing.T) {
 	}
 	read(before, nil)
 	read(during, nil)
-	eventually(t, "the old file is closed", func() bool {
+	waittest.Eventually(t, "the old file is closed", func() bool {
 		_, err := old.size()
 		return isClosed(err)
 	})
@@ -285,7 +286,7 @@ func TestReadRetriesAfterCompaction(t *testing.T) {
 		t.Fatal(err)
 	}
 	var err error
-	eventually(t, "the old file is closed", func() bool {
+	waittest.Eventually(t, "the old file is closed", func() bool {
 		_, _, _, _, err = old.getUpTo([]byte("key-000001"), 0)
 		return err != nil
 	})

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 // smallDisk returns an Options.FreeSpace for a disk of that size that has only the data
@@ -48,7 +49,7 @@ func TestDeletesFreeFullDisk(t *testing.T) {
 		count := uint64(0)
 		// The engine notices the full disk a little later, and log truncation may free space in
 		// between.
-		eventually(t, "the disk is full", func() bool {
+		waittest.Eventually(t, "the disk is full", func() bool {
 			if free, err := o.FreeSpace(o.Dir); err != nil || free < reserve {
 				return f.DiskFull()
 			}
@@ -62,7 +63,7 @@ func TestDeletesFreeFullDisk(t *testing.T) {
 			f.write(id, p, removes(count+1, count)...)
 		}
 		lowest := int64(1 << 40)
-		eventually(t, "the disk has free space again", func() bool {
+		waittest.Eventually(t, "the disk has free space again", func() bool {
 			free, _ := o.FreeSpace(o.Dir)
 			lowest = min(lowest, free)
 			return !f.DiskFull()
@@ -96,7 +97,7 @@ func TestRequestedCompaction(t *testing.T) {
 		if !asked.Running || f.Compact().Number != asked.Number {
 			t.Errorf("Compact returns %+v, want a running compaction that a second call joins", asked)
 		}
-		eventually(t, "the compaction is done", func() bool { return !f.CompactionStatus().Running })
+		waittest.Eventually(t, "the compaction is done", func() bool { return !f.CompactionStatus().Running })
 		return f.CompactionStatus()
 	}
 	if got := done(); got.Files != 1 || got.Candidates != 1 || got.Skipped != 0 || got.BytesBefore-got.BytesAfter < n*700 {

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 // TestDiskFull checks that the disk becomes full below DiskReserve, and free again from
@@ -30,8 +32,8 @@ func TestDiskFull(t *testing.T) {
 		full bool
 	}{{999, true}, {1499, true}, {1500, false}, {1000, false}, {0, true}} {
 		free.Store(c.free)
-		eventually(t, "the disk is measured", func() bool { return f.disk.free.Load() == c.free })
-		eventually(t, "DiskFull has changed", func() bool { return f.DiskFull() == c.full })
+		waittest.Eventually(t, "the disk is measured", func() bool { return f.disk.free.Load() == c.free })
+		waittest.Eventually(t, "DiskFull has changed", func() bool { return f.DiskFull() == c.full })
 	}
 }
 
@@ -70,7 +72,7 @@ func TestRemovedDataDirectoryStopsEngine(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			eventually(t, "the reserve exists", func() bool { // the last file that an idle engine creates
+			waittest.Eventually(t, "the reserve exists", func() bool { // the last file that an idle engine creates
 				_, err := os.Stat(filepath.Join(o.Dir, reserveFile))
 				return err == nil
 			})

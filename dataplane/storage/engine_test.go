@@ -12,6 +12,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 func TestReopen(t *testing.T) {
@@ -92,7 +93,7 @@ func TestAppendCallbacksInOrder(t *testing.T) {
 	if !slices.IsSorted(got) || len(got) != 200 {
 		t.Errorf("%d callbacks in order %v, want 200 in order", len(got), got)
 	}
-	eventually(t, "no append waits", func() bool { return f.LogStall() == 0 })
+	waittest.Eventually(t, "no append waits", func() bool { return f.LogStall() == 0 })
 }
 
 func TestIdentity(t *testing.T) {

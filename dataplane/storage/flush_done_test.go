@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 // When the log has waited for disk space, the records of many flushes are synced at once. The log must not keep the
@@ -27,7 +28,7 @@ func TestNoFlushIsForgotten(t *testing.T) {
 	}
 	flush()
 	close(resume)
-	eventually(t, "all entries are flushed", func() bool {
+	waittest.Eventually(t, "all entries are flushed", func() bool {
 		entries, _ := f.retention.unflushedEntries(1)
 		return len(entries) == 0
 	})

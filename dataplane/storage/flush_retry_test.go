@@ -10,6 +10,8 @@ import (
 
 	"go.etcd.io/bbolt"
 	bboltErrors "go.etcd.io/bbolt/errors"
+
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 // failWritesWithNoSpace makes all writes to an open file fail with ENOSPC, until undo is called.
@@ -104,7 +106,7 @@ func TestFlusherRetriesFailedFlush(t *testing.T) {
 				return p.flushed.Sequence == to
 			}
 		}
-		eventually(t, "the other partition is flushed", flushed(two, 60))
+		waittest.Eventually(t, "the other partition is flushed", flushed(two, 60))
 		if flushed(one, 101)() {
 			t.Fatal("the flush of partition 1 succeeded on a full disk")
 		}
@@ -112,7 +114,7 @@ func TestFlusherRetriesFailedFlush(t *testing.T) {
 		h.fileMu.Lock()
 		undo()
 		h.fileMu.Unlock()
-		eventually(t, "the failed flush is retried", flushed(one, 101))
+		waittest.Eventually(t, "the failed flush is retried", flushed(one, 101))
 	})
 }
 
@@ -134,7 +136,7 @@ func TestReplicaReplacedDuringFlush(t *testing.T) {
 		f.manifest.mu.Lock() // blocks the flush after beginFlush
 		done := make(chan error, 1)
 		go func() { done <- f.flush(1, false) }()
-		eventually(t, "the flush has begun", func() bool {
+		waittest.Eventually(t, "the flush has begun", func() bool {
 			p.mu.RLock()
 			defer p.mu.RUnlock()
 			return p.immutable.entries != nil
@@ -143,7 +145,7 @@ func TestReplicaReplacedDuringFlush(t *testing.T) {
 		f.retireLocked(f.handles[1])
 		f.mu.Unlock()
 		if hasFile {
-			eventually(t, "the file is closed", func() bool {
+			waittest.Eventually(t, "the file is closed", func() bool {
 				err := p.file.view(func(*bbolt.Tx) error { return nil })
 				return errors.Is(err, bboltErrors.ErrDatabaseNotOpen)
 			})

@@ -15,6 +15,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 // TestFlusherKeepsLimits writes until the flusher must flush and truncate the log by itself, to
@@ -53,7 +54,7 @@ func TestFlusherKeepsLimits(t *testing.T) {
 					f.write(id, p, puts(n, n+9, 100)...)
 				}
 			}
-			eventually(t, "the limits are kept", func() bool {
+			waittest.Eventually(t, "the limits are kept", func() bool {
 				return f.MemtableBytes() < f.options.MemtableSize && f.retention.bytes() < f.options.LogRetention
 			})
 			f.close()
@@ -93,7 +94,7 @@ func TestUncommittedEntriesAreRewritten(t *testing.T) {
 	f.sync(records(1, inEpoch(2, put(8, "replaced", "x")), inEpoch(2, put(9, "too", "y")))...)
 	busy := f.CreatePartition(2, lineage)
 	n := uint64(0)
-	eventually(t, "the log is truncated after the uncommitted entries", func() bool {
+	waittest.Eventually(t, "the log is truncated after the uncommitted entries", func() bool {
 		for range 10 {
 			n++
 			f.write(2, busy, put(n, "key", fmt.Sprintf("%02000d", n)))
@@ -137,7 +138,7 @@ func TestLogOfUncommittedEntriesIsBounded(t *testing.T) {
 		for n := uint64(1); n <= 1000; n++ {
 			f.write(100, busy, put(n, "key", fmt.Sprintf("%05000d", n)))
 			if n%20 == 0 { // the flusher needs time between its steps
-				eventually(t, "the log is truncated", func() bool { return f.retention.bytes() < 4*stuck*each })
+				waittest.Eventually(t, "the log is truncated", func() bool { return f.retention.bytes() < 4*stuck*each })
 			}
 			largest = max(largest, f.retention.bytes())
 		}
@@ -161,7 +162,7 @@ func TestIdleRecordProtectsLastBatch(t *testing.T) {
 		f := open(t, smallOptions(t.TempDir()))
 		f.write(1, f.CreatePartition(1, lineage), puts(1, 1, 10)...)
 		before := f.writer.durable.Load()
-		eventually(t, "an idle record is written", func() bool { return f.writer.lastIdle.Load() > before })
+		waittest.Eventually(t, "an idle record is written", func() bool { return f.writer.lastIdle.Load() > before })
 		if got := f.writer.durable.Load(); got != before+2 {
 			t.Errorf("%d batches written while idle, want 2", got-before)
 		}

@@ -259,18 +259,6 @@ func copyFile(t *testing.T, from, to string) {
 	}
 }
 
-// eventually waits until a condition holds.
-func eventually(t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	tick := time.NewTicker(time.Millisecond)
-	defer tick.Stop()
-	for deadline := time.Now().Add(hangLimit); !holds(); <-tick.C {
-		if time.Now().After(deadline) {
-			t.Fatalf("after %v still waiting until %s", hangLimit, what)
-		}
-	}
-}
-
 // scrubber returns a scrubber that the test steps, and that hardly rests.
 func (f *fixture) scrubber() *scrubber {
 	timer := time.NewTimer(time.Hour)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 // exampleConfiguration returns a configuration for tests of its encoding.
@@ -40,7 +41,7 @@ func truncatedLogDir(t *testing.T) string {
 			}
 		}
 	}
-	eventually(t, "the log is truncated", func() bool {
+	waittest.Eventually(t, "the log is truncated", func() bool {
 		first, err := f.log.wal.FirstIndex()
 		return err == nil && first > 10
 	})

@@ -12,6 +12,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/dataplane/storage/faultfiles"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 // powerLoss makes copies of a data directory in the state after a power loss: without the
@@ -338,7 +339,7 @@ func TestPowerLossDuringLogTruncation(t *testing.T) {
 	state := f.CreatePartition(1, lineage)
 	f.write(1, state, puts(1, 20, 300)...)
 	p.flush(f)
-	eventually(t, "all entries are flushed", func() bool {
+	waittest.Eventually(t, "all entries are flushed", func() bool {
 		entries, _ := f.retention.unflushedEntries(1)
 		return len(entries) == 0
 	})

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 // failFlushes puts a partition into the state after a flush that found its file corrupt.
@@ -48,7 +49,7 @@ func TestCorruptPartitionDoesNotKeepLog(t *testing.T) {
 		for s := range uint64(len(entries) + 2) {
 			f.write(2, busy, put(s+1, "key", value))
 		}
-		eventually(t, "the log is truncated", func() bool {
+		waittest.Eventually(t, "the log is truncated", func() bool {
 			first, err := f.log.wal.FirstIndex()
 			return err == nil && first > written
 		})
@@ -69,7 +70,7 @@ func TestLogRepairRewritesCorruptPartition(t *testing.T) {
 		f.write(1, p, entries...)
 		written := f.writer.durable.Load()
 		f.flusher.requestLogRepair()
-		eventually(t, "the log is repaired", func() bool {
+		waittest.Eventually(t, "the log is repaired", func() bool {
 			first, err := f.log.wal.FirstIndex()
 			return err == nil && first > written
 		})

@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 // TestScrubRepairsCorruptLog corrupts the log of a running engine. The scrub must find that, and
@@ -63,7 +64,7 @@ func TestScrubRepairsCorruptLog(t *testing.T) {
 				if !s.scrubLog() || counterValue(t, registry, "holdfast_storage_scrub_faults_total") != 1 {
 					t.Fatal("scrub of the corrupt log does not report one fault")
 				}
-				eventually(t, "the log is repaired", func() bool {
+				waittest.Eventually(t, "the log is repaired", func() bool {
 					state, err := f.log.loadSegments()
 					return err == nil && logged.has("log repaired") && len(state.Segments) == len(segments(t, f.dir))
 				})

@@ -12,6 +12,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 // chunks reads a whole snapshot.
@@ -214,7 +215,7 @@ func TestDropDuringSnapshot(t *testing.T) {
 	if err := f.Drop(1); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the snapshot ends", func() bool {
+	waittest.Eventually(t, "the snapshot ends", func() bool {
 		_, err := s.Next()
 		return errors.Is(err, ErrClosed)
 	})

@@ -1,0 +1,26 @@
+// Package waittest lets tests wait for a condition instead of a fixed time. Only tests and test kits use it.
+package waittest
+
+import (
+	"testing"
+	"time"
+)
+
+// Eventually waits until condition returns true. It fails the test after a minute, which only a hang
+// exceeds, also on a busy machine. what names the condition in the failure message.
+func Eventually(t testing.TB, what string, condition func() bool) {
+	t.Helper()
+	Within(t, time.Minute, what, condition)
+}
+
+// Within is Eventually with another timeout. In a synctest bubble the time is virtual, so a short one is exact.
+func Within(t testing.TB, timeout time.Duration, what string, condition func() bool) {
+	t.Helper()
+	deadline := time.Now().Add(timeout)
+	for interval := time.Millisecond; !condition(); interval = min(interval+interval/8, 5*time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatalf("timed out after %v waiting for: %s", timeout, what)
+		}
+		<-time.After(interval)
+	}
+}
