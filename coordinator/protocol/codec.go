@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/holdfast-io/holdfast/coordinator/internal/pack"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 // ErrMalformed means that bytes are no message of this protocol, or that the sender may not
@@ -106,6 +107,11 @@ func validate(m Message) error {
 		}
 	case Chunk:
 		return m.validate()
+	case Register:
+		// The leader logs the list, and an empty element takes five times as much there.
+		if len(m.Replicas) > partition.MaxPartitions {
+			return fmt.Errorf("%d replicas: want at most %d", len(m.Replicas), partition.MaxPartitions)
+		}
 	case CopyHints:
 		for _, h := range m.List {
 			if err := checkEnum("kind of hint", h.Kind, CopyFinished); err != nil {

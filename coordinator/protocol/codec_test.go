@@ -186,6 +186,17 @@ func TestMessageWithInvalidValueIsRefused(t *testing.T) {
 	}
 }
 
+func TestRegistrationWithTooManyReplicasIsRefused(t *testing.T) {
+	t.Parallel()
+	replicas := make([]partition.StoredReplica, partition.MaxPartitions+1)
+	if _, err := Decode(Encode(Register{Replicas: replicas})); !errors.Is(err, ErrMalformed) {
+		t.Errorf("more replicas than partitions: got %v, want %v", err, ErrMalformed)
+	}
+	if _, err := Decode(Encode(Register{Replicas: replicas[1:]})); err != nil {
+		t.Errorf("a replica of every partition: %v", err)
+	}
+}
+
 // A later release may add fields and kinds of messages.
 func TestUnknownFieldsAreIgnored(t *testing.T) {
 	t.Parallel()
