@@ -77,13 +77,26 @@ func (b *bodyReader) readSmall() error {
 	for rest := b.bytes; len(rest) > 0; {
 		arrived := int64(len(b.bytes) - len(rest))
 		_ = conn.SetReadDeadline(b.gateway.limits.bodyDeadline(startedAt, arrived)) // if it fails, the server's ReadTimeout applies
-		n, err := b.r.Body.Read(rest)
+		n, err := b.readPart(conn, rest)
 		if rest = rest[n:]; err != nil && len(rest) > 0 {
 			return err // the deadline stays: net/http reads the rest of the body
 		}
 	}
 	_ = conn.SetReadDeadline(time.Time{}) // if it fails, the server's ReadTimeout applies
 	return nil
+}
+
+// readPart reads the next bytes. net/http may send 100 Continue first, which needs a write deadline. The read
+// itself ends before that deadline.
+func (b *bodyReader) readPart(conn *http.ResponseController, part []byte) (int, error) {
+	if len(b.r.Header["Expect"]) == 0 {
+		return b.r.Body.Read(part)
+	}
+	limits := &b.gateway.limits
+	_ = conn.SetWriteDeadline(time.Now().Add(limits.BodyStallTimeout + limits.WriteStallTimeout)) // if it fails, so does the write
+	n, err := b.r.Body.Read(part)
+	_ = conn.SetWriteDeadline(time.Time{}) // if it fails, the connection has ended
+	return n, err
 }
 
 // readLarge reads a large body, or one of unknown length.
@@ -123,7 +136,7 @@ func (b *bodyReader) readGrowing(t *transfer, conn *http.ResponseController) err
 		t.ifNotStopped(func() {
 			_ = conn.SetReadDeadline(b.gateway.limits.bodyDeadline(t.startedAt.Add(t.waitTime), t.transferred.Load())) // if it fails, the server's ReadTimeout applies
 		})
-		n, err := b.r.Body.Read(b.bytes[len(b.bytes):cap(b.bytes)])
+		n, err := b.readPart(conn, b.bytes[len(b.bytes):cap(b.bytes)])
 		b.bytes = b.bytes[:len(b.bytes)+n]
 		t.addProgress(n)
 		if errors.Is(err, io.EOF) {

@@ -47,6 +47,12 @@ func (p *pipeListener) Addr() net.Addr { return &net.TCPAddr{} }
 // servePipes starts a gateway and returns a connection to it.
 func servePipes(t *testing.T, f *fakeBackend, limits Limits) (g *Gateway, c net.Conn) {
 	t.Helper()
+	return serveWrappedPipes(t, f, limits, func(server net.Conn) net.Conn { return server })
+}
+
+// serveWrappedPipes is servePipes with a wrapper around the server's end of the connection.
+func serveWrappedPipes(t *testing.T, f *fakeBackend, limits Limits, wrap func(net.Conn) net.Conn) (g *Gateway, c net.Conn) {
+	t.Helper()
 	g, err := New(Options{Backend: f, Limits: limits})
 	if err != nil {
 		t.Fatal(err)
@@ -55,7 +61,7 @@ func servePipes(t *testing.T, f *fakeBackend, limits Limits) (g *Gateway, c net.
 	served := make(chan error, 1)
 	go func() { served <- g.Serve(l) }()
 	c, server := net.Pipe()
-	l.accept <- server
+	l.accept <- wrap(server)
 	t.Cleanup(func() {
 		c.Close()
 		if err := errors.Join(g.Close(), <-served); err != nil {

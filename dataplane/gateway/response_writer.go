@@ -14,14 +14,16 @@ const writeChunkSize = 64 << 10
 // aLongTimeAgo is a deadline that ends a read or a write at once.
 var aLongTimeAgo = time.Unix(1, 0)
 
-// responseWriter gives each chunk of a response its own write deadline. Other goroutines than the
-// handler's may call SetWriteDeadline.
+// responseWriter gives each chunk of a response its own write deadline. Between writes there is none,
+// because net/http does not extend a deadline that has passed. Other goroutines than the handler's may call
+// SetWriteDeadline.
 type responseWriter struct {
 	http.ResponseWriter
 	timeout time.Duration // for a chunk
 	isHTTP2 bool
 	status  int // 0 until the handler calls WriteHeader
-	hasBody bool
+
+	mayBuffer bool // the handler has written since the last flush
 
 	mu              sync.Mutex
 	handlerDeadline bool // the handler's deadline replaces those of the chunks
@@ -29,9 +31,7 @@ type responseWriter struct {
 
 func newResponseWriter(w http.ResponseWriter, r *http.Request, timeout time.Duration) *responseWriter {
 	out := &responseWriter{ResponseWriter: w, timeout: timeout, isHTTP2: r.ProtoMajor >= 2}
-	if out.isHTTP2 { // the server's WriteTimeout would reset a stream whose handler still waits
-		_ = out.SetWriteDeadline(time.Time{}) // if it fails, the stream has ended
-	}
+	out.clearDeadline() // that of the server's WriteTimeout
 	return out
 }
 
@@ -46,9 +46,10 @@ func (w *responseWriter) WriteHeader(status int) {
 
 // Write implements http.ResponseWriter.
 func (w *responseWriter) Write(b []byte) (n int, err error) {
-	w.hasBody = true
+	w.mayBuffer = true
+	defer w.clearDeadline()
 	for {
-		w.extendDeadline()
+		w.startDeadline()
 		m, err := w.ResponseWriter.Write(b[n:min(len(b), n+writeChunkSize)])
 		if n += m; err != nil || n == len(b) {
 			return n, err
@@ -58,27 +59,35 @@ func (w *responseWriter) Write(b []byte) (n int, err error) {
 
 // FlushError sends what is buffered. http.ResponseController calls it.
 func (w *responseWriter) FlushError() error {
-	w.extendDeadline()
+	w.mayBuffer = false
+	w.startDeadline()
+	defer w.clearDeadline()
 	return http.NewResponseController(w.ResponseWriter).Flush()
 }
 
 // finish limits the time for the rest of the response, which net/http sends after the handler's end. Over
 // HTTP/2, finish waits until the client has taken the body, because afterwards the request counts for no limit.
+// It may be called more than once.
 func (w *responseWriter) finish() {
 	switch {
 	case !w.isHTTP2:
-		w.extendDeadline()
-	case w.hasBody:
+		w.startDeadline()
+	case w.mayBuffer:
 		_ = w.FlushError() // if it fails, the client has gone
 	}
 }
 
-// extendDeadline gives the client the whole timeout again, unless the handler has set a deadline.
-func (w *responseWriter) extendDeadline() {
+// startDeadline gives the client the whole timeout.
+func (w *responseWriter) startDeadline() { w.setChunkDeadline(time.Now().Add(w.timeout)) }
+
+func (w *responseWriter) clearDeadline() { w.setChunkDeadline(time.Time{}) }
+
+// setChunkDeadline sets the write deadline, unless the handler has set one.
+func (w *responseWriter) setChunkDeadline(t time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if !w.handlerDeadline {
-		_ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(time.Now().Add(w.timeout)) // if it fails, so does the write
+		_ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(t) // if it fails, so does the write
 	}
 }
 

@@ -40,7 +40,7 @@ func newServer(g *Gateway) *server {
 		ReadHeaderTimeout: g.limits.ReadHeaderTimeout,
 		// ReadTimeout applies to bodies that no handler reads. bodyReader sets its own deadlines.
 		ReadTimeout: g.limits.ReadHeaderTimeout + g.limits.BodyStallTimeout,
-		// WriteTimeout applies to what net/http itself sends, such as 100 Continue. responseWriter sets its own
+		// WriteTimeout applies to net/http's responses to malformed requests. responseWriter sets its own
 		// deadlines.
 		WriteTimeout: g.limits.WriteStallTimeout,
 		IdleTimeout:  g.limits.IdleTimeout,
@@ -64,6 +64,7 @@ func newServer(g *Gateway) *server {
 // ServeHTTP implements http.Handler.
 func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	response := newResponseWriter(w, r, s.gateway.limits.WriteStallTimeout)
+	defer response.finish() // also after a refusal or a panic
 	s.gateway.serveHTTP(response, r)
 	// A client that has closed only its sending side could still read what the cancelled handler has written.
 	// A refusal is sent anyway, because a body that arrives too slowly also cancels its request.

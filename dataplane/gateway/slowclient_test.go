@@ -83,6 +83,7 @@ func TestUnreadShortResponseClosesConnection(t *testing.T) {
 	for _, request := range []string{
 		"DELETE /v1/kv/a HTTP/1.1\r\nHost: localhost\r\n\r\n",
 		"PUT /v1/kv/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\nExpect: 100-continue\r\n\r\n",
+		"GET /v1/kv/a HTTP/1.1\r\nHost: another.example\r\n\r\n",
 		"malformed\r\n\r\n",
 	} {
 		synctest.Test(t, func(t *testing.T) {
