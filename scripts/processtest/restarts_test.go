@@ -58,7 +58,11 @@ func TestRollingRestart(t *testing.T) {
 	t.Parallel()
 	// Each check of the balancer, and each request to a node that shuts down, needs a new connection. With TLS
 	// on a busy machine, the two together can take longer than a node without a delay takes to end.
-	c := start(t, cluster.Options{Nodes: 4, NodeFlags: []string{"--shutdown-delay", "2s"}})
+	o := cluster.Options{Nodes: 4}
+	if allSecure() {
+		o.NodeFlags = []string{"--shutdown-delay", "2s"}
+	}
+	c := start(t, o)
 	l, _ := startBalancedLoad(t, c, keys("rolling", 24), 50*time.Millisecond, 1)
 	restartAll(t, c, c.Members(), l, waitUntilReady)
 }
