@@ -163,7 +163,8 @@ func startUnreplicatedGroup(t *testing.T) (*coordinatortest.Group, *coordinator.
 	g := coordinatortest.New(t, 3)
 	g.Settings = partition.Settings{Partitions: 4, ReplicationFactor: 1}
 	g.Start()
-	return g, g.Leader()
+	leader := g.Leader()
+	return g, leader
 }
 
 // startGroupWithNodes starts three coordinators and some nodes, and waits for the first placement.

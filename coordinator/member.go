@@ -116,7 +116,8 @@ func loadMember(dir, id string) (*member, error) {
 			return nil, fmt.Errorf("open %s: the directory is damaged: it has %s, but no %s", dir, raftFile, memberFile)
 		}
 		m := &member{Format: memberFormat, ID: id, Store: newStoreID()}
-		return m, m.save(dir)
+		err := m.save(dir)
+		return m, err
 	case err != nil:
 		return nil, fmt.Errorf("open the coordinator's directory: %w", err)
 	case m.ID != id:

@@ -54,7 +54,8 @@ func markRestored(dir string) (*member, error) {
 	if m.RestoredThrough, err = lastEntry(dir); err != nil {
 		return nil, err
 	}
-	return m, m.save(dir)
+	err = m.save(dir)
+	return m, err
 }
 
 // lastEntry returns the last entry of Raft's log and snapshots in a directory.

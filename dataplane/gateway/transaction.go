@@ -76,7 +76,7 @@ func (req *kvRequest) serveTransaction(t *transaction.Transaction) {
 	for {
 		if !t.IsReadOnly() { // a new ID each time: the primary may refuse first attempts of the last one (Q4)
 			f.op.Request, f.op.LowestOpen = req.gateway.backend.OpenRequest()
-			defer req.gateway.backend.CloseRequest(f.op.Request) //nolint:gocritic // few rounds
+			defer req.gateway.backend.CloseRequest(f.op.Request) // there are few rounds
 		}
 		d := req.forward(f)
 		if d.Verdict != routing.Answered || d.Answer.OmittedSize == 0 {

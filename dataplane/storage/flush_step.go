@@ -69,7 +69,8 @@ func (f *partitionFile) nextStep(b *flushBatch, stepBytes int64) (*flushStep, er
 	for i, e := range log {
 		// Each item may change a page of its own, but a small file has few pages.
 		if items := int64(len(s.entries) + len(s.idempotency)); i > 0 && s.bytes+min(items*pageBytes, fileSize) >= stepBytes {
-			return s, s.endAfter(f, log[:i])
+			err := s.endAfter(f, log[:i])
+			return s, err
 		}
 		s.add(e)
 	}

@@ -276,7 +276,8 @@ func (r *pageReader) readFreelist(id uint64) (*freelist, error) {
 			return nil, corruptPage(id, "the freelist is out of order or out of range at page %d", n)
 		}
 	}
-	return free, free.checkNotFree(id, id+uint64(len(p.b)/r.pageSize)-1)
+	err = free.checkNotFree(id, id+uint64(len(p.b)/r.pageSize)-1)
+	return free, err
 }
 
 // checkNotFree checks that the pages from first to last, which are in use, are not in the

@@ -14,7 +14,8 @@ import (
 func memoryStores() (*raftDisk, coordinator.RaftStores, *raft.InmemStore) {
 	below := raft.NewInmemStore()
 	d := newRaftDisk()
-	return d, d.wrap(coordinator.RaftStores{Log: below, Stable: below, Snapshots: raft.NewInmemSnapshotStore()}), below
+	wrapped := d.wrap(coordinator.RaftStores{Log: below, Stable: below, Snapshots: raft.NewInmemSnapshotStore()})
+	return d, wrapped, below
 }
 
 // A change in progress is kept completely or lost, and its writer gets an error. No later change

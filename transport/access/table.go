@@ -246,7 +246,8 @@ func Decode(text []byte) (*Table, error) {
 	if err := unmarshalStrictly(text, t); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrInvalid, err)
 	}
-	return t, t.Validate()
+	err := t.Validate()
+	return t, err
 }
 
 // unmarshalStrictly refuses unknown fields: one that a later release has added may limit a right.

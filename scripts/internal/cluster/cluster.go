@@ -274,7 +274,8 @@ func (c *Cluster) Join() (*Member, error) {
 		return nil, err
 	}
 	c.Nodes = append(c.Nodes, m)
-	return m, m.Start()
+	err = m.Start()
+	return m, err
 }
 
 // Remove takes a node off the list. Its process must have ended.

@@ -31,7 +31,8 @@ func openLog(path string, fail func(error)) (*diskLog, snapshot, error) {
 	l, content := &diskLog{path: path, fail: fail}, snapshot{Values: map[binaryText]value{}}
 	f, err := os.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return l, content, l.replace(content)
+		err := l.replace(content)
+		return l, content, err
 	} else if err != nil {
 		return nil, content, err
 	}
@@ -40,7 +41,8 @@ func openLog(path string, fail func(error)) (*diskLog, snapshot, error) {
 		var line snapshot
 		err := decoder.Decode(&line)
 		if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) { // the server ended during its last write
-			return l, content, l.replace(content)
+			err := l.replace(content)
+			return l, content, err
 		} else if err != nil {
 			return nil, content, fmt.Errorf("%s is corrupt: %w; remove the whole data directory, and the server copies its partitions again", path, err)
 		}
