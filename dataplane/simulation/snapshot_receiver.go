@@ -112,6 +112,8 @@ func (p *process) installSnapshot(meta replica.SnapshotMeta, image *replicaState
 	c := &p.n.disk.copies[meta.Partition]
 	if c.isCorrupt() {
 		w.coverage[copiesReplaced]++
+		s := p.shard(meta.Partition)
+		s.droppedCorrupt = append(s.droppedCorrupt, meta.Partition)
 	}
 	if c.hashCorruption != 0 {
 		w.droppedCorrupt[meta.Partition] = true
