@@ -19,7 +19,8 @@ type shard struct {
 	// the map that superseded the process.
 	answersAllowed bool
 
-	// droppedCorrupt has the corrupt copies that were deleted or replaced since the last output. That output may still report them.
+	// droppedCorrupt has the corrupt copies that were deleted or replaced since the last output. The next
+	// output may still report them.
 	droppedCorrupt []partition.ID
 }
 

@@ -1,7 +1,7 @@
 // Package wire encodes what data nodes send to each other: replica messages, forwarded
 // operations and their answers. Each is the body of a transport message. The packages peer
 // and executor use it. It does no I/O and keeps no state. Decoders check the format of a
-// value, not its meaning. The walk functions are the layouts; DESIGN.md says how to add a field.
+// value, not its meaning. The walk functions are the layouts. DESIGN.md says how to add a field.
 package wire
 
 import "errors"
