@@ -20,6 +20,7 @@ type search struct {
 	reportedAt time.Time
 	started    uint64
 	failures   int
+	first      simulation.Result // the first schedule that failed
 	coverage   simulation.Coverage
 }
 
@@ -39,7 +40,7 @@ func (s *search) run(workers int) error {
 	fmt.Print(s.coverage.String())
 	s.progress()
 	if s.failures > 0 {
-		return fmt.Errorf("%d of %d schedules failed", s.failures, s.started)
+		return fmt.Errorf("%d of %d schedules failed; replay the first with: %s", s.failures, s.started, s.first.Replay())
 	}
 	if undecided, all := s.coverage.Undecided(); undecided*100 > all {
 		return fmt.Errorf("%d of %d key histories were not decided in time, want at most 1 %%", undecided, all)
@@ -63,7 +64,9 @@ func (s *search) report(r simulation.Result) {
 	defer s.mu.Unlock()
 	s.coverage.Add(&r.Coverage)
 	if r.Failure != "" {
-		s.failures++
+		if s.failures++; s.failures == 1 {
+			s.first = r
+		}
 		fmt.Printf("seed %d: %s\n  replay: %s\n", r.Seed, r.Failure, r.Replay())
 		if s.shrink {
 			small, _ := simulation.Shrink(simulation.Options{Seed: r.Seed})
