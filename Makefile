@@ -14,7 +14,7 @@ LINTER         := bin/tools/golangci-lint-$(LINTER_VERSION)-$(shell go env GOVER
 VULN_VERSION := $(shell sed -n 's|.*golang.org/x/vuln \(v[^ ]*\).*|\1|p' .ci/go.mod)
 GOVULNCHECK  := bin/tools/govulncheck-$(VULN_VERSION)-$(shell go env GOVERSION)
 
-.PHONY: build run test ci nightly soak fuzz-test process-test bench etcd batches listing watches memory elastic routing largevalues idle failover chaos examples wholenode powerloss simulate rules mutants lint vulncheck fmt clean
+.PHONY: build run test ci nightly soak fuzz-test process-test bench etcd batches listing watches memory elastic routing largevalues idle failover chaos examples wholenode powerloss simulate rules lint vulncheck fmt clean
 
 build: ## bin/holdfast
 	@mkdir -p bin
@@ -93,9 +93,6 @@ simulate: ## as many seeds as wanted: make simulate SEEDS=10000, or MINUTES=10
 
 rules: ## leave each rule of the protocol out in turn: is it noticed, and how soon?
 	@go run ./scripts/simulate -rules $(RULES)
-
-mutants: ## plant careless changes one at a time: do the tests of their package notice?
-	@go run ./scripts/mutants $(MUTANTS)
 
 lint: $(LINTER)
 	@unformatted=$$(gofmt -l $$(git ls-files --cached --others --exclude-standard '*.go')); \

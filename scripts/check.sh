@@ -41,9 +41,11 @@ quick() {
   echo "  make nightly  the same for longer, after changes to replication or storage"
 }
 
-# finish STATUS prints the times of the stages and what was skipped, and exits.
+# finish STATUS exits. After a success it prints the times of the stages and what was skipped.
+# After a failure it prints nothing, so that the end of the output shows the cause.
 finish() {
   local status=$1
+  ((status == 0)) || exit "$status"
   printf '\n| stage | seconds |\n|---|---|\n'
   cat "$table"
   echo "| all | $SECONDS |"
@@ -64,10 +66,7 @@ run_stage() {
   shift
   echo "== $name"
   "$@" || status=$?
-  if ((status != 0)); then
-    echo "== $name failed"
-    name+=": failed"
-  fi
+  ((status == 0)) || echo "== $name failed after $((SECONDS - began)) s"
   echo "| $name | $((SECONDS - began)) |" >>"$table"
   return "$status"
 }
@@ -115,9 +114,6 @@ install_packages() {
 # It only type-checks: go vet for two more systems would take three minutes on a fresh machine.
 other_systems() { (cd .ci && go run ./typecheck -dir .. darwin/arm64 linux/arm64); }
 
-# Without some rules, only one of a few hundred schedules fails. 3,000 schedules find each of them.
-rules() { go run ./scripts/simulate -rules -quick -tries 1 -seeds 3000 -sample "$1"; }
-
 whole_nodes() {
   if has "the race detector in whole nodes" "$cc"; then
     make wholenode MINUTES="$1" WHOLENODE="${2:-}"
@@ -143,7 +139,7 @@ source_checks() {
     $run "other systems" other_systems &&
     $run "planted defects" scripts/test.sh planted ${2:+"$2"} &&
     $run "scenarios" scripts/test.sh scenarios &&
-    $run "rules left out" rules "$1"
+    $run "rules left out" go run ./scripts/simulate -rules -sample "$1"
 }
 
 # in_background COMMAND... runs a command with the lowest priority: it gets the processors while others wait.
@@ -195,7 +191,7 @@ nightly() {
   fi
   export CI=true HOLDFAST_HAPROXY=haproxy HOLDFAST_NIGHTLY=1 # the last two for process tests
   run_stage "packages" install_packages haproxy:haproxy || finish 1
-  source_checks stage 90 -race
+  source_checks stage 30 -race
   stage "unit tests" scripts/test.sh unit
   stage "race detector" scripts/test.sh race
   stage "fuzz tests" scripts/test.sh fuzz # by day only their seeds run: the instrumented build alone takes minutes

@@ -1,13 +1,13 @@
 // Command simulate runs schedules of the cluster simulator: many with fresh seeds, or one
 // again by its seed. With -rules it leaves out one rule of the protocol at a time, and checks that
-// the rule's test or the simulator notices.
+// the simulator notices.
 //
 //	go run ./scripts/simulate -seeds 2000
 //	go run ./scripts/simulate -minutes 10
 //	go run ./scripts/simulate -seed 77 -trace
 //	go run ./scripts/simulate -seed 77 -shrink
 //	go run ./scripts/simulate -rules
-//	go run ./scripts/simulate -rules -whole -rule R1
+//	go run ./scripts/simulate -rules -rule R1
 package main
 
 import (
@@ -50,10 +50,8 @@ func run(args []string) error {
 	switch {
 	case o.seed != 0:
 		return o.runSeed()
-	case o.document:
-		return writeDocument()
 	case o.rules:
-		c := ruleCheck{prefix: o.rulePrefix, maxSchedules: o.count, tries: o.tries, quick: o.quick, sample: o.sample, wholeNodes: o.wholeNodes, out: os.Stdout}
+		c := ruleCheck{prefix: o.rulePrefix, maxSchedules: o.count, sample: o.sample, out: os.Stdout}
 		return c.run()
 	}
 	s := search{

@@ -21,10 +21,9 @@ type options struct {
 	workers          int
 	noShrink         bool
 
-	rules, document   bool
-	rulePrefix        string
-	quick, wholeNodes bool
-	sample, tries     int
+	rules      bool
+	rulePrefix string
+	sample     int
 
 	cpuProfile string
 }
@@ -46,13 +45,9 @@ func parseOptions(args []string) (*options, error) {
 	f.IntVar(&o.workers, "workers", runtime.NumCPU(), "number of schedules that run at the same time")
 	f.BoolVar(&o.noShrink, "raw", false, "do not shrink failing schedules")
 
-	f.BoolVar(&o.rules, "rules", false, "leave out each rule of the protocol in turn, and count the schedules until a check fails; a run of all rules without -quick also writes docs/rules.md")
-	f.BoolVar(&o.document, "document", false, "with -rules: only write docs/rules.md, from the results of the last run")
+	f.BoolVar(&o.rules, "rules", false, "leave out each rule of the protocol in turn, and count the schedules until a check fails")
 	f.StringVar(&o.rulePrefix, "rule", "", "with -rules: only rules whose name begins with this text")
-	f.BoolVar(&o.quick, "quick", false, "with -rules: run no schedules if the rule's test fails")
 	f.IntVar(&o.sample, "sample", 0, "with -rules: only this number of rules, drawn at random")
-	f.BoolVar(&o.wholeNodes, "whole", false, "with -rules: run rounds of scripts/wholenode in place of schedules; -seeds is their number")
-	f.IntVar(&o.tries, "tries", 5, "with -rules: number of searches for each rule, with different seeds")
 
 	f.StringVar(&o.cpuProfile, "cpuprofile", "", "write a CPU profile to this file")
 	if err := f.Parse(args); err != nil {
@@ -70,10 +65,8 @@ func parseOptions(args []string) (*options, error) {
 func (o *options) setDefaults() {
 	switch {
 	case o.count != 0:
-	case o.rules && o.wholeNodes:
-		o.count = 10
 	case o.rules:
-		o.count = 500
+		o.count = 10_000 // the rarest rule needs about 1,200
 	case o.minutes == 0:
 		o.minutes = 1
 	}
@@ -85,7 +78,7 @@ func (o *options) setDefaults() {
 // requiredFlags names the flag without which another flag has no effect.
 var requiredFlags = map[string]string{
 	"faults": "seed", "shrink": "seed", "trace": "seed", "lines": "trace",
-	"document": "rules", "rule": "rules", "quick": "rules", "sample": "rules", "whole": "rules", "tries": "rules",
+	"rule": "rules", "sample": "rules",
 }
 
 // checkRequiredFlags reports flags that would have no effect.

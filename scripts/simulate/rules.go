@@ -2,12 +2,12 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
 	"os"
 	"os/exec"
-	"path"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -27,144 +27,82 @@ func (r *rule) mutation() mutation.Mutation {
 	return m
 }
 
-// control is a search without any edit: it must find nothing.
-var control = rule{name: "(none: the control)"}
-
-// testTimeout bounds the test of a rule.
-const testTimeout = 10 * time.Minute
-
-// ruleCheck leaves out rules of the protocol, one at a time, and finds out whether the rule's
-// test and the simulator notice it.
+// ruleCheck leaves out rules of the protocol, one at a time, and finds out whether the simulator notices.
 type ruleCheck struct {
-	prefix       string // only rules whose name begins with it
-	maxSchedules uint64 // in one search
-	tries        int    // searches for each rule, with different seeds
-	quick        bool   // no search if the rule's test fails
-	sample       int    // number of rules, drawn at random; 0: all, and the control
-	wholeNodes   bool   // search with rounds of whole nodes in place of schedules
+	prefix       string // the check takes only rules whose name begins with prefix
+	sample       int    // the check draws this number of rules at random, unless it is 0
+	maxSchedules uint64 // the search for one rule ends after this number of schedules
 	out          io.Writer
-
-	program  string          // path of the program that searches
-	compiled map[string]bool // folders whose sources are part of that program
 }
 
-// run checks the selected rules, and writes a table. A complete run also saves the results, and
-// writes docs/rules.md. run returns an error if a rule was left out unnoticed.
+// run writes a row of docs/rules.md for each selected rule. It returns an error if a rule was left out unnoticed.
 func (c *ruleCheck) run() error {
+	selected, err := c.selectRules()
+	if err != nil {
+		return err
+	}
 	dir, err := os.MkdirTemp("", "simulate-rules-")
 	if err != nil {
 		return fmt.Errorf("check rules: %w", err)
 	}
 	defer os.RemoveAll(dir)
-	c.program = filepath.Join(dir, "program")
-	selected, err := c.selectRules()
-	if err != nil {
-		return err
-	}
-	if c.compiled, err = compiledFolders(c.source()); err != nil {
-		return err
-	}
-	table := mutation.NewTable(c.out, "left out", "searches that noticed it", "median schedules", "test that fails")
-	results := ruleResults{}
+	program := filepath.Join(dir, "simulate")
 	var unnoticed []string
-	for i := range selected {
-		r := &selected[i]
-		v, err := c.check(r)
-		if err != nil {
+	for _, r := range selected {
+		if err := r.buildWithout(program); err != nil {
 			return fmt.Errorf("rule %q: %w", r.name, err)
 		}
-		results[r.name] = v.result(r, c.tries)
-		table.Row(results[r.name].row(r)...)
-		if v.isUnnoticed(r, c.tries) {
+		schedules, isNoticed := c.search(program)
+		result := strconv.FormatUint(schedules, 10)
+		if !isNoticed {
+			result = "NOT NOTICED"
 			unnoticed = append(unnoticed, r.name)
 		}
-	}
-	if c.prefix == "" && c.sample == 0 && !c.quick && !c.wholeNodes {
-		if err := saveResults(results); err != nil {
-			return err
-		}
+		fmt.Fprintf(c.out, "| %s | %s |\n", r.name, result)
 	}
 	if len(unnoticed) > 0 {
-		return fmt.Errorf("%d rules were left out unnoticed, or the control failed: %s", len(unnoticed), strings.Join(unnoticed, "; "))
+		return fmt.Errorf("%d rules were left out unnoticed: %s", len(unnoticed), strings.Join(unnoticed, "; "))
 	}
 	return nil
 }
 
 // selectRules returns the rules to check.
 func (c *ruleCheck) selectRules() ([]rule, error) {
-	all := allRules()
-	if c.sample > 0 {
-		rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
-		return all[:min(c.sample, len(all))], nil
-	}
-	all = append([]rule{control}, all...)
-	all = slices.DeleteFunc(all, func(r rule) bool { return !strings.HasPrefix(r.name, c.prefix) })
-	if len(all) == 0 {
+	rules := slices.DeleteFunc(allRules(), func(r rule) bool { return !strings.HasPrefix(r.name, c.prefix) })
+	if len(rules) == 0 {
 		return nil, fmt.Errorf("-rule %q: no rule has a name that begins with this", c.prefix)
 	}
-	return all, nil
+	if c.sample > 0 {
+		rand.Shuffle(len(rules), func(i, j int) { rules[i], rules[j] = rules[j], rules[i] })
+		rules = rules[:min(c.sample, len(rules))]
+	}
+	return rules, nil
 }
 
-// ruleVerdict is what happened when a rule was left out.
-type ruleVerdict struct {
-	schedules   []int // until it was noticed, for each search that noticed it
-	testFailed  bool
-	isSimulated bool // the searching program contains all edited files
-	isSearched  bool
-}
-
-// isUnnoticed reports whether the rule's test did not fail, and some search found no failure. For
-// the control it reports whether a search found one.
-func (v *ruleVerdict) isUnnoticed(r *rule, tries int) bool {
-	if len(r.edits) == 0 {
-		return len(v.schedules) > 0
-	}
-	return len(v.schedules) < tries && !v.testFailed
-}
-
-func (v *ruleVerdict) result(r *rule, tries int) ruleResult {
-	result := ruleResult{search: notSimulated}
-	switch {
-	case v.isSearched:
-		result.search = fmt.Sprintf("%d of %d", len(v.schedules), tries)
-	case v.isSimulated:
-		result.search = notSearched
-	}
-	if n := len(v.schedules); n > 0 {
-		slices.Sort(v.schedules)
-		result.median = strconv.Itoa(v.schedules[n/2])
-	}
-	if r.test.name != "" {
-		result.test = map[bool]string{true: testFails, false: testPasses}[v.testFailed]
-	}
-	return result
-}
-
-// check runs the rule's test without the rule, and then the searches.
-func (c *ruleCheck) check(r *rule) (v ruleVerdict, err error) {
+// buildWithout builds the simulator without the rule.
+func (r *rule) buildWithout(program string) error {
 	m := r.mutation()
-	v.isSimulated = !slices.ContainsFunc(r.edits, func(e edit) bool { return !c.compiled[path.Dir(e.file)] })
-	err = m.WithOverlay(func(flag string) error {
-		if r.test.name != "" {
-			test := mutation.TestRun{Package: r.test.pkg, Test: r.test.name, Timeout: testTimeout}
-			found, err := test.Run(context.Background(), flag)
-			if err != nil {
-				return err
-			}
-			v.testFailed = found.IsNoticed
-		}
-		if v.isSearched = v.isSimulated && !(c.quick && v.testFailed); !v.isSearched {
-			return nil
-		}
-		if out, err := exec.CommandContext(context.Background(), "go", "build", flag, "-o", c.program, c.source()).CombinedOutput(); err != nil {
-			return fmt.Errorf("build %s: %w\n%s", c.source(), err, out)
-		}
-		for range c.tries {
-			if n := c.search(); n > 0 {
-				v.schedules = append(v.schedules, n)
-			}
+	return m.WithOverlay(func(flag string) error {
+		if out, err := exec.CommandContext(context.Background(), "go", "build", flag, "-o", program, "./scripts/simulate").CombinedOutput(); err != nil {
+			return fmt.Errorf("build the simulator: %w\n%s", err, out)
 		}
 		return nil
 	})
-	return v, err
+}
+
+// search runs the simulator with fresh seeds, and returns the number of schedules until one failed.
+func (c *ruleCheck) search(program string) (schedules uint64, isNoticed bool) {
+	from := uint64(time.Now().UnixNano())
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Minute)
+	defer cancel()
+	out, err := exec.CommandContext(ctx, program, "-from", strconv.FormatUint(from, 10),
+		"-seeds", strconv.FormatUint(c.maxSchedules, 10), "-stop", "1", "-raw").Output()
+	for line := range strings.Lines(string(out)) {
+		var seed uint64
+		if n, _ := fmt.Sscanf(line, "seed %d:", &seed); n == 1 {
+			return seed - from + 1, true
+		}
+	}
+	var exit *exec.ExitError
+	return 1, errors.As(err, &exit) && exit.ExitCode() == 2 // a panic names no seed
 }

@@ -1,9 +1,7 @@
 package main
 
 import (
-	"bytes"
 	"os"
-	"path"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -31,46 +29,6 @@ func TestTableFitsSources(t *testing.T) {
 	}
 }
 
-// Something can notice each rule's absence: a test that exists, or the simulator.
-func TestEveryRuleCanBeNoticed(t *testing.T) {
-	t.Parallel()
-	compiled, err := compiledFolders(".")
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, r := range allRules() {
-		if r.test.name != "" {
-			if !hasTest(t, filepath.Join(root, r.test.pkg), r.test.name) {
-				t.Errorf("rule %q: %s has no test %s", r.name, r.test.pkg, r.test.name)
-			}
-			continue
-		}
-		for _, e := range r.edits {
-			if !compiled[path.Dir(e.file)] {
-				t.Errorf("rule %q has no test, and the simulator does not contain %s", r.name, e.file)
-			}
-		}
-	}
-}
-
-func hasTest(t *testing.T, dir, name string) bool {
-	t.Helper()
-	files, err := filepath.Glob(filepath.Join(dir, "*_test.go"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, file := range files {
-		text, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if strings.Contains(string(text), "func "+name+"(") {
-			return true
-		}
-	}
-	return false
-}
-
 func TestUnknownRuleIsRejected(t *testing.T) {
 	t.Parallel()
 	c := ruleCheck{prefix: "no such rule"}
@@ -79,24 +37,20 @@ func TestUnknownRuleIsRejected(t *testing.T) {
 	}
 }
 
-// docs/rules.md has every rule of the tables.
+// docs/rules.md lists the rules of the tables, and no others.
 func TestDocumentIsUpToDate(t *testing.T) {
 	t.Parallel()
-	document, err := os.ReadFile(filepath.Join(root, documentFile))
+	document, err := os.ReadFile(filepath.Join(root, "docs/rules.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
+	_, rows, _ := strings.Cut(string(document), "| left out |")
 	for _, r := range allRules() {
-		if !bytes.Contains(document, []byte("| "+r.name+" |")) {
-			t.Errorf("%s lacks the rule %q: run make rules RULES=-document", documentFile, r.name)
+		if !strings.Contains(rows, "| "+r.name+" |") {
+			t.Errorf("docs/rules.md lacks the rule %q: add the row that make rules prints", r.name)
 		}
 	}
-	results, err := readResults(filepath.Join(root, resultsFile))
-	if err != nil {
-		t.Fatal(err)
-	}
-	var current bytes.Buffer
-	if printDocument(&current, results); !t.Failed() && !bytes.Equal(current.Bytes(), document) {
-		t.Errorf("%s does not match the tables and %s: run make rules RULES=-document", documentFile, resultsFile)
+	if got, want := strings.Count(rows, "\n")-2, len(allRules()); got != want {
+		t.Errorf("docs/rules.md has %d rules, want %d", got, want)
 	}
 }

@@ -1,8 +1,5 @@
-// Package mutation plants small defects in the product for one build, and runs tests against
-// them. The compiler reads edited copies of the files: the sources do not change.
-//
-// scripts/simulate leaves out rules of the protocol with it, and scripts/mutants plants
-// careless changes. The package does not decide which defects tests must notice.
+// Package mutation plants small defects in the product for one build. The compiler reads edited
+// copies of the files: the sources do not change. scripts/simulate leaves out rules of the protocol with it.
 package mutation
 
 import (
