@@ -32,7 +32,7 @@ type AccessResult struct {
 
 // changeAccess changes the access table, as the leader. It returns when all connected nodes have stored
 // the change, or after storeAccessTimeout.
-func (c *Coordinator) changeAccess(ctx context.Context, m protocol.ChangeAccess) protocol.Reply {
+func (c *Coordinator) changeAccess(ctx context.Context, m protocol.ChangeAccessRequest) protocol.Reply {
 	op := operation{name: accessChangeName(m.Change), id: m.Operation}
 	request := m
 	request.Operation = ""
@@ -102,33 +102,33 @@ func (c *Coordinator) judges() (names []string) {
 
 // applyAccessChange applies a new command, or records why it is refused. The error for an unknown role
 // is not recorded: the role may be created next.
-func (c *Coordinator) applyAccessChange(ctx context.Context, op *operation, m *protocol.ChangeAccess) (state.Operation, error) {
+func (c *Coordinator) applyAccessChange(ctx context.Context, op *operation, m *protocol.ChangeAccessRequest) (state.OperationRecord, error) {
 	current, now := c.fsm.access.Load(), access.TimeOf(time.Now())
 	switch {
 	case current == nil:
-		return state.Operation{}, state.ErrNoCluster
+		return state.OperationRecord{}, state.ErrNoCluster
 	case !c.config.Authorization.Enabled:
-		return state.Operation{}, errAuthorizationOff
+		return state.OperationRecord{}, errAuthorizationOff
 	case c.fsm.frozenMap().Since != 0 && !state.IsAccessChangeAllowedWhileFrozen(m.Change):
-		return state.Operation{}, state.ErrMapFrozen
+		return state.OperationRecord{}, state.ErrMapFrozen
 	}
 	if err := c.checkNodesReported(current); err != nil {
-		return state.Operation{}, err
+		return state.OperationRecord{}, err
 	}
 	if node := c.access.newerThan(current.Version); node != "" {
-		return state.Operation{}, fmt.Errorf("%w: node %s has a newer access table, which the coordinators take over first", errNotApplied, node)
+		return state.OperationRecord{}, fmt.Errorf("%w: node %s has a newer access table, which the coordinators take over first", errNotApplied, node)
 	}
 	change := withTimes(m.Change, now, m.TTL)
 	if err := c.checkRevocation(change); err != nil {
 		return c.recordRefusal(ctx, op, err)
 	}
 	if _, err := current.Apply(change, current.Version+1, now); errors.Is(err, access.ErrUnknownRole) {
-		return state.Operation{}, err
+		return state.OperationRecord{}, err
 	} else if err != nil {
 		return c.recordRefusal(ctx, op, err)
 	}
 	command := state.ChangeAccess{Change: change, Time: now}
-	_, _ = rand.Read(command.SealKey[:]) // never fails
+	_, _ = rand.Read(command.SigningKey[:]) // never fails
 	return c.applyOperation(ctx, op, state.AdminCommand{Command: command})
 }
 

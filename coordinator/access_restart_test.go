@@ -98,7 +98,7 @@ func TestForwardedCommandsWaitForLostRights(t *testing.T) {
 			other = g.IDs[1]
 		}
 		forward := func(version uint64) protocol.Code {
-			drain := protocol.Encode(protocol.AdminCommand{Action: protocol.DrainNode, Node: "absent", Operation: "drain-1"})
+			drain := protocol.Encode(protocol.AdminRequest{Action: protocol.ActionDrain, Node: "absent", Operation: "drain-1"})
 			reply, _ := call(t, g, leader, protocol.Handshake{Role: protocol.RoleCoordinator, Name: other}, protocol.ForwardedRequest{
 				Timeout: coordinatortest.Timeout, Request: drain, AccessVersion: version,
 			}).(protocol.Reply)

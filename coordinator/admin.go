@@ -25,14 +25,14 @@ type AdminResult struct {
 }
 
 // runAdminCommand applies or previews an admin command, as the leader.
-func (c *Coordinator) runAdminCommand(ctx context.Context, o protocol.AdminCommand) protocol.Reply {
+func (c *Coordinator) runAdminCommand(ctx context.Context, o protocol.AdminRequest) protocol.Reply {
 	op := adminOperation(&o)
-	answer := func(recorded state.Operation) any { return newAdminResult(&op, recorded) }
+	answer := func(recorded state.OperationRecord) any { return newAdminResult(&op, recorded) }
 	recorded, found, err := c.lookUpOperation(&op)
 	if err != nil || found && !recorded.Unfinished {
 		return operationReply(&op, recorded, err, answer)
 	}
-	if o.Action == protocol.AddCoordinator || o.Action == protocol.RemoveCoordinator {
+	if o.Action == protocol.ActionAddCoordinator || o.Action == protocol.ActionRemoveCoordinator {
 		recorded, err = c.changeVoters(ctx, &op, o.Action)
 		return operationReply(&op, recorded, err, answer)
 	}
@@ -40,12 +40,12 @@ func (c *Coordinator) runAdminCommand(ctx context.Context, o protocol.AdminComma
 	if m.ClusterID == "" {
 		return errorReply(op.name, state.ErrNoCluster)
 	}
-	if c.fsm.frozenMap().Since != 0 && o.Action != protocol.AcceptIncarnation {
+	if c.fsm.frozenMap().Since != 0 && o.Action != protocol.ActionAcceptStart {
 		return errorReply(op.name, state.ErrMapFrozen)
 	}
 	preview := AdminResult{Node: o.Node, Operation: o.Operation, Version: m.Version, Rebalance: m.Rebalance}
 	command, err := c.planAdminCommand(m, &o, &preview)
-	switch previewOnly := o.Action == protocol.RemoveNode && o.DiskLost && !o.Confirmed; {
+	switch previewOnly := o.Action == protocol.ActionRemove && o.DiskLost && !o.Confirmed; {
 	case previewOnly && err != nil:
 		return protocol.Reply{Code: protocol.Invalid, Text: fmt.Sprintf("%s: %v", op.name, err)}
 	case previewOnly:
@@ -65,7 +65,7 @@ func (c *Coordinator) runAdminCommand(ctx context.Context, o protocol.AdminComma
 // adminOperation returns the command's operation. The fingerprint does not depend on whether the
 // command is a preview, or which incarnation was previewed: a caller that repeats a command may
 // preview it again.
-func adminOperation(o *protocol.AdminCommand) operation {
+func adminOperation(o *protocol.AdminRequest) operation {
 	op := operation{name: o.Action.String(), id: o.Operation, node: o.Node}
 	if o.Node != "" {
 		op.name += " " + string(o.Node)
@@ -77,7 +77,7 @@ func adminOperation(o *protocol.AdminCommand) operation {
 }
 
 // newAdminResult returns the result of an applied command.
-func newAdminResult(op *operation, recorded state.Operation) AdminResult {
+func newAdminResult(op *operation, recorded state.OperationRecord) AdminResult {
 	return AdminResult{
 		Version: recorded.Version, Node: op.node, Membership: recorded.Membership, Weight: recorded.Weight, Rebalance: recorded.Rebalance,
 		Done: true, MayLose: recorded.Note, Operation: recorded.ID,
@@ -86,17 +86,17 @@ func newAdminResult(op *operation, recorded state.Operation) AdminResult {
 
 // planAdminCommand returns the state machine's command for an admin command, and completes the
 // preview.
-func (c *Coordinator) planAdminCommand(m *partition.Map, o *protocol.AdminCommand, preview *AdminResult) (state.Command, error) {
+func (c *Coordinator) planAdminCommand(m *partition.Map, o *protocol.AdminRequest, preview *AdminResult) (state.Command, error) {
 	switch o.Action {
-	case protocol.SetRebalance:
+	case protocol.ActionRebalance:
 		return state.SetRebalance{Change: o.Rebalance}, validateRebalance(m, &o.Rebalance)
-	case protocol.AcceptIncarnation:
+	case protocol.ActionAcceptStart:
 		return c.chooseIncarnation(o)
-	case protocol.NewLineage:
+	case protocol.ActionNewLineage:
 		return state.NewLineage{Mask: newLineage(0)}, nil
-	case protocol.CancelMoves:
+	case protocol.ActionCancelMoves:
 		return cancelMoves(m, o.Moves)
-	case protocol.DrainNode, protocol.UndrainNode, protocol.RemoveNode, protocol.SetWeight, protocol.AddCoordinator, protocol.RemoveCoordinator:
+	case protocol.ActionDrain, protocol.ActionUndrain, protocol.ActionRemove, protocol.ActionWeight, protocol.ActionAddCoordinator, protocol.ActionRemoveCoordinator:
 	}
 	n, known := m.Node(o.Node)
 	if !known {
@@ -104,13 +104,13 @@ func (c *Coordinator) planAdminCommand(m *partition.Map, o *protocol.AdminComman
 	}
 	preview.Membership, preview.Weight = n.Membership, n.Weight
 	switch o.Action {
-	case protocol.DrainNode:
+	case protocol.ActionDrain:
 		return state.SetMembership{Node: n.ID, Membership: partition.Draining}, nil
-	case protocol.UndrainNode:
+	case protocol.ActionUndrain:
 		return state.SetMembership{Node: n.ID, Membership: partition.Active}, nil
-	case protocol.SetWeight:
+	case protocol.ActionWeight:
 		return state.SetWeight{Node: n.ID, Weight: o.Weight}, nil
-	case protocol.RemoveNode:
+	case protocol.ActionRemove:
 		if o.DiskLost {
 			return c.planDiskRemoval(m, n, o, preview)
 		}
@@ -121,7 +121,7 @@ func (c *Coordinator) planAdminCommand(m *partition.Map, o *protocol.AdminComman
 }
 
 // planDiskRemoval returns the command that removes a node whose disk is given up.
-func (c *Coordinator) planDiskRemoval(m *partition.Map, n *partition.Node, o *protocol.AdminCommand, preview *AdminResult) (state.Command, error) {
+func (c *Coordinator) planDiskRemoval(m *partition.Map, n *partition.Node, o *protocol.AdminRequest, preview *AdminResult) (state.Command, error) {
 	if m.Settings.Ephemeral { // it may act until its lease has run out
 		return nil, fmt.Errorf("%w: the cluster is ephemeral: stop the program, and its node is removed within 4 s", state.ErrInvalid)
 	}
@@ -176,7 +176,7 @@ func validateRebalance(m *partition.Map, change *partition.RebalanceChange) erro
 // chooseIncarnation returns the command that accepts an incarnation which waits for the operator.
 // Either its data directory has another history than the map, or it has the only replica of a
 // partition and runs at a new address.
-func (c *Coordinator) chooseIncarnation(o *protocol.AdminCommand) (state.Command, error) {
+func (c *Coordinator) chooseIncarnation(o *protocol.AdminRequest) (state.Command, error) {
 	var command *state.AcceptIncarnation
 	for _, u := range c.fsm.unsettled() {
 		if !u.Conflicting && !u.AddressChanged || u.Node != o.Node || o.Store != 0 && u.Store != o.Store {

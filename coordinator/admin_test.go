@@ -59,10 +59,10 @@ func TestEphemeralClusterNeedsNoUnsafeCommands(t *testing.T) {
 	t.Parallel()
 	m := &partition.Map{Settings: partition.Settings{Ephemeral: true}, Nodes: []partition.Node{{ID: "n1", Store: 1}}, Partitions: make([]partition.Configuration, 1)}
 	c := &Coordinator{}
-	if _, err := c.planDiskRemoval(m, &m.Nodes[0], &protocol.AdminCommand{DiskLost: true}, &AdminResult{}); !errors.Is(err, state.ErrInvalid) {
+	if _, err := c.planDiskRemoval(m, &m.Nodes[0], &protocol.AdminRequest{DiskLost: true}, &AdminResult{}); !errors.Is(err, state.ErrInvalid) {
 		t.Errorf("remove --lost: got %v, want a refusal", err)
 	}
-	if _, _, err := c.planPartitionRecovery(m, &protocol.RecoverPartition{AllowDataLoss: true}); !errors.Is(err, state.ErrInvalid) {
+	if _, _, err := c.planPartitionRecovery(m, &protocol.RecoverPartitionRequest{AllowDataLoss: true}); !errors.Is(err, state.ErrInvalid) {
 		t.Errorf("unsafe-recover: got %v, want a refusal", err)
 	}
 }

@@ -75,6 +75,6 @@ func (c *Coordinator) postCancelMoves(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	c.serveAdminCommand(w, r, func(operation string) protocol.Message {
-		return protocol.AdminCommand{Operation: operation, Action: protocol.CancelMoves, Moves: body.Partitions}
+		return protocol.AdminRequest{Operation: operation, Action: protocol.ActionCancelMoves, Moves: body.Partitions}
 	})
 }

@@ -149,7 +149,7 @@ func (f *fsm) removedStores() []partition.Replica {
 }
 
 // operation returns the recorded admin command with that operation ID.
-func (f *fsm) operation(id string) (state.Operation, bool) {
+func (f *fsm) operation(id string) (state.OperationRecord, bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.mu.machine.Operation(id)

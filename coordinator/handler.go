@@ -169,7 +169,7 @@ func (h peerHandler) Request(conn transport.Conn, body []byte, reply func([]byte
 		})
 	case protocol.TimedRequest:
 		h.handleTimed(conn, m.Timeout, m.Request, reply, h.c.route)
-	case protocol.Register, protocol.SetMetadata, protocol.ProposeChanges:
+	case protocol.Register, protocol.SetMetadataRequest, protocol.ProposeChanges:
 		setProposer(sender, m)
 		h.c.serveRequest(0, m, reply, h.c.route)
 	}

@@ -108,13 +108,13 @@ func postAccess[Body any](c *Coordinator, change func(id string, body Body) acce
 				return
 			}
 		}
-		c.serveAccessChange(w, r, protocol.ChangeAccess{Change: change(chi.URLParam(r, "id"), body)})
+		c.serveAccessChange(w, r, protocol.ChangeAccessRequest{Change: change(chi.URLParam(r, "id"), body)})
 	}
 }
 
 // serveAccessChange refuses changes while authorization is off. The leader checks that too, but this
 // coordinator may have another setting.
-func (c *Coordinator) serveAccessChange(w http.ResponseWriter, r *http.Request, m protocol.ChangeAccess) {
+func (c *Coordinator) serveAccessChange(w http.ResponseWriter, r *http.Request, m protocol.ChangeAccessRequest) {
 	if c.authorizer == nil {
 		w.Header()[OperationHeader] = r.Header[OperationHeader] // so that the client knows it as the result
 		problem(w, http.StatusConflict, "refused", errAuthorizationOff.Error())
@@ -148,7 +148,7 @@ func (c *Coordinator) postToken(w http.ResponseWriter, r *http.Request) {
 		problem(w, http.StatusBadRequest, "bad-request", err.Error())
 		return
 	}
-	c.serveAccessChange(w, r, protocol.ChangeAccess{
+	c.serveAccessChange(w, r, protocol.ChangeAccessRequest{
 		Change: access.CreateToken{Token: access.Token{ID: body.ID, Role: body.Role, Secret: body.Secret}}, TTL: ttl,
 	})
 }

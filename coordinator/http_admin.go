@@ -45,18 +45,18 @@ func (c *Coordinator) serveAdminCommand(w http.ResponseWriter, r *http.Request, 
 // commandName names an admin command for the audit log, with what it is about.
 func commandName(m protocol.Message) string {
 	switch m := m.(type) {
-	case protocol.AdminCommand:
+	case protocol.AdminRequest:
 		op := adminOperation(&m)
-		if m.Action != protocol.SetRebalance {
+		if m.Action != protocol.ActionRebalance {
 			return op.name
 		}
 		change, _ := json.Marshal(m.Rebalance) // it has plain fields only
 		return op.name + " " + string(change)
-	case protocol.ChangeAccess:
+	case protocol.ChangeAccessRequest:
 		return accessChangeName(m.Change)
-	case protocol.RecoverPartition:
+	case protocol.RecoverPartitionRequest:
 		return recoverOperation(&m).name
-	case protocol.RecoverMap:
+	case protocol.RecoverMapRequest:
 		return fmt.Sprintf("recover-map %v", m.LostNodes)
 	}
 	return fmt.Sprintf("%T", m)
@@ -123,7 +123,7 @@ func (c *Coordinator) postAdminCommand(action protocol.AdminAction) http.Handler
 			}
 		}
 		c.serveAdminCommand(w, r, func(operation string) protocol.Message {
-			return protocol.AdminCommand{
+			return protocol.AdminRequest{
 				Operation: operation, Action: action, Node: partition.NodeID(chi.URLParam(r, "id")), DiskLost: body.Lost, Confirmed: body.Confirm, Weight: body.Weight,
 				IncarnationNumber: body.Incarnation, Store: body.Store,
 			}
@@ -139,7 +139,7 @@ func (c *Coordinator) postRebalance(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	c.serveAdminCommand(w, r, func(operation string) protocol.Message {
-		return protocol.AdminCommand{Operation: operation, Action: protocol.SetRebalance, Rebalance: change}
+		return protocol.AdminRequest{Operation: operation, Action: protocol.ActionRebalance, Rebalance: change}
 	})
 }
 
@@ -161,7 +161,7 @@ func (c *Coordinator) postRecover(unsafe bool) http.HandlerFunc {
 			return
 		}
 		c.serveAdminCommand(w, r, func(operation string) protocol.Message {
-			return protocol.RecoverPartition{
+			return protocol.RecoverPartitionRequest{
 				Operation: operation, Partition: *body.Partition, Node: body.Node, AllowDataLoss: unsafe, Confirmed: body.Confirm, Epoch: body.Epoch,
 			}
 		})

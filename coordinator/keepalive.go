@@ -13,7 +13,7 @@ func (c *Coordinator) keepalive(m *partition.Map) protocol.Keepalive {
 		b.Leader = c.Leader()
 	}
 	for _, v := range c.coordinators() {
-		b.Coordinators = append(b.Coordinators, protocol.Coordinator{ID: v.ID, PeerAddr: v.PeerAddr, HTTPAddr: v.HTTPAddr})
+		b.Coordinators = append(b.Coordinators, protocol.CoordinatorAddrs{ID: v.ID, PeerAddr: v.PeerAddr, HTTPAddr: v.HTTPAddr})
 	}
 	return b
 }

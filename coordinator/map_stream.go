@@ -183,7 +183,7 @@ func (s *mapStream) update() {
 		s.deltas = nil // a restored map, or the first one
 		s.resetVerified()
 	} else {
-		d := protocol.Encode(protocol.Delta{Delta: partition.NewDelta(s.last, m)})
+		d := protocol.Encode(protocol.MapDelta{Delta: partition.NewDelta(s.last, m)})
 		if len(s.deltas) == maxDeltas {
 			s.deltas = append(s.deltas[:0:0], s.deltas[maxDeltas/2:]...)
 		}
@@ -272,7 +272,7 @@ func (s *mapStream) catchUp(f *follower, mayBeStale bool) error {
 		}
 	}
 	if s.snapshot == nil || s.snapshotStamp != newest {
-		s.snapshot, s.snapshotStamp = protocol.Encode(protocol.Snapshot{Map: s.last}), newest
+		s.snapshot, s.snapshotStamp = protocol.Encode(protocol.MapSnapshot{Map: s.last}), newest
 	}
 	err := s.send(f, s.snapshot, newest)
 	if err == nil || f.unsent != nil {

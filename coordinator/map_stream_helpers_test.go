@@ -64,10 +64,10 @@ func (r *reader) Send(body []byte) error {
 		r.t.Error(err)
 	}
 	switch m := m.(type) {
-	case protocol.Snapshot:
+	case protocol.MapSnapshot:
 		r.snapshots++
 		r.m = m.Map
-	case protocol.Delta:
+	case protocol.MapDelta:
 		r.deltas++
 		next, err := r.m.Apply(m.Delta)
 		if err != nil {

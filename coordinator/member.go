@@ -44,7 +44,7 @@ type member struct {
 	RaftStarted bool `json:"started,omitempty"`
 	// RestoredThrough is the last Raft entry of a directory that MarkRestored has marked. It is zero
 	// when the group has recorded the restoration.
-	RestoredThrough state.LogPosition `json:"restored,omitzero"`
+	RestoredThrough state.RaftPosition `json:"restored,omitzero"`
 	// ClusterID, Application and Settings are what the cluster was created with, once this member has
 	// applied that.
 	ClusterID   string             `json:"cluster_id,omitempty"`

@@ -28,20 +28,20 @@ func fingerprintOf(m protocol.Message) uint64 { return xxhash.Sum64(protocol.Enc
 
 // lookUpOperation returns the recorded operation with the same ID, if there is one. It may be
 // unfinished.
-func (c *Coordinator) lookUpOperation(op *operation) (recorded state.Operation, found bool, err error) {
+func (c *Coordinator) lookUpOperation(op *operation) (recorded state.OperationRecord, found bool, err error) {
 	if err := state.ValidateOperationID(op.id); err != nil {
-		return state.Operation{}, false, err
+		return state.OperationRecord{}, false, err
 	}
 	recorded, found = c.fsm.operation(op.id)
 	if found && recorded.Fingerprint != op.fingerprint {
-		return state.Operation{}, false, fmt.Errorf("operation ID %q: %w", op.id, state.ErrOperationReused)
+		return state.OperationRecord{}, false, fmt.Errorf("operation ID %q: %w", op.id, state.ErrOperationReused)
 	}
 	return recorded, found, nil
 }
 
 // applyOperation commits a step of the operation. If the operation already has a result, it returns
 // that and changes nothing.
-func (c *Coordinator) applyOperation(ctx context.Context, op *operation, step state.AdminCommand) (state.Operation, error) {
+func (c *Coordinator) applyOperation(ctx context.Context, op *operation, step state.AdminCommand) (state.OperationRecord, error) {
 	step.ID, step.Fingerprint = op.id, op.fingerprint
 	step.Partition = op.partition
 	if step.Node == "" {
@@ -49,17 +49,17 @@ func (c *Coordinator) applyOperation(ctx context.Context, op *operation, step st
 	}
 	result, err := c.commit(ctx, step)
 	if err != nil {
-		return state.Operation{}, err
+		return state.OperationRecord{}, err
 	}
 	if result.Operation == nil {
-		return state.Operation{}, fmt.Errorf("%w: the state machine did not record the operation", errOutcomeUnknown)
+		return state.OperationRecord{}, fmt.Errorf("%w: the state machine did not record the operation", errOutcomeUnknown)
 	}
 	return *result.Operation, nil
 }
 
 // recordRefusal records that the leader refused the operation. A copy of the request that arrives
 // later is then refused too, even if the map has changed.
-func (c *Coordinator) recordRefusal(ctx context.Context, op *operation, reason error) (state.Operation, error) {
+func (c *Coordinator) recordRefusal(ctx context.Context, op *operation, reason error) (state.OperationRecord, error) {
 	recorded, err := c.applyOperation(ctx, op, state.AdminCommand{Refused: reason.Error()})
 	if errors.Is(err, errOutcomeUnknown) {
 		// The record may be missing, but this attempt has certainly not applied the command.
@@ -69,7 +69,7 @@ func (c *Coordinator) recordRefusal(ctx context.Context, op *operation, reason e
 }
 
 // operationReply returns the reply to an admin command. If it was applied, body returns the result.
-func operationReply(op *operation, recorded state.Operation, err error, body func(state.Operation) any) protocol.Reply {
+func operationReply(op *operation, recorded state.OperationRecord, err error, body func(state.OperationRecord) any) protocol.Reply {
 	switch {
 	case err != nil:
 		return errorReply(op.name, err)

@@ -110,7 +110,7 @@ func TestForwardedRequestKeepsTimeout(t *testing.T) {
 		}
 		node := protocol.Handshake{Role: protocol.RoleNode, Name: "n9", Store: 9}
 		register := protocol.Encode(protocol.Register{Node: partition.Node{ID: "n9", Store: 9, PeerAddr: "n9:1", HTTPAddr: "n9:2", Weight: 100}})
-		drain := protocol.Encode(protocol.AdminCommand{Action: protocol.DrainNode, Node: "n4", Operation: "drain-1"})
+		drain := protocol.Encode(protocol.AdminRequest{Action: protocol.ActionDrain, Node: "n4", Operation: "drain-1"})
 		begin := time.Now()
 		for _, test := range []struct {
 			sender  protocol.Handshake

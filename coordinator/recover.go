@@ -31,9 +31,9 @@ var (
 )
 
 // recoverPartition applies or previews recover and unsafe-recover, as the leader.
-func (c *Coordinator) recoverPartition(ctx context.Context, m protocol.RecoverPartition) protocol.Reply {
+func (c *Coordinator) recoverPartition(ctx context.Context, m protocol.RecoverPartitionRequest) protocol.Reply {
 	op := recoverOperation(&m)
-	answer := func(recorded state.Operation) any { return newPartitionRecovery(&op, recorded) }
+	answer := func(recorded state.OperationRecord) any { return newPartitionRecovery(&op, recorded) }
 	recorded, found, err := c.lookUpOperation(&op)
 	if err != nil || found {
 		return operationReply(&op, recorded, err, answer)
@@ -64,22 +64,22 @@ func (c *Coordinator) recoverPartition(ctx context.Context, m protocol.RecoverPa
 
 // recoverOperation returns the command's operation. The fingerprint does not depend on the node and the
 // epoch, because a preview may have chosen them.
-func recoverOperation(m *protocol.RecoverPartition) operation {
+func recoverOperation(m *protocol.RecoverPartitionRequest) operation {
 	op := operation{name: "recover " + m.Partition.String(), id: m.Operation, partition: m.Partition}
 	if m.AllowDataLoss {
 		op.name = "unsafe-" + op.name
 	}
-	op.fingerprint = fingerprintOf(protocol.RecoverPartition{Partition: m.Partition, AllowDataLoss: m.AllowDataLoss})
+	op.fingerprint = fingerprintOf(protocol.RecoverPartitionRequest{Partition: m.Partition, AllowDataLoss: m.AllowDataLoss})
 	return op
 }
 
 // newPartitionRecovery returns the result of an applied command.
-func newPartitionRecovery(op *operation, recorded state.Operation) PartitionRecovery {
+func newPartitionRecovery(op *operation, recorded state.OperationRecord) PartitionRecovery {
 	return PartitionRecovery{Partition: op.partition, Node: recorded.Node, Done: true, Epoch: recorded.Epoch, MayLose: recorded.Note, Operation: recorded.ID}
 }
 
 // planPartitionRecovery returns the state machine's command for a recovery, and its preview.
-func (c *Coordinator) planPartitionRecovery(current *partition.Map, m *protocol.RecoverPartition) (state.Command, PartitionRecovery, error) {
+func (c *Coordinator) planPartitionRecovery(current *partition.Map, m *protocol.RecoverPartitionRequest) (state.Command, PartitionRecovery, error) {
 	preview := PartitionRecovery{Partition: m.Partition, Node: m.Node, MayLose: "nothing"}
 	config, ok := current.Partition(m.Partition)
 	switch {

@@ -98,12 +98,12 @@ func (c *Coordinator) previewMapRecovery(lost []partition.NodeID) MapRecovery {
 }
 
 // recoverMap applies or previews recover-map, as the leader.
-func (c *Coordinator) recoverMap(ctx context.Context, m protocol.RecoverMap) protocol.Reply {
-	op := operation{name: "recover-map", id: m.Operation, fingerprint: fingerprintOf(protocol.RecoverMap{LostNodes: m.LostNodes})}
+func (c *Coordinator) recoverMap(ctx context.Context, m protocol.RecoverMapRequest) protocol.Reply {
+	op := operation{name: "recover-map", id: m.Operation, fingerprint: fingerprintOf(protocol.RecoverMapRequest{LostNodes: m.LostNodes})}
 	recorded, found, err := c.lookUpOperation(&op)
 	c.waitForOffers(ctx)
 	done := c.previewMapRecovery(m.LostNodes)
-	answer := func(recorded state.Operation) any {
+	answer := func(recorded state.OperationRecord) any {
 		done.Done, done.Behind, done.Version, done.Operation = true, false, recorded.Version, recorded.ID
 		return done
 	}
@@ -130,7 +130,7 @@ func (c *Coordinator) recoverMap(ctx context.Context, m protocol.RecoverMap) pro
 }
 
 // planMapRecovery returns the state machine's command for a recovery.
-func (c *Coordinator) planMapRecovery(m *protocol.RecoverMap, preview *MapRecovery) (state.Command, error) {
+func (c *Coordinator) planMapRecovery(m *protocol.RecoverMapRequest, preview *MapRecovery) (state.Command, error) {
 	switch unknownNodes := c.unknownNodes(m.LostNodes); {
 	case !preview.Behind:
 		return nil, state.ErrMapNotFrozen
@@ -181,6 +181,6 @@ func (c *Coordinator) postRecoverMap(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	c.serveAdminCommand(w, r, func(operation string) protocol.Message {
-		return protocol.RecoverMap{Operation: operation, ReportsRevision: body.ReportsRevision, LostNodes: body.Lost, Confirmed: body.Confirm}
+		return protocol.RecoverMapRequest{Operation: operation, ReportsRevision: body.ReportsRevision, LostNodes: body.Lost, Confirmed: body.Confirm}
 	})
 }

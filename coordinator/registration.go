@@ -146,7 +146,7 @@ func registrationCode(err error) protocol.Code {
 }
 
 // setMetadata changes the metadata of the sending node, as the leader.
-func (c *Coordinator) setMetadata(ctx context.Context, m protocol.SetMetadata) protocol.Reply {
+func (c *Coordinator) setMetadata(ctx context.Context, m protocol.SetMetadataRequest) protocol.Reply {
 	operation := fmt.Sprintf("set the metadata of node %s", m.Sender.Node)
 	if err := partition.ValidateMetadata(m.Metadata); err != nil {
 		return protocol.Reply{Code: protocol.Invalid, Text: fmt.Sprintf("%s: %v", operation, err)}

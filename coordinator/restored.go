@@ -16,9 +16,9 @@ import (
 
 // RestoredDir is the result of MarkRestored.
 type RestoredDir struct {
-	ID        string            `json:"id"` // of the coordinator
-	ClusterID string            `json:"cluster_id"`
-	Last      state.LogPosition `json:"last"` // the last Raft entry in the backup
+	ID        string             `json:"id"` // of the coordinator
+	ClusterID string             `json:"cluster_id"`
+	Last      state.RaftPosition `json:"last"` // the last Raft entry in the backup
 }
 
 // MarkRestored marks a coordinator's data directory as restored from a backup. When the coordinator
@@ -59,7 +59,7 @@ func markRestored(dir string) (*member, error) {
 }
 
 // lastEntry returns the last entry of Raft's log and snapshots in a directory.
-func lastEntry(dir string) (last state.LogPosition, err error) {
+func lastEntry(dir string) (last state.RaftPosition, err error) {
 	conf := raft.DefaultConfig()
 	conf.Logger = newRaftLogger(slog.New(slog.DiscardHandler))
 	store, snapshots, err := openRaftFiles(dir, conf)
@@ -76,14 +76,14 @@ func lastEntry(dir string) (last state.LogPosition, err error) {
 		if err := store.GetLog(index, &l); err != nil {
 			return last, fmt.Errorf("read entry %d of Raft's log: %w", index, err)
 		}
-		last = state.LogPosition{Term: l.Term, Index: l.Index}
+		last = state.RaftPosition{Term: l.Term, Index: l.Index}
 	}
 	list, err := snapshots.List()
 	if err != nil {
 		return last, fmt.Errorf("read Raft's snapshots: %w", err)
 	}
 	for _, s := range list {
-		if p := (state.LogPosition{Term: s.Term, Index: s.Index}); p.IsAfter(last) {
+		if p := (state.RaftPosition{Term: s.Term, Index: s.Index}); p.IsAfter(last) {
 			last = p
 		}
 	}
@@ -117,7 +117,7 @@ func (c *Coordinator) restoredLoop() {
 			return
 		}
 		ctx, cancel := c.requestContext(c.ctx, 0)
-		r := c.route(ctx, protocol.ReportRestore{Term: last.Term, Index: last.Index})
+		r := c.route(ctx, protocol.ReportRestoreRequest{Term: last.Term, Index: last.Index})
 		cancel()
 		if r.Code == protocol.OK {
 			c.clearRestored()
@@ -128,8 +128,8 @@ func (c *Coordinator) restoredLoop() {
 }
 
 // handleReportRestore commits another member's mark, as the leader.
-func (c *Coordinator) handleReportRestore(ctx context.Context, m protocol.ReportRestore) protocol.Reply {
-	if _, err := c.commit(ctx, state.ReportRestore{LastEntry: state.LogPosition{Term: m.Term, Index: m.Index}}); err != nil {
+func (c *Coordinator) handleReportRestore(ctx context.Context, m protocol.ReportRestoreRequest) protocol.Reply {
+	if _, err := c.commit(ctx, state.ReportRestore{LastEntry: state.RaftPosition{Term: m.Term, Index: m.Index}}); err != nil {
 		return errorReply("record a restoration", err)
 	}
 	return protocol.Reply{Code: protocol.OK}
@@ -138,7 +138,7 @@ func (c *Coordinator) handleReportRestore(ctx context.Context, m protocol.Report
 // clearRestored removes the mark.
 func (c *Coordinator) clearRestored() {
 	c.log.Warn("this coordinator was restored from a backup: the map is frozen until holdfast recover-map, unless that was done already")
-	if err := c.updateMember(func(m *member) { m.RestoredThrough = state.LogPosition{} }); err != nil {
+	if err := c.updateMember(func(m *member) { m.RestoredThrough = state.RaftPosition{} }); err != nil {
 		c.fail(err)
 	}
 }

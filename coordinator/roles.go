@@ -32,7 +32,7 @@ func checkRole(sender protocol.Handshake, m protocol.Message) error {
 		allowed = sender.Role == protocol.RoleNode
 	case protocol.RenewOwnership:
 		allowed = sender.Role == protocol.RoleNode && string(m.Session.Node) == sender.Name && m.Session.Incarnation == sender.Incarnation
-	case protocol.SetMetadata:
+	case protocol.SetMetadataRequest:
 		allowed = sender.Role == protocol.RoleNode && m.Sender == sender.NodeIncarnation()
 	case protocol.Register:
 		incarnation := protocol.NodeIncarnation{Node: m.Node.ID, Store: m.Node.Store, Incarnation: m.Node.Incarnation()}

@@ -15,10 +15,10 @@ func TestSlotsForOperators(t *testing.T) {
 	for c.takeSlot(protocol.Register{}) {
 		taken++
 	}
-	if taken != maxNodeRequests || !c.takeSlot(protocol.ChangeAccess{}) || c.takeSlot(protocol.ProposeChanges{}) {
+	if taken != maxNodeRequests || !c.takeSlot(protocol.ChangeAccessRequest{}) || c.takeSlot(protocol.ProposeChanges{}) {
 		t.Errorf("got %d requests of nodes, want %d, and room for a command", taken, maxNodeRequests)
 	}
-	for c.takeSlot(protocol.AdminCommand{}) {
+	for c.takeSlot(protocol.AdminRequest{}) {
 		taken++
 	}
 	if taken+1 != maxConcurrentRequests {

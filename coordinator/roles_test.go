@@ -27,14 +27,14 @@ func TestRequestsNeedTheirRole(t *testing.T) {
 		discover := func(id string) protocol.Message {
 			return protocol.DiscoveryRequest{Self: protocol.CoordinatorIdentity{ID: id, Store: 9}}
 		}
-		drain := protocol.AdminCommand{Action: protocol.DrainNode, Node: "n4", Operation: "drain-1"}
-		recovery := protocol.RecoverPartition{AllowDataLoss: true, Confirmed: true}
+		drain := protocol.AdminRequest{Action: protocol.ActionDrain, Node: "n4", Operation: "drain-1"}
+		recovery := protocol.RecoverPartitionRequest{AllowDataLoss: true, Confirmed: true}
 		register := func(id partition.NodeID) protocol.Message {
 			return protocol.Register{Node: partition.Node{ID: id, Store: 9, IncarnationNumber: own.Number, IncarnationID: own.ID, PeerAddr: "n9:1", HTTPAddr: "n9:2", Weight: 100}}
 		}
 		describe := func(sender protocol.Handshake, id string) protocol.Message {
 			sender.Name = id
-			return protocol.SetMetadata{Sender: sender.NodeIncarnation(), Revision: 1}
+			return protocol.SetMetadataRequest{Sender: sender.NodeIncarnation(), Revision: 1}
 		}
 		timed := func(m protocol.Message) protocol.Message {
 			return protocol.TimedRequest{Timeout: coordinatortest.Timeout, Request: protocol.Encode(m)}

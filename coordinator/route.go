@@ -141,7 +141,7 @@ func (c *Coordinator) handleForwarded(ctx context.Context, m protocol.Message, v
 // isAdminCommand reports whether a request comes from an operator, not from a node.
 func isAdminCommand(m protocol.Message) bool {
 	switch m.(type) {
-	case protocol.AdminCommand, protocol.ChangeAccess, protocol.RecoverPartition, protocol.RecoverMap:
+	case protocol.AdminRequest, protocol.ChangeAccessRequest, protocol.RecoverPartitionRequest, protocol.RecoverMapRequest:
 		return true
 	}
 	return false
@@ -155,19 +155,19 @@ func (c *Coordinator) handleAsLeader(ctx context.Context, m protocol.Message) pr
 	switch m := m.(type) {
 	case protocol.Register:
 		return c.register(ctx, m)
-	case protocol.SetMetadata:
+	case protocol.SetMetadataRequest:
 		return c.setMetadata(ctx, m)
 	case protocol.ProposeChanges:
 		return c.propose(ctx, m)
-	case protocol.RecoverPartition:
+	case protocol.RecoverPartitionRequest:
 		return c.recoverPartition(ctx, m)
-	case protocol.AdminCommand:
+	case protocol.AdminRequest:
 		return c.runAdminCommand(ctx, m)
-	case protocol.RecoverMap:
+	case protocol.RecoverMapRequest:
 		return c.recoverMap(ctx, m)
-	case protocol.ChangeAccess:
+	case protocol.ChangeAccessRequest:
 		return c.changeAccess(ctx, m)
-	case protocol.ReportRestore:
+	case protocol.ReportRestoreRequest:
 		return c.handleReportRestore(ctx, m)
 	case protocol.RenewOwnership:
 		return c.renewOwnership(ctx, &m.Renewal)

@@ -232,7 +232,7 @@ func BenchmarkMapOnTheWire(b *testing.B) {
 		b.Run(fmt.Sprintf("changed=%d", changed), func(b *testing.B) {
 			var raw []byte
 			for b.Loop() {
-				raw = protocol.Encode(protocol.Delta{Delta: partition.NewDelta(m, &next)})
+				raw = protocol.Encode(protocol.MapDelta{Delta: partition.NewDelta(m, &next)})
 			}
 			b.ReportMetric(float64(len(raw)), "B/follower")
 			b.ReportMetric(float64(100*len(raw)), "B/100-followers")
@@ -241,7 +241,7 @@ func BenchmarkMapOnTheWire(b *testing.B) {
 	b.Run("whole", func(b *testing.B) {
 		var raw []byte
 		for b.Loop() {
-			raw = protocol.Encode(protocol.Snapshot{Map: m})
+			raw = protocol.Encode(protocol.MapSnapshot{Map: m})
 		}
 		b.ReportMetric(float64(len(raw)), "B/follower")
 	})

@@ -71,11 +71,11 @@ type Client struct {
 
 	acceptance
 	connections  atomic.Pointer[[]*coordinator]
-	announced    atomic.Pointer[[]protocol.Coordinator] // the coordinators that the last keepalive named
-	keepalive    atomic.Pointer[protocol.Keepalive]     // the followed coordinator's last one
-	current      atomic.Pointer[view]                   // the newest map
-	mapUpdate    sync.Mutex                             // held while a stream's map is compared with the newest and replaces it
-	deliveredMap atomic.Pointer[partition.Stamp]        // of the last map that OnMap has handled
+	announced    atomic.Pointer[[]protocol.CoordinatorAddrs] // the coordinators that the last keepalive named
+	keepalive    atomic.Pointer[protocol.Keepalive]          // the followed coordinator's last one
+	current      atomic.Pointer[view]                        // the newest map
+	mapUpdate    sync.Mutex                                  // held while a stream's map is compared with the newest and replaces it
+	deliveredMap atomic.Pointer[partition.Stamp]             // of the last map that OnMap has handled
 	partitions   partitionCache
 	nodes        atomic.Pointer[nodeList] // what Nodes returned last
 	metadata     atomic.Pointer[metadata]

@@ -25,7 +25,7 @@ type Report = protocol.Report
 type CorruptReplica = liveness.CorruptReplica
 
 // StoredReplica is a replica on a node's disk, as the node reports it when it registers.
-type StoredReplica = protocol.StoredReplica
+type StoredReplica = partition.StoredReplica
 
 // Config is the configuration with which a program joins a cluster. NodeID and Coordinators
 // are required. A server without a disk usually adds Application, Services and a Logger.

@@ -32,7 +32,7 @@ func (c *Client) updateCoordinators() {
 	}
 	var links, removed []*coordinator
 	for _, l := range c.coordinators() {
-		if l.configured || slices.ContainsFunc(*announced, func(m protocol.Coordinator) bool { return m.PeerAddr == l.addr || l.hasName(m.ID) }) && !c.isDuplicate(l) {
+		if l.configured || slices.ContainsFunc(*announced, func(m protocol.CoordinatorAddrs) bool { return m.PeerAddr == l.addr || l.hasName(m.ID) }) && !c.isDuplicate(l) {
 			links = append(links, l)
 		} else {
 			removed = append(removed, l)

@@ -170,7 +170,7 @@ type CoordinatorStatus struct {
 // reported.
 func (c *Client) Status() Status {
 	out := Status{LeaderAt: c.stream.leaderAt()}
-	known := map[string]protocol.Coordinator{}
+	known := map[string]protocol.CoordinatorAddrs{}
 	if b := c.keepalive.Load(); b != nil {
 		for _, m := range b.Coordinators {
 			known[m.PeerAddr] = m

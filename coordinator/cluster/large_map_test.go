@@ -25,7 +25,7 @@ func TestLargeMapIsDelivered(t *testing.T) {
 			nodes = append(nodes, join(t, c))
 		}
 		waitPlaced(t, nodes...)
-		if size := len(protocol.Encode(protocol.Snapshot{Map: nodes[0].Map()})); size < 2<<20 {
+		if size := len(protocol.Encode(protocol.MapSnapshot{Map: nodes[0].Map()})); size < 2<<20 {
 			t.Errorf("the map has %d bytes, want at least 2 MiB for this test", size)
 		}
 	})

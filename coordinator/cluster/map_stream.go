@@ -183,14 +183,14 @@ func (h streamHandler) handleStream(conn transport.Conn, m protocol.Message) {
 		}
 	}
 	switch m := m.(type) {
-	case protocol.Snapshot:
+	case protocol.MapSnapshot:
 		if id := h.c.ClusterID(); id != "" && id != m.Map.ClusterID {
 			h.c.log.Error("coordinator sent the map of another cluster; reconnecting", "addr", h.from.addr, "cluster", m.Map.ClusterID)
 			_ = conn.Close()
 			return
 		}
 		h.c.takeSnapshot(m)
-	case protocol.Delta:
+	case protocol.MapDelta:
 		h.c.takeDelta(conn, m.Delta)
 	case protocol.Keepalive:
 		h.c.takeKeepalive(&m)
@@ -287,7 +287,7 @@ func (s *mapStream) endRollback(version uint64) {
 }
 
 // takeSnapshot replaces the map.
-func (c *Client) takeSnapshot(s protocol.Snapshot) {
+func (c *Client) takeSnapshot(s protocol.MapSnapshot) {
 	c.mapUpdate.Lock()
 	defer c.mapUpdate.Unlock()
 	cur := c.Map()

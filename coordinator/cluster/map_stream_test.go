@@ -35,7 +35,7 @@ func TestOlderMapIsIgnored(t *testing.T) {
 	for version := uint64(1); version <= 5; version++ {
 		older := smallMap()
 		older.Version = version
-		c.takeSnapshot(protocol.Snapshot{Map: older})
+		c.takeSnapshot(protocol.MapSnapshot{Map: older})
 		c.takeDelta(conn, partition.Delta{BaseVersion: version - 1, Version: version})
 		if c.Map() != newest {
 			t.Fatalf("a map of version %d replaced version 5", version)

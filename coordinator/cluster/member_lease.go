@@ -15,7 +15,7 @@ import (
 type memberLease struct {
 	c        *Client
 	required atomic.Bool // the cluster is ephemeral
-	ownership.MemberLease
+	ownership.NodeLease
 	lapsed  atomic.Bool // it is required, and had run out at the last check
 	expired atomic.Bool // the coordinators have removed this incarnation
 }

@@ -107,7 +107,7 @@ func (c *Client) sendMetadata(ctx context.Context, next *metadata) error {
 	if l == nil {
 		return errors.Join(errors.New("no coordinator is connected"), c.connectErrors())
 	}
-	reply, err := c.callContext(ctx, l, protocol.SetMetadata{
+	reply, err := c.callContext(ctx, l, protocol.SetMetadataRequest{
 		Sender:   protocol.NodeIncarnation{Node: c.config.NodeID, Store: c.config.Store, Incarnation: c.config.Incarnation},
 		Metadata: next.values, Revision: next.revision,
 	}, requestTimeout)

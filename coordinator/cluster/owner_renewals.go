@@ -157,7 +157,7 @@ func (o *owners) send(r ownership.SentRenewal) (answered chan struct{}) {
 
 // take takes the answer to a renewal.
 func (o *owners) take(r *ownership.SentRenewal, a *ownership.Answer) {
-	if a.IsMember {
+	if a.NodeRenewed {
 		o.c.member.extend(r.SentAt)
 	}
 	o.mu.Lock()

@@ -15,7 +15,7 @@ func nextIncarnation(w *testDetector, id partition.NodeID) state.RegisterNode {
 	r := state.RegisterNode{Node: *known, LiveNodes: w.d.Live(w.now, w.m.Map()), AcceptedIncarnation: known.Incarnation()}
 	r.Node.IncarnationNumber++
 	for _, c := range w.m.Map().Partitions {
-		r.Replicas = append(r.Replicas, state.StoredReplica{Partition: c.ID, Epoch: c.Epoch, Lineage: c.Lineage})
+		r.Replicas = append(r.Replicas, partition.StoredReplica{Partition: c.ID, Epoch: c.Epoch, Lineage: c.Lineage})
 	}
 	return r
 }

@@ -18,33 +18,33 @@ type process struct {
 	incarnation partition.Incarnation
 }
 
-// members is what the leader of an ephemeral cluster remembers about the leases of nodes.
-type members struct {
-	// renewed has the time of the last answer to each incarnation that called it a member. For one
+// nodeLeases is what the leader of an ephemeral cluster remembers about the leases of nodes.
+type nodeLeases struct {
+	// renewed has the time of the last answer to each incarnation that renewed its lease. For an incarnation
 	// without an answer it has the time when the leader saw it in the map.
 	renewed map[process]time.Duration
-	// ended has the incarnations that the leader has proposed to remove. It calls them members no
+	// ended has the incarnations that the leader has proposed to remove. The leader renews their leases no
 	// more.
 	ended  map[process]struct{}
 	lostAt time.Duration // since when live nodes have no partition; 0: they have one, or there are none
 }
 
-// Registered reports whether a node that has just registered may act as a member. Like the answer to a
+// Registered reports whether a node that has just registered may act in the cluster. Like the answer to a
 // renewal, it begins a lease. Other clusters have no such leases.
 func (l *Lessor) Registered(now time.Duration, m *partition.Map, n *partition.Node) bool {
 	session := partition.OwnerSession{Node: n.ID, Incarnation: n.Incarnation()}
-	return !m.Settings.Ephemeral || l.renewMember(now, m, &Renewal{Session: session})
+	return !m.Settings.Ephemeral || l.renewNode(now, m, &Renewal{Session: session})
 }
 
-// renewMember renews the lease of a node, and reports whether it is a member.
-func (l *Lessor) renewMember(now time.Duration, m *partition.Map, r *Renewal) bool {
+// renewNode renews the lease of a node, and reports whether the node may go on.
+func (l *Lessor) renewNode(now time.Duration, m *partition.Map, r *Renewal) bool {
 	p := process{r.Session.Node, r.Session.Incarnation}
 	n, known := m.Node(p.node)
-	if _, ended := l.members.ended[p]; ended || !m.Settings.Ephemeral || !known || n.Incarnation() != p.incarnation {
+	if _, ended := l.nodes.ended[p]; ended || !m.Settings.Ephemeral || !known || n.Incarnation() != p.incarnation {
 		return false
 	}
-	if l.members.renewed[p] = now; r.Resign {
-		l.members.renewed[p], l.members.ended[p] = now-Expiry, struct{}{}
+	if l.nodes.renewed[p] = now; r.Resign {
+		l.nodes.renewed[p], l.nodes.ended[p] = now-Expiry, struct{}{}
 	}
 	return !r.Resign
 }
@@ -59,7 +59,7 @@ func (l *Lessor) ExpiredNodes(now time.Duration, m *partition.Map, live []partit
 	for i := range m.Nodes {
 		n := &m.Nodes[i]
 		p := process{n.ID, n.Incarnation()}
-		last, known := l.members.renewed[p]
+		last, known := l.nodes.renewed[p]
 		if !known {
 			last = now
 		}
@@ -68,7 +68,7 @@ func (l *Lessor) ExpiredNodes(now time.Duration, m *partition.Map, live []partit
 			commands = append(commands, state.ExpireNode{Node: n.ID, Incarnation: n.Incarnation(), LiveNodes: live, Term: l.term})
 		}
 	}
-	l.members.renewed, l.members.ended = renewed, ended
+	l.nodes.renewed, l.nodes.ended = renewed, ended
 	return commands
 }
 
@@ -77,7 +77,7 @@ func (l *Lessor) ExpiredNodes(now time.Duration, m *partition.Map, live []partit
 // partition starts empty on the live node with the fewest primaries for its weight.
 func (l *Lessor) LostPartitions(now time.Duration, m *partition.Map, live []partition.NodeID, newLineage func() uint32) (commands []state.Command) {
 	if !m.Settings.Ephemeral || !m.Placed() || len(live) == 0 {
-		l.members.lostAt = 0
+		l.nodes.lostAt = 0
 		return nil
 	}
 	isLive := func(r partition.Replica) bool { return slices.Contains(live, r.Node) }
@@ -90,11 +90,11 @@ func (l *Lessor) LostPartitions(now time.Duration, m *partition.Map, live []part
 		}
 	}
 	if anyLeft {
-		l.members.lostAt = 0
-	} else if l.members.lostAt == 0 {
-		l.members.lostAt = now
+		l.nodes.lostAt = 0
+	} else if l.nodes.lostAt == 0 {
+		l.nodes.lostAt = now
 	}
-	if l.members.lostAt != 0 && len(live) < m.Settings.ExpectNodes && now-l.members.lostAt < gatherTime {
+	if l.nodes.lostAt != 0 && len(live) < m.Settings.ExpectNodes && now-l.nodes.lostAt < gatherTime {
 		return nil
 	}
 	candidates := newCandidates(m, live)
@@ -137,8 +137,8 @@ func (l *Lessor) successor(now time.Duration, m *partition.Map, c *partition.Con
 			continue
 		}
 		p := process{n.ID, n.Incarnation()}
-		last, renews := l.members.renewed[p]
-		if _, ended := l.members.ended[p]; renews && !ended && now-last < Lease/2 {
+		last, renews := l.nodes.renewed[p]
+		if _, ended := l.nodes.ended[p]; renews && !ended && now-last < Lease/2 {
 			return r.Node, true
 		}
 	}

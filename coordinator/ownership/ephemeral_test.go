@@ -44,8 +44,8 @@ func TestNodeExpiresAfterItsLease(t *testing.T) {
 		t.Errorf("when the leader sees the nodes first: got %s expired", got)
 	}
 	for _, id := range []partition.NodeID{"n1", "n2"} {
-		if !l.Answer(start+Lease, m, nil, renewalOf(id)).IsMember {
-			t.Errorf("%s is no member", id)
+		if !l.Answer(start+Lease, m, nil, renewalOf(id)).NodeRenewed {
+			t.Errorf("%s has no lease", id)
 		}
 	}
 	if got := expired(start + Expiry - tick); got != "0" {
@@ -54,8 +54,8 @@ func TestNodeExpiresAfterItsLease(t *testing.T) {
 	if got := expired(start + Expiry); got != "1" { // n3
 		t.Errorf("after the wait: got %s expired, want 1", got)
 	}
-	if l.Answer(start+Expiry, m, nil, renewalOf("n3")).IsMember {
-		t.Error("a node is a member after its removal was proposed")
+	if l.Answer(start+Expiry, m, nil, renewalOf("n3")).NodeRenewed {
+		t.Error("a node has a lease after its removal was proposed")
 	}
 	l.BecameLeader(start+Expiry, 2)
 	if got := expired(start + Expiry); got != "0" {
@@ -63,13 +63,13 @@ func TestNodeExpiresAfterItsLease(t *testing.T) {
 	}
 }
 
-func TestOnlyCurrentIncarnationIsMember(t *testing.T) {
+func TestOnlyCurrentIncarnationIsRenewed(t *testing.T) {
 	t.Parallel()
 	l, m := newLessor(start), ephemeralMap(1)
 	earlier := renewalOf("n1")
 	earlier.Session.Incarnation.ID++
-	if l.Answer(start, m, nil, earlier).IsMember || l.Answer(start, m, nil, renewalOf("n9")).IsMember {
-		t.Error("a node is a member that the map does not name")
+	if l.Answer(start, m, nil, earlier).NodeRenewed || l.Answer(start, m, nil, renewalOf("n9")).NodeRenewed {
+		t.Error("a node has a lease that the map does not name")
 	}
 }
 
@@ -79,8 +79,8 @@ func TestResignedNodeExpiresAtOnce(t *testing.T) {
 	l, m := newLessor(start), ephemeralMap(1)
 	r := renewalOf("n1")
 	r.Resign = true
-	if l.Answer(start, m, nil, r).IsMember || l.Answer(start, m, nil, renewalOf("n1")).IsMember {
-		t.Error("a node that has resigned is a member")
+	if l.Answer(start, m, nil, r).NodeRenewed || l.Answer(start, m, nil, renewalOf("n1")).NodeRenewed {
+		t.Error("a node that has resigned has a lease")
 	}
 	if got := l.ExpiredNodes(start, m, nil); len(got) != 1 || got[0].Node != "n1" {
 		t.Errorf("got %+v, want n1 expired", got)
@@ -148,7 +148,7 @@ func TestRegistrationBeginsLease(t *testing.T) {
 	l, m := newLessor(start), ephemeralMap(1)
 	l.ExpiredNodes(start, m, nil)
 	if !l.Registered(start+Lease, m, &m.Nodes[0]) {
-		t.Error("a registered node is no member")
+		t.Error("a registered node has no lease")
 	}
 	if got := l.ExpiredNodes(start+Expiry, m, nil); len(got) != 2 {
 		t.Errorf("got %+v, want n2 and n3 expired", got)
@@ -162,9 +162,9 @@ func TestRegistrationBeginsLease(t *testing.T) {
 	}
 }
 
-func TestMemberLeaseBeginsAgainUnlessResigned(t *testing.T) {
+func TestNodeLeaseBeginsAgainUnlessResigned(t *testing.T) {
 	t.Parallel()
-	var l MemberLease
+	var l NodeLease
 	l.Extend(start)
 	if !l.IsValid(start+Lease-tick) || l.IsValid(start+Lease) {
 		t.Error("the lease does not last from the sending of the request")

@@ -20,8 +20,8 @@ type Lessor struct {
 	// revoked has the time since which no answer has listed a revoked token.
 	revoked map[uint64]time.Duration
 	// ended has the tokens that the leader has proposed to end. It lists them no more.
-	ended   map[uint64]struct{}
-	members members
+	ended map[uint64]struct{}
+	nodes nodeLeases
 }
 
 // NewLessor returns the Lessor of a coordinator's process. No node acquires a partition before
@@ -40,8 +40,8 @@ func (l *Lessor) BecameLeader(now time.Duration, term uint64) {
 	if term == l.term {
 		return
 	}
-	first := members{renewed: map[process]time.Duration{}, ended: map[process]struct{}{}}
-	*l = Lessor{members: first, grantsFrom: l.grantsFrom, term: term, leadsAt: now, renewed: map[uint64]time.Duration{}, revoked: map[uint64]time.Duration{}, ended: map[uint64]struct{}{}}
+	first := nodeLeases{renewed: map[process]time.Duration{}, ended: map[process]struct{}{}}
+	*l = Lessor{nodes: first, grantsFrom: l.grantsFrom, term: term, leadsAt: now, renewed: map[uint64]time.Duration{}, revoked: map[uint64]time.Duration{}, ended: map[uint64]struct{}{}}
 }
 
 // Term returns the term that the Lessor works in, 0 before the first one.
@@ -76,7 +76,7 @@ func (l *Lessor) Answer(now time.Duration, m *partition.Map, owners []state.Owne
 		owned = append(owned, partition.OwnerToken{Partition: partition.ID(id), Token: o.Token})
 		digest += Digest(o.Token)
 	}
-	a := Answer{IsMember: l.renewMember(now, m, r), Matches: digest == r.Digest}
+	a := Answer{NodeRenewed: l.renewNode(now, m, r), Matches: digest == r.Digest}
 	if !a.Matches {
 		a.Owned = owned
 	}

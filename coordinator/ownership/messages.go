@@ -23,7 +23,7 @@ type Renewal struct {
 	Acquire []partition.ID
 	Release []partition.OwnerToken // their work has stopped
 	Revoke  []partition.OwnerToken // their work may go on until the lease runs out
-	// Resign means that the node leaves an ephemeral cluster, and acts as a member no more.
+	// Resign means that the node leaves an ephemeral cluster, and acts in it no more.
 	Resign bool
 }
 
@@ -34,9 +34,9 @@ type Answer struct {
 	Changed bool
 	Matches bool                   // the session owns what the node's digest says
 	Owned   []partition.OwnerToken // all that the session owns, unless Matches is set
-	// IsMember means that the node may act as a member of an ephemeral cluster until the lease runs
+	// NodeRenewed means that the node may act in an ephemeral cluster until the lease runs
 	// out.
-	IsMember bool
+	NodeRenewed bool
 }
 
 // Digest returns a number that almost certainly differs for two different sets of tokens. The

@@ -14,8 +14,8 @@ type AccessVersion struct{ Version uint64 }
 // AccessTable is a whole access table. Followers of the map never get it.
 type AccessTable struct{ Table *access.Table }
 
-// ChangeAccess is an operator's change of the access table. The leader sets the times in it.
-type ChangeAccess struct {
+// ChangeAccessRequest is an operator's change of the access table. The leader sets the times in it.
+type ChangeAccessRequest struct {
 	Change access.Change `codec:"-"` // follows the message, with its kind
 	TTL    time.Duration // of a new token; 0: it does not expire
 	// Operation is the operation ID. The same command with the same ID is applied once.

@@ -38,8 +38,8 @@ func BenchmarkCodec(b *testing.B) {
 	next.Partitions = append([]partition.Configuration(nil), m.Partitions...)
 	next.Partitions[9].Epoch++
 	for name, m := range map[string]Message{
-		"map":   Snapshot{Map: m},
-		"delta": Delta{Delta: partition.NewDelta(m, &next)},
+		"map":   MapSnapshot{Map: m},
+		"delta": MapDelta{Delta: partition.NewDelta(m, &next)},
 		"heartbeat": Heartbeat{Report: Report{
 			MapVersion: 1 << 20, MapHistory: 1 << 63, OldestFsync: time.Millisecond, OldestUnsynced: time.Millisecond,
 			Learners: []liveness.Learner{{Partition: 3, Epoch: 4, DurableSequence: 5000, CommittedSequence: 6000}},

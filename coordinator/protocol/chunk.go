@@ -6,7 +6,7 @@ import "fmt"
 // far less.
 const maxChunkedSize = 1 << 30
 
-// Chunk is a part of an encoded Snapshot or Delta that is too large for one message.
+// Chunk is a part of an encoded MapSnapshot or MapDelta that is too large for one message.
 type Chunk struct {
 	Offset uint64 // of Body in the encoded message
 	Size   uint64 // of the encoded message
@@ -49,8 +49,8 @@ func (c *ChunkAssembler) Add(m Chunk) (Message, error) {
 		return nil, err
 	}
 	switch whole.(type) {
-	case Snapshot, Delta:
+	case MapSnapshot, MapDelta:
 		return whole, nil
 	}
-	return nil, fmt.Errorf("%w: %T in chunks: want a Snapshot or a Delta", ErrMalformed, whole)
+	return nil, fmt.Errorf("%w: %T in chunks: want a MapSnapshot or a MapDelta", ErrMalformed, whole)
 }

@@ -13,7 +13,7 @@ func chunk(encoded []byte, from, to int) Chunk {
 
 func TestChunksMakeOneMessage(t *testing.T) {
 	t.Parallel()
-	want := Snapshot{Map: sampleMap}
+	want := MapSnapshot{Map: sampleMap}
 	encoded := Encode(want)
 	var c ChunkAssembler
 	for _, m := range []Chunk{
@@ -32,7 +32,7 @@ func TestChunksMakeOneMessage(t *testing.T) {
 
 func TestChunksWithGapAreDropped(t *testing.T) {
 	t.Parallel()
-	encoded := Encode(Snapshot{Map: sampleMap})
+	encoded := Encode(MapSnapshot{Map: sampleMap})
 	for name, chunks := range map[string][]Chunk{
 		"a chunk is missing":         {chunk(encoded, 0, 5), chunk(encoded, 6, 7), chunk(encoded, 5, len(encoded))},
 		"a chunk of another message": {chunk(encoded, 0, 5), {Offset: 5, Size: 6, Body: []byte{1}}},
@@ -48,7 +48,7 @@ func TestChunksWithGapAreDropped(t *testing.T) {
 
 func TestChunksMustMakeSnapshotOrDelta(t *testing.T) {
 	t.Parallel()
-	encoded := Encode(chunk(Encode(Snapshot{Map: sampleMap}), 0, 5))
+	encoded := Encode(chunk(Encode(MapSnapshot{Map: sampleMap}), 0, 5))
 	var c ChunkAssembler
 	if got, err := c.Add(chunk(encoded, 0, len(encoded))); !errors.Is(err, ErrMalformed) {
 		t.Errorf("a chunk in a chunk: got %v, %v, want %v", got, err, ErrMalformed)

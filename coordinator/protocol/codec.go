@@ -19,18 +19,18 @@ type Message interface{ isMessage() }
 var messages = pack.Kinds[Message]{
 	1:  Heartbeat{},
 	2:  Follow{},
-	3:  Snapshot{},
-	4:  Delta{},
+	3:  MapSnapshot{},
+	4:  MapDelta{},
 	5:  Chunk{},
 	6:  Keepalive{},
 	7:  Register{},
-	8:  SetMetadata{},
+	8:  SetMetadataRequest{},
 	9:  ProposeChanges{},
 	10: CopyHints{},
-	11: AdminCommand{},
-	12: RecoverPartition{},
-	13: RecoverMap{},
-	14: ReportRestore{},
+	11: AdminRequest{},
+	12: RecoverPartitionRequest{},
+	13: RecoverMapRequest{},
+	14: ReportRestoreRequest{},
 	15: TimedRequest{},
 	16: ForwardedRequest{},
 	17: DiscoveryRequest{},
@@ -40,39 +40,39 @@ var messages = pack.Kinds[Message]{
 	21: ConfirmTerm{},
 	22: AccessVersion{},
 	23: AccessTable{},
-	24: ChangeAccess{},
+	24: ChangeAccessRequest{},
 }
 
-func (Heartbeat) isMessage()         {}
-func (Follow) isMessage()            {}
-func (Snapshot) isMessage()          {}
-func (Delta) isMessage()             {}
-func (Chunk) isMessage()             {}
-func (Keepalive) isMessage()         {}
-func (Register) isMessage()          {}
-func (SetMetadata) isMessage()       {}
-func (ProposeChanges) isMessage()    {}
-func (CopyHints) isMessage()         {}
-func (AdminCommand) isMessage()      {}
-func (RecoverPartition) isMessage()  {}
-func (RecoverMap) isMessage()        {}
-func (ReportRestore) isMessage()     {}
-func (TimedRequest) isMessage()      {}
-func (ForwardedRequest) isMessage()  {}
-func (DiscoveryRequest) isMessage()  {}
-func (DiscoveryResponse) isMessage() {}
-func (Reply) isMessage()             {}
-func (RenewOwnership) isMessage()    {}
-func (ConfirmTerm) isMessage()       {}
-func (AccessVersion) isMessage()     {}
-func (AccessTable) isMessage()       {}
-func (ChangeAccess) isMessage()      {}
+func (Heartbeat) isMessage()               {}
+func (Follow) isMessage()                  {}
+func (MapSnapshot) isMessage()             {}
+func (MapDelta) isMessage()                {}
+func (Chunk) isMessage()                   {}
+func (Keepalive) isMessage()               {}
+func (Register) isMessage()                {}
+func (SetMetadataRequest) isMessage()      {}
+func (ProposeChanges) isMessage()          {}
+func (CopyHints) isMessage()               {}
+func (AdminRequest) isMessage()            {}
+func (RecoverPartitionRequest) isMessage() {}
+func (RecoverMapRequest) isMessage()       {}
+func (ReportRestoreRequest) isMessage()    {}
+func (TimedRequest) isMessage()            {}
+func (ForwardedRequest) isMessage()        {}
+func (DiscoveryRequest) isMessage()        {}
+func (DiscoveryResponse) isMessage()       {}
+func (Reply) isMessage()                   {}
+func (RenewOwnership) isMessage()          {}
+func (ConfirmTerm) isMessage()             {}
+func (AccessVersion) isMessage()           {}
+func (AccessTable) isMessage()             {}
+func (ChangeAccessRequest) isMessage()     {}
 
 // Encode returns the encoded message. Two equal messages have equal encodings within
 // one release of holdfast.
 func Encode(m Message) []byte {
 	b := messages.Append(pack.Begin(Version), m)
-	if m, ok := m.(ChangeAccess); ok {
+	if m, ok := m.(ChangeAccessRequest); ok {
 		b = pack.AccessChanges.Append(b, m.Change)
 	}
 	return b
@@ -83,7 +83,7 @@ func Encode(m Message) []byte {
 func Decode(b []byte) (Message, error) {
 	d := pack.NewDecoder(b, Version)
 	m := messages.Read(d)
-	if change, ok := m.(ChangeAccess); ok {
+	if change, ok := m.(ChangeAccessRequest); ok {
 		change.Change = pack.AccessChanges.Read(d)
 		m = change
 	}
@@ -101,7 +101,7 @@ func validate(m Message) error {
 	switch m := m.(type) {
 	case nil:
 		return errors.New("no kind of message")
-	case Snapshot:
+	case MapSnapshot:
 		if m.Map == nil {
 			return errors.New("no map")
 		}
@@ -118,15 +118,15 @@ func validate(m Message) error {
 				return err
 			}
 		}
-	case AdminCommand:
-		return checkEnum("admin action", m.Action, NewLineage)
+	case AdminRequest:
+		return checkEnum("admin action", m.Action, ActionNewLineage)
 	case Reply:
 		return checkEnum("reply code", m.Code, UnknownRole)
 	case AccessTable:
 		if m.Table == nil {
 			return errors.New("no access table")
 		}
-	case ChangeAccess:
+	case ChangeAccessRequest:
 		if m.Change == nil {
 			return errors.New("no change of the access table")
 		}

@@ -56,34 +56,34 @@ func sampleMessages() []Message {
 		Heartbeat{},
 		Follow{Stamp: partition.Stamp{Version: 99, History: 1 << 63}, WantSnapshot: true, ClusterID: "abc"},
 		Follow{Stop: true},
-		Snapshot{Map: &mapWithMoves},
-		Snapshot{Map: &partition.Map{}},
-		Delta{Delta: partition.Delta{
+		MapSnapshot{Map: &mapWithMoves},
+		MapSnapshot{Map: &partition.Map{}},
+		MapDelta{Delta: partition.Delta{
 			BaseVersion: 1, BaseHistory: 6, Version: 2, History: 7, Nodes: []partition.Node{node}, RemovedNodes: []partition.NodeID{"n9"},
 			Partitions: []partition.Configuration{config}, Rebalance: &rebalance, Moves: moves, EndedMoves: []partition.ID{7, 300},
 			Cluster: &partition.Cluster{ClusterID: "c", Application: "a", Settings: settings},
 		}},
-		Delta{},
+		MapDelta{},
 		Chunk{Offset: 1 << 20, Size: 1 << 30, Body: []byte{1, 2}},
-		Keepalive{Version: 5, Leader: "c2", Coordinators: []Coordinator{{"c1", "p", "h"}}, SuspectedNodes: []partition.NodeID{"n1"}, FrozenSince: 9},
+		Keepalive{Version: 5, Leader: "c2", Coordinators: []CoordinatorAddrs{{"c1", "p", "h"}}, SuspectedNodes: []partition.NodeID{"n1"}, FrozenSince: 9},
 		Register{
 			Node: node, ClusterID: "c", Application: "a",
-			Replicas:            []StoredReplica{{Partition: 1, Epoch: 2, Lineage: 3}, {Partition: 5, Epoch: 9, Lineage: 3, Configuration: &config}},
+			Replicas:            []partition.StoredReplica{{Partition: 1, Epoch: 2, Lineage: 3}, {Partition: 5, Epoch: 9, Lineage: 3, Configuration: &config}},
 			AcceptedIncarnation: incarnation, LaterIncarnations: []partition.Incarnation{{Number: 4, ID: 6}}, AcceptedMapVersion: 77, SupersededMapVersion: 44,
 			Stateless: true, MapStamp: partition.Stamp{Version: 1 << 40, History: 3}, Settings: settings, AnswersAddressChecks: true, StartsEmpty: true,
 		},
-		SetMetadata{Sender: NodeIncarnation{Node: "n1", Store: 7, Incarnation: incarnation}, Metadata: map[string]string{"role": "cache"}, Revision: 4},
+		SetMetadataRequest{Sender: NodeIncarnation{Node: "n1", Store: 7, Incarnation: incarnation}, Metadata: map[string]string{"role": "cache"}, Revision: 4},
 		ProposeChanges{Changes: []partition.Change{change, {}}},
 		CopyHints{
 			From: NodeIncarnation{Node: "n1", Store: 7, Incarnation: incarnation}, To: NodeIncarnation{Node: "n2", Store: 8, Incarnation: incarnation},
 			List: []CopyHint{{Kind: CopyRequested, Partition: 1, Epoch: 2}, {Kind: CopyFinished, Partition: 70000, Epoch: 3, Sequence: 1 << 50}},
 		},
-		AdminCommand{Action: RemoveNode, Node: "n1", DiskLost: true, Confirmed: true, Weight: 3, Rebalance: rebalance.AsChange(), Store: 5, Operation: "op", IncarnationNumber: 9},
-		AdminCommand{Action: DrainNode},
-		AdminCommand{Action: CancelMoves, Moves: []partition.ID{5, 300}},
-		RecoverPartition{Partition: 3, Node: "n2", AllowDataLoss: true, Confirmed: true, Epoch: 1 << 40, Operation: "op"},
-		RecoverMap{ReportsRevision: 7, LostNodes: []partition.NodeID{"n1"}, Confirmed: true, Operation: "op"},
-		ReportRestore{Term: 7, Index: 300},
+		AdminRequest{Action: ActionRemove, Node: "n1", DiskLost: true, Confirmed: true, Weight: 3, Rebalance: rebalance.AsChange(), Store: 5, Operation: "op", IncarnationNumber: 9},
+		AdminRequest{Action: ActionDrain},
+		AdminRequest{Action: ActionCancelMoves, Moves: []partition.ID{5, 300}},
+		RecoverPartitionRequest{Partition: 3, Node: "n2", AllowDataLoss: true, Confirmed: true, Epoch: 1 << 40, Operation: "op"},
+		RecoverMapRequest{ReportsRevision: 7, LostNodes: []partition.NodeID{"n1"}, Confirmed: true, Operation: "op"},
+		ReportRestoreRequest{Term: 7, Index: 300},
 		TimedRequest{Timeout: -1, Request: []byte{1}},
 		ForwardedRequest{Timeout: time.Minute, Request: []byte{1, 2, 3}, AccessVersion: 9},
 		DiscoveryRequest{Self: self},
@@ -96,15 +96,15 @@ func sampleMessages() []Message {
 		Reply{Code: OK},
 		Reply{Code: Wait, Text: "later", HighestIncarnation: 3},
 		Reply{Code: OK, Ownership: ownership.Answer{Changed: true, Owned: []partition.OwnerToken{{Partition: 3, Token: 1 << 50}}}},
-		Reply{Code: OK, Ownership: ownership.Answer{Matches: true, IsMember: true}, Term: 7},
+		Reply{Code: OK, Ownership: ownership.Answer{Matches: true, NodeRenewed: true}, Term: 7},
 		RenewOwnership{ownership.Renewal{
 			Session: partition.OwnerSession{ID: 1 << 60, Node: "n1", Incarnation: incarnation}, Digest: 1 << 63, Acquire: []partition.ID{0, 9},
 			Release: []partition.OwnerToken{{Partition: 1, Token: 2}}, Revoke: []partition.OwnerToken{{Partition: 3, Token: 4}}, Resign: true,
 		}},
 		ConfirmTerm{},
 		AccessVersion{Version: 1 << 40},
-		AccessTable{Table: &access.Table{Version: 3, Users: []access.User{{Name: "ci", Role: "viewer"}}, Seal: access.Hash{1}}},
-		ChangeAccess{Change: access.DeleteRole{Name: "r", Force: true}, TTL: time.Hour, Operation: "op"},
+		AccessTable{Table: &access.Table{Version: 3, Users: []access.User{{Name: "ci", Role: "viewer"}}, Signature: access.Hash{1}}},
+		ChangeAccessRequest{Change: access.DeleteRole{Name: "r", Force: true}, TTL: time.Hour, Operation: "op"},
 	}
 }
 
@@ -144,7 +144,7 @@ func TestEveryFieldSurvives(t *testing.T) {
 	t.Parallel()
 	for _, kind := range messages[1:] {
 		want := packtest.Filled(kind)
-		if m, ok := want.(ChangeAccess); ok {
+		if m, ok := want.(ChangeAccessRequest); ok {
 			m.Change = packtest.Filled(access.SetRole{})
 			want = m
 		}
@@ -173,12 +173,12 @@ func TestTruncatedMessageIsRefused(t *testing.T) {
 func TestMessageWithInvalidValueIsRefused(t *testing.T) {
 	t.Parallel()
 	for _, m := range []Message{
-		Reply{}, Reply{Code: UnknownRole + 1}, AdminCommand{}, AdminCommand{Action: NewLineage + 1},
+		Reply{}, Reply{Code: UnknownRole + 1}, AdminRequest{}, AdminRequest{Action: ActionNewLineage + 1},
 		CopyHints{List: []CopyHint{{}}}, CopyHints{List: []CopyHint{{Kind: CopyFinished + 1}}},
 		Register{Node: partition.Node{Membership: partition.Replaced + 1}},
 		Register{Settings: partition.Settings{Partitions: -1}}, Register{Settings: partition.Settings{ExpectNodes: 1 << 31}},
-		Snapshot{Map: &partition.Map{Rebalance: partition.RebalanceSettings{Throttle: -1}}},
-		nil, Snapshot{}, AccessTable{}, ChangeAccess{}, ChangeAccess{Change: access.DeleteUser{}, TTL: -1},
+		MapSnapshot{Map: &partition.Map{Rebalance: partition.RebalanceSettings{Throttle: -1}}},
+		nil, MapSnapshot{}, AccessTable{}, ChangeAccessRequest{}, ChangeAccessRequest{Change: access.DeleteUser{}, TTL: -1},
 	} {
 		if got, err := Decode(Encode(m)); !errors.Is(err, ErrMalformed) {
 			t.Errorf("%+v: got %+v, %v, want %v", m, got, err, ErrMalformed)
@@ -224,11 +224,11 @@ func TestInvalidUTF8IsReplaced(t *testing.T) {
 	t.Parallel()
 	got, err := Decode(Encode(Register{
 		Node:     partition.Node{ID: "n1", Zone: "a\xff", Services: map[string]string{"b\xff": "c\xff"}},
-		Replicas: []StoredReplica{{Configuration: &partition.Configuration{Primary: "d\xff"}}},
+		Replicas: []partition.StoredReplica{{Configuration: &partition.Configuration{Primary: "d\xff"}}},
 	}))
 	want := Register{
 		Node:     partition.Node{ID: "n1", Zone: "a\uFFFD", Services: map[string]string{"b\uFFFD": "c\uFFFD"}},
-		Replicas: []StoredReplica{{Configuration: &partition.Configuration{Primary: "d\uFFFD"}}},
+		Replicas: []partition.StoredReplica{{Configuration: &partition.Configuration{Primary: "d\uFFFD"}}},
 	}
 	if err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, %v, want %+v", got, err, want)
@@ -250,7 +250,7 @@ func TestDeltaSizeDependsOnChange(t *testing.T) {
 	next.Version++
 	next.Partitions = slices.Clone(large.Partitions)
 	next.Partitions[9].Epoch++
-	if size := len(Encode(Delta{Delta: partition.NewDelta(&large, &next)})); size > 200 {
+	if size := len(Encode(MapDelta{Delta: partition.NewDelta(&large, &next)})); size > 200 {
 		t.Errorf("a change of one partition takes %d bytes, want at most 200", size)
 	}
 }

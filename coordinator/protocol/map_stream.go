@@ -14,25 +14,25 @@ type Follow struct {
 	ClusterID    string          // of the sender's map; newer than that of the handshake
 }
 
-// Snapshot is a whole map.
-type Snapshot struct{ Map *partition.Map }
+// MapSnapshot is a whole map.
+type MapSnapshot struct{ Map *partition.Map }
 
-// Delta leads from one map to a later one.
-type Delta struct{ Delta partition.Delta }
+// MapDelta leads from one map to a later one.
+type MapDelta struct{ Delta partition.Delta }
 
 // Keepalive goes from a coordinator to its followers, several times a second.
 type Keepalive struct {
 	Version        uint64 // of the coordinator's map
 	Leader         string // ID of the leading coordinator, "" if the sender knows of none
-	Coordinators   []Coordinator
+	Coordinators   []CoordinatorAddrs
 	SuspectedNodes []partition.NodeID
 	// FrozenSince is not zero while the map is frozen, because the coordinators went back to
 	// an old map. Each node registers again for each new value, to report its replicas.
 	FrozenSince uint64
 }
 
-// Coordinator is the ID and the addresses of one coordinator.
-type Coordinator struct {
+// CoordinatorAddrs is the ID and the addresses of one coordinator.
+type CoordinatorAddrs struct {
 	ID       string
 	PeerAddr string
 	HTTPAddr string // "" if the sender does not know it

@@ -4,16 +4,13 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// StoredReplica is a replica that a node found on its disk.
-type StoredReplica = partition.StoredReplica
-
 // Register asks the leader, through any coordinator, to put this incarnation of the node
 // into the map.
 type Register struct {
 	Node        partition.Node
 	ClusterID   string // that the node's store belongs to, "" for a new store
 	Application string
-	Replicas    []StoredReplica
+	Replicas    []partition.StoredReplica
 	// AcceptedIncarnation is the last incarnation of the store that the coordinators
 	// accepted, as the data directory has it; zero if there is none.
 	AcceptedIncarnation partition.Incarnation
@@ -37,8 +34,8 @@ type Register struct {
 	StartsEmpty          bool // the program has no store: every incarnation starts without data
 }
 
-// SetMetadata asks the leader to change the metadata of the sending node.
-type SetMetadata struct {
+// SetMetadataRequest asks the leader to change the metadata of the sending node.
+type SetMetadataRequest struct {
 	Sender   NodeIncarnation
 	Metadata map[string]string
 	// Revision counts the changes in this incarnation. The leader ignores a lower one than it has.

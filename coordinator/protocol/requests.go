@@ -10,8 +10,8 @@ import (
 // them on its own.
 type ProposeChanges struct{ Changes []partition.Change }
 
-// RecoverPartition is an operator's command for a partition without a primary.
-type RecoverPartition struct {
+// RecoverPartitionRequest is an operator's command for a partition without a primary.
+type RecoverPartitionRequest struct {
 	Partition     partition.ID
 	Node          partition.NodeID // the new primary; "" for the best one
 	AllowDataLoss bool             // promote a replica that may lack acknowledged writes
@@ -24,9 +24,9 @@ type RecoverPartition struct {
 	Operation string
 }
 
-// RecoverMap is an operator's command for a frozen map: continue from what the nodes have
+// RecoverMapRequest is an operator's command for a frozen map: continue from what the nodes have
 // reported.
-type RecoverMap struct {
+type RecoverMapRequest struct {
 	// ReportsRevision names the reports that the operator has seen in a preview; 0 for the
 	// current ones.
 	ReportsRevision uint64
@@ -36,9 +36,9 @@ type RecoverMap struct {
 	Operation string
 }
 
-// ReportRestore tells the leader that a coordinator's data directory was restored from a
+// ReportRestoreRequest tells the leader that a coordinator's data directory was restored from a
 // backup. The last entry in the backup's Raft log has this term and index.
-type ReportRestore struct{ Term, Index uint64 }
+type ReportRestoreRequest struct{ Term, Index uint64 }
 
 // TimedRequest is a request with the time that its sender waits for the reply, counted
 // from the arrival of the request.

@@ -115,7 +115,7 @@ func (w *testCluster) restart(id partition.NodeID) {
 	command.Node.IncarnationNumber++
 	for i := range m.Partitions {
 		if c := &m.Partitions[i]; c.Contains(id) {
-			command.Replicas = append(command.Replicas, state.StoredReplica{Partition: c.ID, Epoch: c.Epoch, Lineage: c.Lineage})
+			command.Replicas = append(command.Replicas, partition.StoredReplica{Partition: c.ID, Epoch: c.Epoch, Lineage: c.Lineage})
 		}
 	}
 	if r := w.apply(command); r.Err != nil {

@@ -34,17 +34,17 @@ func (t *txn) changeAccess(c ChangeAccess) error {
 	if err != nil {
 		return err
 	}
-	if b.SealKey == (access.SealKey{}) && b.Frozen.Since == 0 { // otherwise nodes may have a table with another key
-		b.SealKey = c.SealKey
+	if b.SigningKey == (access.SigningKey{}) && b.Frozen.Since == 0 { // otherwise nodes may have a table with another key
+		b.SigningKey = c.SigningKey
 	}
 	b.setAccess(next)
 	return nil
 }
 
-// setAccess seals a table, if there is a key.
+// setAccess signs a table, if there is a key.
 func (m *bookkeeping) setAccess(t *access.Table) {
-	if m.Access = t; m.SealKey != (access.SealKey{}) {
-		m.Access = t.Sealed(m.SealKey)
+	if m.Access = t; m.SigningKey != (access.SigningKey{}) {
+		m.Access = t.Signed(m.SigningKey)
 	}
 }
 
@@ -65,8 +65,8 @@ func (m *bookkeeping) checkAdoptAccess(t *access.Table) error {
 	if current := m.accessTable().Version; t.Version <= current {
 		return fmt.Errorf("adopt access table %d: %w: it has version %d", t.Version, ErrStale, current)
 	}
-	if m.SealKey == (access.SealKey{}) || !t.HasSeal(m.SealKey) {
-		return fmt.Errorf("adopt access table %d: %w", t.Version, ErrBadSeal)
+	if m.SigningKey == (access.SigningKey{}) || !t.HasSignature(m.SigningKey) {
+		return fmt.Errorf("adopt access table %d: %w", t.Version, ErrBadSignature)
 	}
 	return nil
 }
@@ -78,7 +78,7 @@ func (m *Machine) HasLostAccess() bool { return m.bookkeeping.hasLostAccess() }
 
 func (m *bookkeeping) hasLostAccess() bool {
 	isRestored := m.Frozen.Since == m.LastRestore.Index || m.Recreated && m.RecoveredVersion == 0
-	return m.Frozen.Since != 0 && isRestored && m.SealKey == (access.SealKey{})
+	return m.Frozen.Since != 0 && isRestored && m.SigningKey == (access.SigningKey{})
 }
 
 // restoreAccess takes the access table of a RecoverMap over. Certificates that were revoked while the map is

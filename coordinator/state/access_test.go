@@ -16,11 +16,11 @@ func sampleAccess() *access.Table {
 		Tokens:      []access.Token{{ID: "a", Role: "reader", Secret: access.Hash{1}, CreatedAt: 2, ExpiresAt: 1 << 42}},
 		Roles:       []access.Role{{Name: "reader", Capability: access.View, Grants: []access.Grant{{Prefix: "\xff", Verbs: access.Read}}}},
 		Revocations: []access.Revocation{{Subject: "client/x", RevokedAt: 4}},
-	}).Sealed(access.SealKey{9})
+	}).Signed(access.SigningKey{9})
 }
 
 func setUser(name string) ChangeAccess {
-	return ChangeAccess{Change: access.SetUser{User: access.User{Name: name, Role: "viewer"}}, SealKey: access.SealKey{1}}
+	return ChangeAccess{Change: access.SetUser{User: access.User{Name: name, Role: "viewer"}}, SigningKey: access.SigningKey{1}}
 }
 
 func TestAccessTableHasItsOwnVersion(t *testing.T) {
@@ -64,7 +64,7 @@ func TestRestoredCoordinatorsAdoptNewerAccessTable(t *testing.T) {
 	c.m = restored
 	forged := *newer
 	forged.Users = append(forged.Users[:1:1], access.User{Name: "second", Role: "admin"})
-	c.mustRefuse(AdoptAccess{&forged}, ErrBadSeal)
+	c.mustRefuse(AdoptAccess{&forged}, ErrBadSignature)
 	c.mustApply(AdoptAccess{newer})
 	if got := c.m.Access(); got.Version != newer.Version || len(got.Users) != 2 {
 		t.Errorf("got %+v, want %+v", got, newer)
@@ -82,17 +82,17 @@ func TestRestoredCoordinatorsAdoptNewerAccessTable(t *testing.T) {
 func TestAccessTableWithoutKeyNeedsOperator(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 3)
-	c.mustRefuse(AdoptAccess{sampleAccess()}, ErrBadSeal)
+	c.mustRefuse(AdoptAccess{sampleAccess()}, ErrBadSignature)
 	recreated := &cluster{t: t, m: New()}
 	recreated.mustApply(CreateCluster{ClusterID: "c", Application: "holdfast", Settings: c.m.Map().Settings, Recreated: true})
 	for name, h := range map[string]*cluster{"restored": newBackupCluster(threeReplicas(t, 3)).cluster, "recreated": recreated} {
 		if name == "restored" {
-			h.mustApply(ReportRestore{LastEntry: LogPosition{Term: 1, Index: h.index}, Term: 2})
+			h.mustApply(ReportRestore{LastEntry: RaftPosition{Term: 1, Index: h.index}, Term: 2})
 		}
 		for i := range 3 {
 			h.apply(reportOf(c.m.Map(), i+1, false))
 		}
-		h.mustRefuse(AdoptAccess{sampleAccess()}, ErrBadSeal)
+		h.mustRefuse(AdoptAccess{sampleAccess()}, ErrBadSignature)
 		h.mustRefuse(setUser("x"), ErrMapFrozen)
 		p, err := h.m.PlanRecovery(nil)
 		if err != nil || !h.m.HasLostAccess() {
@@ -107,14 +107,14 @@ func TestAccessTableWithoutKeyNeedsOperator(t *testing.T) {
 		h.mustApply(ReportForeignMap{Stamp: partition.Stamp{Version: 1 << 40, History: 5}})
 		forged := sampleAccess()
 		forged.Version = 1 << 50
-		h.mustRefuse(AdoptAccess{forged}, ErrBadSeal)
+		h.mustRefuse(AdoptAccess{forged}, ErrBadSignature)
 		for i := range 3 {
 			h.apply(reportOf(h.m.Map(), i+1, false))
 		}
 		if p, err = h.m.PlanRecovery(nil); err != nil || h.m.HasLostAccess() {
 			t.Fatalf("%s: got %v, want that the coordinators have their access table", name, err)
 		}
-		h.mustRefuse(RecoverMap{ReportsRevision: p.ReportsRevision, Access: forged}, ErrBadSeal)
+		h.mustRefuse(RecoverMap{ReportsRevision: p.ReportsRevision, Access: forged}, ErrBadSignature)
 	}
 }
 
@@ -133,14 +133,14 @@ func TestCertificatesAreRevokedWhileMapIsFrozen(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.m = restored
-		c.mustApply(ReportRestore{LastEntry: LogPosition{Term: 1, Index: c.index - 1}, Term: 2})
+		c.mustApply(ReportRestore{LastEntry: RaftPosition{Term: 1, Index: c.index - 1}, Term: 2})
 		c.mustRefuse(setUser("x"), ErrMapFrozen)
-		c.mustApply(ChangeAccess{Change: access.RevokeCertificate{Revocation: access.Revocation{Subject: "node/n3"}}, SealKey: access.SealKey{2}})
+		c.mustApply(ChangeAccess{Change: access.RevokeCertificate{Revocation: access.Revocation{Subject: "node/n3"}}, SigningKey: access.SigningKey{2}})
 		if !c.m.Access().IsRevoked("node/n3", "") {
 			t.Errorf("%s: the certificate is not revoked", name)
 		}
 		newer.Version += 1 << 20 // the lost history was longer
-		newer = newer.Sealed(access.SealKey{1})
+		newer = newer.Signed(access.SigningKey{1})
 		if name == "with a key" {
 			c.mustApply(AdoptAccess{newer})
 		} else {
@@ -150,8 +150,8 @@ func TestCertificatesAreRevokedWhileMapIsFrozen(t *testing.T) {
 		if got.Version <= newer.Version || !got.IsRevoked("node/n3", "") || len(got.Users) != len(newer.Users) {
 			t.Errorf("%s: got %+v, want the users of %+v, and the revocation", name, got, newer)
 		}
-		if name == "with a key" && !got.HasSeal(access.SealKey{1}) {
-			t.Errorf("%s: the table has no valid seal", name)
+		if name == "with a key" && !got.HasSignature(access.SigningKey{1}) {
+			t.Errorf("%s: the table has no valid signature", name)
 		}
 	}
 }
@@ -187,8 +187,8 @@ func TestRecoverMapSupersedesAccessTables(t *testing.T) {
 	c.mustApply(setUser("first"))
 	lost := c.m.Access()
 	c.m.bookkeeping.supersedeAccess() // as RecoverMap does
-	if got := c.m.Access(); got.Version < lost.Version+recoveryVersionGap || !got.HasSeal(access.SealKey{1}) {
-		t.Errorf("got %+v, want a sealed table far above version %d", got, lost.Version)
+	if got := c.m.Access(); got.Version < lost.Version+recoveryVersionGap || !got.HasSignature(access.SigningKey{1}) {
+		t.Errorf("got %+v, want a signed table far above version %d", got, lost.Version)
 	}
 	c.mustRefuse(AdoptAccess{lost}, ErrStale)
 	if err := c.m.CheckAdoptAccess(lost); !errors.Is(err, ErrStale) {

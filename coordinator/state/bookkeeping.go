@@ -27,7 +27,7 @@ type bookkeeping struct {
 	Recreated        bool // as in CreateCluster
 	// LastRestore is the position of the last ReportRestore that froze the map; zero if there
 	// was none.
-	LastRestore   LogPosition
+	LastRestore   RaftPosition
 	LineageMasks  []uint32 // of all NewLineage commands, oldest first
 	Overrides     []Override
 	RetiredStores []retiredStore         // oldest first
@@ -36,12 +36,12 @@ type bookkeeping struct {
 	// PlanInputsVersion is the version of the last map that changed a node or a rebalancing
 	// setting. Moves that were planned from an older map are refused.
 	PlanInputsVersion uint64
-	EpochHashes       [][]epochHash  // by partition; its last epochs, oldest first
-	Operations        []Operation    // oldest first
-	Owners            []Owner        // by partition; nil before the first one
-	LastOwnerToken    uint64         // the highest one so far
-	Access            *access.Table  // nil before the first change
-	SealKey           access.SealKey // of Access; zero before the first change
+	EpochHashes       [][]epochHash     // by partition; its last epochs, oldest first
+	Operations        []OperationRecord // oldest first
+	Owners            []Owner           // by partition; nil before the first one
+	LastOwnerToken    uint64            // the highest one so far
+	Access            *access.Table     // nil before the first change
+	SigningKey        access.SigningKey // of Access; zero before the first change
 }
 
 // retiredStore is a store that another one has replaced under the same node ID.

@@ -22,7 +22,7 @@ func sampleCommands() []Command {
 	full.Metadata, full.MetadataRevision = map[string]string{"version": "1.2", "canary": ""}, 3
 	return []Command{
 		CreateCluster{ClusterID: "c", Application: "a", Settings: partition.Settings{Partitions: 256, ReplicationFactor: 3, MinInSync: 2, ExpectNodes: 5}},
-		RegisterNode{Node: full, Replicas: []StoredReplica{{Partition: 1, Epoch: 2, Lineage: 3}, {Partition: 2, Epoch: 5, Lineage: 4, Configuration: &partition.Configuration{
+		RegisterNode{Node: full, Replicas: []partition.StoredReplica{{Partition: 1, Epoch: 2, Lineage: 3}, {Partition: 2, Epoch: 5, Lineage: 4, Configuration: &partition.Configuration{
 			ID: 2, Epoch: 5, Lineage: 4, Primary: "n1", Replicas: replicas(1), Learners: replicas(2), Eligible: replicas(2),
 		}}}, Stateless: true, StartsEmpty: true, AcceptedMapVersion: 77, MapStamp: partition.Stamp{Version: 1 << 40, History: 1 << 63}, LiveNodes: []partition.NodeID{"n1", "n2"}},
 		RegisterNode{
@@ -39,7 +39,7 @@ func sampleCommands() []Command {
 		ConfirmReplicas{Nodes: replicas(1, 2)},
 		SetMembership{Node: "n1", Store: 1 << 60, IncarnationNumber: 3, PreviousMembership: partition.Removing, Membership: partition.Draining},
 		ReportForeignMap{Stamp: partition.Stamp{Version: 1 << 40, History: 1 << 63}},
-		ReportRestore{LastEntry: LogPosition{Term: 1 << 20, Index: 1 << 40}},
+		ReportRestore{LastEntry: RaftPosition{Term: 1 << 20, Index: 1 << 40}},
 		RecoverMap{ReportsRevision: 1 << 40, LostNodes: []partition.NodeID{"n1", "n2"}, Access: sampleAccess()},
 		SetWeight{Node: "n1", Weight: 7},
 		SetMetadata{Node: "n1", Store: 1 << 60, Incarnation: partition.Incarnation{Number: 6, ID: 7}, Metadata: map[string]string{"role": "cache"}, Revision: 1 << 40},
@@ -59,7 +59,7 @@ func sampleCommands() []Command {
 		},
 		ExpireNode{Node: "n1", Incarnation: partition.Incarnation{Number: 6, ID: 7}, LiveNodes: []partition.NodeID{"n2"}, Term: 1 << 40},
 		PlaceEmpty{Configurations: []partition.Configuration{{ID: 1, Epoch: 2, Lineage: 3, Primary: "n1", Replicas: replicas(1)}}},
-		ChangeAccess{Change: access.SetUser{User: access.User{Name: "ci", Role: "viewer"}}, Time: 1 << 40, SealKey: access.SealKey{1}},
+		ChangeAccess{Change: access.SetUser{User: access.User{Name: "ci", Role: "viewer"}}, Time: 1 << 40, SigningKey: access.SigningKey{1}},
 		ChangeAccess{Change: access.DeleteUser{Name: "ci"}},
 		ChangeAccess{Change: access.CreateToken{Token: access.Token{ID: "a", Role: "viewer", Secret: access.Hash{2}, CreatedAt: 3, ExpiresAt: 1 << 42}}},
 		ChangeAccess{Change: access.RevokeToken{ID: "a"}},
@@ -241,14 +241,14 @@ func TestUnknownFieldIsPartOfHistory(t *testing.T) {
 func TestApplyEntrySetsTermOfRestore(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 3)
-	entry, err := Encode(ReportRestore{LastEntry: LogPosition{Term: 3, Index: c.index}})
+	entry, err := Encode(ReportRestore{LastEntry: RaftPosition{Term: 3, Index: c.index}})
 	if err != nil {
 		t.Fatal(err)
 	}
 	if _, err := c.m.ApplyEntry(7, c.index+1, entry); err != nil {
 		t.Fatal(err)
 	}
-	if got, want := c.m.bookkeeping.LastRestore, (LogPosition{Term: 7, Index: c.index + 1}); got != want {
+	if got, want := c.m.bookkeeping.LastRestore, (RaftPosition{Term: 7, Index: c.index + 1}); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }

@@ -26,7 +26,7 @@ type CreateCluster struct {
 type RegisterNode struct {
 	Node partition.Node // with Weight 0, a known node keeps its weight, and a new one gets 1
 	// Replicas are all replicas on the node's disk.
-	Replicas []StoredReplica
+	Replicas []partition.StoredReplica
 	// Stateless means that the program stores no replicas on disk.
 	Stateless bool
 	// MapStamp is the stamp of the newest map that the process has seen.
@@ -71,9 +71,6 @@ type AcceptIncarnation struct {
 	Incarnation         partition.Incarnation
 	AcceptedIncarnation partition.Incarnation
 }
-
-// StoredReplica is a replica that a node reports when it registers.
-type StoredReplica = partition.StoredReplica
 
 // PlacePartitions is the first placement of all partitions, as partition.Place returned it.
 type PlacePartitions struct {
@@ -216,12 +213,12 @@ type ReportForeignMap struct{ Stamp partition.Stamp }
 // backup. Every restored coordinator reports that. So the command changes nothing if another
 // one was applied after the last entry of the backup.
 type ReportRestore struct {
-	LastEntry LogPosition // the last entry in the backup's Raft log
-	Term      uint64      `codec:"-"` // of this command itself; ApplyEntry sets it
+	LastEntry RaftPosition // the last entry in the backup's Raft log
+	Term      uint64       `codec:"-"` // of this command itself; ApplyEntry sets it
 }
 
-// LogPosition identifies an entry of the coordinators' Raft log.
-type LogPosition struct {
+// RaftPosition identifies an entry of the coordinators' Raft log.
+type RaftPosition struct {
 	Term  uint64 `json:"term"`
 	Index uint64 `json:"index"`
 }
@@ -230,7 +227,7 @@ type LogPosition struct {
 // restored group. Such a group only has terms above those of all its backups: a majority had
 // voted in the backups' terms, and a new leader needs the vote of one of them. So the term
 // decides, and indices are compared only within a term.
-func (p LogPosition) IsAfter(q LogPosition) bool {
+func (p RaftPosition) IsAfter(q RaftPosition) bool {
 	return p.Term > q.Term || p.Term == q.Term && p.Index > q.Index
 }
 
@@ -251,10 +248,10 @@ type RecoverMap struct {
 type ChangeAccess struct {
 	Change access.Change `codec:"-"` // follows the command in the log
 	Time   access.Time   // of the change, by the leader's clock
-	// SealKey is random. The machine keeps the first one, and seals all its tables with it.
-	SealKey access.SealKey
+	// SigningKey is random. The machine keeps the first one, and signs all its tables with it.
+	SigningKey access.SigningKey
 }
 
 // AdoptAccess takes a newer access table back from a node. The coordinators were restored from a backup
-// that is older than the table. It is refused with ErrBadSeal if the coordinators have not made it.
+// that is older than the table. It is refused with ErrBadSignature if the coordinators have not made it.
 type AdoptAccess struct{ Table *access.Table }

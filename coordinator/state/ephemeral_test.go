@@ -46,7 +46,7 @@ func TestEphemeralClusterRefusesProgramsWithStores(t *testing.T) {
 	t.Parallel()
 	c := ephemeralCluster(t)
 	c.mustRefuse(RegisterNode{Node: node(3)}, ErrInvalid)
-	c.mustRefuse(RegisterNode{Node: node(3), StartsEmpty: true, Replicas: []StoredReplica{{Partition: 0, Epoch: 1, Lineage: 7}}}, ErrInvalid)
+	c.mustRefuse(RegisterNode{Node: node(3), StartsEmpty: true, Replicas: []partition.StoredReplica{{Partition: 0, Epoch: 1, Lineage: 7}}}, ErrInvalid)
 }
 
 // Another leader may have renewed the lease in between.

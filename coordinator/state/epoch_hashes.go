@@ -42,7 +42,7 @@ func (m *bookkeeping) recordEpochs(old, next *partition.Map, reset bool) {
 
 // isForeignConfiguration reports whether a node has adopted a configuration that the machine
 // never had. It returns false if the epoch is older than those that are remembered.
-func (m *bookkeeping) isForeignConfiguration(replica *StoredReplica) bool {
+func (m *bookkeeping) isForeignConfiguration(replica *partition.StoredReplica) bool {
 	if replica.Configuration == nil || uint64(replica.Partition) >= uint64(len(m.EpochHashes)) {
 		return false
 	}

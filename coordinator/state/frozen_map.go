@@ -26,7 +26,7 @@ type FrozenMap struct {
 // RecoveryReport is what a node reports about itself and its disk while the map is frozen.
 type RecoveryReport struct {
 	Node     partition.Node
-	Replicas []StoredReplica
+	Replicas []partition.StoredReplica
 	// Settings are the cluster's settings, as the node knows them; zero if it does not.
 	Settings  partition.Settings
 	Stateless bool // as in RegisterNode
@@ -81,7 +81,7 @@ func (t *txn) reportRestore(c ReportRestore) {
 	if t.bookkeeping.LastRestore.IsAfter(c.LastEntry) {
 		return
 	}
-	t.bookkeeping.LastRestore = LogPosition{Term: c.Term, Index: t.index}
+	t.bookkeeping.LastRestore = RaftPosition{Term: c.Term, Index: t.index}
 	highest := t.bookkeeping.Frozen.HighestVersion
 	t.bookkeeping.Frozen = FrozenMap{}
 	t.freeze()
@@ -105,7 +105,7 @@ func (t *txn) showsForeignHistory(c *RegisterNode) bool {
 
 // isForeignReplica reports whether a node has adopted a higher epoch than the map has, or another
 // configuration of an epoch.
-func (t *txn) isForeignReplica(replica StoredReplica) bool {
+func (t *txn) isForeignReplica(replica partition.StoredReplica) bool {
 	if uint64(replica.Partition) >= uint64(t.old.Settings.Partitions) {
 		return false
 	}
@@ -164,7 +164,7 @@ func (t *txn) recordReport(n partition.Node, c *RegisterNode, approved bool) err
 	t.freeze()
 	b := &t.bookkeeping.Frozen
 	b.HighestVersion = max(b.HighestVersion, c.MapStamp.Version, c.AcceptedMapVersion)
-	sorted := slices.SortedStableFunc(slices.Values(c.Replicas), func(a, b StoredReplica) int { return cmp.Compare(a.Partition, b.Partition) })
+	sorted := slices.SortedStableFunc(slices.Values(c.Replicas), func(a, b partition.StoredReplica) int { return cmp.Compare(a.Partition, b.Partition) })
 	r := RecoveryReport{Node: n, Replicas: sorted, Settings: c.Settings, Stateless: c.Stateless}
 	i, known := b.reportIndex(n.ID)
 	if !known {
@@ -275,7 +275,7 @@ func (b *FrozenMap) WithReported(m *partition.Map, registering *partition.Node) 
 }
 
 // replica returns what the node has reported about its replica of a partition. The replicas are sorted.
-func (r *RecoveryReport) replica(id partition.ID) (*StoredReplica, bool) {
+func (r *RecoveryReport) replica(id partition.ID) (*partition.StoredReplica, bool) {
 	i := sort.Search(len(r.Replicas), func(i int) bool { return r.Replicas[i].Partition >= id })
 	if i == len(r.Replicas) || r.Replicas[i].Partition != id {
 		return nil, false
@@ -288,7 +288,7 @@ func (r *RecoveryReport) equal(o *RecoveryReport) bool {
 		r.AddressChanged == o.AddressChanged && r.Approved == o.Approved && slices.EqualFunc(r.Replicas, o.Replicas, equalReplicas)
 }
 
-func equalReplicas(a, b StoredReplica) bool {
+func equalReplicas(a, b partition.StoredReplica) bool {
 	if a.Configuration == nil || b.Configuration == nil {
 		return a == b
 	}

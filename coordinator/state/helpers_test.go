@@ -137,7 +137,7 @@ func (c *cluster) nextIncarnation(i int, live ...partition.NodeID) RegisterNode 
 	n.IncarnationID++
 	r := RegisterNode{Node: n, LiveNodes: live, AcceptedIncarnation: known.Incarnation()}
 	if cur, placed := c.m.Map().Partition(0); placed {
-		r.Replicas = []StoredReplica{{Partition: 0, Epoch: cur.Epoch, Lineage: cur.Lineage}}
+		r.Replicas = []partition.StoredReplica{{Partition: 0, Epoch: cur.Epoch, Lineage: cur.Lineage}}
 	}
 	return r
 }

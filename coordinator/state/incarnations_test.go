@@ -15,7 +15,7 @@ func (c *cluster) registration(i int, number uint64, id partition.IncarnationID,
 	n.IncarnationNumber, n.IncarnationID = number, id
 	r := RegisterNode{Node: n, AcceptedIncarnation: accepted, LaterIncarnations: later}
 	if cur, placed := c.m.Map().Partition(0); placed {
-		r.Replicas = []StoredReplica{{Partition: 0, Epoch: cur.Epoch, Lineage: cur.Lineage}}
+		r.Replicas = []partition.StoredReplica{{Partition: 0, Epoch: cur.Epoch, Lineage: cur.Lineage}}
 	}
 	return r
 }

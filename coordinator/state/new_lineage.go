@@ -39,7 +39,7 @@ func (t *txn) newLineage(c NewLineage) error {
 
 // continuesLineage reports whether a replica has the data of the partition's lineage. Its node may have
 // stopped before it learned of a NewLineage, or of the unsafe recovery that chose it.
-func (m *bookkeeping) continuesLineage(c *partition.Configuration, r partition.Replica, stored *StoredReplica) bool {
+func (m *bookkeeping) continuesLineage(c *partition.Configuration, r partition.Replica, stored *partition.StoredReplica) bool {
 	lineage := c.Lineage
 	for i := len(m.LineageMasks); ; i-- {
 		if stored.Lineage == lineage || m.isOverrideSource(c.ID, lineage, r, stored.Epoch) {

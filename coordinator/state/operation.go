@@ -18,8 +18,8 @@ const (
 	maxOperationText = 512
 )
 
-// Operation is the recorded result of an admin command.
-type Operation struct {
+// OperationRecord is the recorded result of an admin command.
+type OperationRecord struct {
 	ID          string
 	Fingerprint uint64 // of the request
 	// Unfinished means that more steps follow.
@@ -39,10 +39,10 @@ type Operation struct {
 }
 
 // Operation returns the recorded result of the admin command with an ID.
-func (m *Machine) Operation(id string) (Operation, bool) {
+func (m *Machine) Operation(id string) (OperationRecord, bool) {
 	i := m.bookkeeping.operationIndex(id)
 	if i < 0 {
-		return Operation{}, false
+		return OperationRecord{}, false
 	}
 	return m.bookkeeping.Operations[i], true
 }
@@ -71,7 +71,7 @@ func (m *Machine) applyAdmin(index uint64, c AdminCommand) Result {
 	case known && (!operation.Unfinished || c.Unfinished):
 		return Result{Operation: &operation}
 	case !known:
-		operation = Operation{ID: c.ID, Fingerprint: c.Fingerprint, RemovedStore: c.RemovedStore}
+		operation = OperationRecord{ID: c.ID, Fingerprint: c.Fingerprint, RemovedStore: c.RemovedStore}
 	}
 	operation.Unfinished, operation.Refused = c.Unfinished, truncate(c.Refused)
 	operation.Node, operation.Note = c.Node, truncate(c.Note)
@@ -98,11 +98,11 @@ func truncate(text string) string {
 
 // operationIndex returns the position of an operation in the list, or -1.
 func (m *bookkeeping) operationIndex(id string) int {
-	return slices.IndexFunc(m.Operations, func(o Operation) bool { return o.ID == id })
+	return slices.IndexFunc(m.Operations, func(o OperationRecord) bool { return o.ID == id })
 }
 
 // setOperation adds or replaces an operation. Beyond MaxOperations, it drops the oldest.
-func (m *bookkeeping) setOperation(o Operation) {
+func (m *bookkeeping) setOperation(o OperationRecord) {
 	if i := m.operationIndex(o.ID); i >= 0 {
 		m.Operations = slices.Clone(m.Operations)
 		m.Operations[i] = o

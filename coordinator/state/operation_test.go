@@ -10,7 +10,7 @@ import (
 )
 
 // mustApplyAdmin applies an admin command, and returns its recorded result.
-func (c *cluster) mustApplyAdmin(a AdminCommand) Operation {
+func (c *cluster) mustApplyAdmin(a AdminCommand) OperationRecord {
 	c.t.Helper()
 	r := c.apply(a)
 	if r.Err != nil || r.Operation == nil {

@@ -73,7 +73,7 @@ func drawCommand(t *rapid.T, m *partition.Map) Command {
 	case 17:
 		if rapid.IntRange(0, 2).Draw(t, "restored") == 0 {
 			return ReportRestore{
-				LastEntry: LogPosition{Term: rapid.Uint64Range(0, 3).Draw(t, "term"), Index: rapid.Uint64Range(0, 99).Draw(t, "last")},
+				LastEntry: RaftPosition{Term: rapid.Uint64Range(0, 3).Draw(t, "term"), Index: rapid.Uint64Range(0, 99).Draw(t, "last")},
 				Term:      2,
 			}
 		}
@@ -86,7 +86,7 @@ func drawCommand(t *rapid.T, m *partition.Map) Command {
 		role := rapid.SampledFrom([]string{"viewer", "a", "b"}).Draw(t, "role")
 		return ChangeAccess{Change: rapid.SampledFrom([]access.Change{
 			access.SetRole{Role: access.Role{Name: role}}, access.DeleteRole{Name: role}, access.SetUser{User: access.User{Name: "ci", Role: role}},
-		}).Draw(t, "change"), SealKey: access.SealKey{1}}
+		}).Draw(t, "change"), SigningKey: access.SigningKey{1}}
 	case 9, 10:
 		return BeginMoves{Version: m.Version, Moves: drawMoves(t)}
 	case 11, 12:
@@ -148,17 +148,17 @@ func drawRegister(t *rapid.T, m *partition.Map) RegisterNode {
 		switch rapid.IntRange(0, 9).Draw(t, "copy") {
 		case 0: // none
 		case 1:
-			r.Replicas = append(r.Replicas, StoredReplica{Partition: c.ID, Epoch: c.Epoch, Lineage: c.Lineage + 1})
+			r.Replicas = append(r.Replicas, partition.StoredReplica{Partition: c.ID, Epoch: c.Epoch, Lineage: c.Lineage + 1})
 		case 2:
 			if rapid.IntRange(0, 9).Draw(t, "ahead") == 0 {
 				later := *c
 				later.Epoch += 2
 				later.Replicas = later.Replicas[:min(1, len(later.Replicas))]
 				later.Eligible, later.Unavailable = nil, nil
-				r.Replicas = append(r.Replicas, StoredReplica{Partition: c.ID, Epoch: later.Epoch, Lineage: c.Lineage, Configuration: &later})
+				r.Replicas = append(r.Replicas, partition.StoredReplica{Partition: c.ID, Epoch: later.Epoch, Lineage: c.Lineage, Configuration: &later})
 			}
 		default:
-			r.Replicas = append(r.Replicas, StoredReplica{Partition: c.ID, Epoch: c.Epoch, Lineage: c.Lineage})
+			r.Replicas = append(r.Replicas, partition.StoredReplica{Partition: c.ID, Epoch: c.Epoch, Lineage: c.Lineage})
 		}
 	}
 	for i := range 5 {

@@ -27,7 +27,7 @@ type RecoveryPlan struct {
 	// UnapprovedNodes have the only replicas of a partition, and have moved to another address. An
 	// operator must approve them with AcceptIncarnation, or name them lost.
 	UnapprovedNodes []partition.NodeID
-	Partitions      []PartitionRecovery
+	Partitions      []RecoveredPartition
 	result          recoveredMap // valid if no node is missing
 }
 
@@ -37,8 +37,8 @@ type recoveredMap struct {
 	partitions []partition.Configuration
 }
 
-// PartitionRecovery is a partition before and after a recovery of the map.
-type PartitionRecovery struct {
+// RecoveredPartition is a partition before and after a recovery of the map.
+type RecoveredPartition struct {
 	Before  partition.Configuration // in the frozen map
 	Source  partition.Configuration // the one that the partition continues from
 	After   partition.Configuration
@@ -66,7 +66,7 @@ func (t *txn) recoverMap(c RecoverMap) error {
 		return fmt.Errorf("recover-map: %w: %v", ErrOnlyReplica, p.UnapprovedNodes)
 	}
 	if c.Access != nil && !t.bookkeeping.hasLostAccess() {
-		return fmt.Errorf("recover-map: %w", ErrBadSeal)
+		return fmt.Errorf("recover-map: %w", ErrBadSignature)
 	}
 	next := *t.old
 	next.Nodes, next.Partitions, next.Moves = p.result.nodes, p.result.partitions, nil
@@ -118,7 +118,7 @@ func (t *txn) planRecovery(lostNodes []partition.NodeID) (RecoveryPlan, error) {
 	primaries := map[partition.NodeID]int{}
 	for i := range sources {
 		s := &sources[i]
-		recovery := PartitionRecovery{Source: *s.configuration}
+		recovery := RecoveredPartition{Source: *s.configuration}
 		if cur, placed := t.old.Partition(partition.ID(i)); placed {
 			recovery.Before = *cur
 		}

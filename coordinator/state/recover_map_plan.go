@@ -141,7 +141,7 @@ func (v *recoveryPlanner) checkSettings() error {
 }
 
 // considerReplica makes the configuration of a reported replica the source, if it is higher.
-func (v *recoveryPlanner) considerReplica(s *partitionSource, replica *StoredReplica) {
+func (v *recoveryPlanner) considerReplica(s *partitionSource, replica *partition.StoredReplica) {
 	c := replica.Configuration
 	switch {
 	case c == nil || s.configuration != nil && c.Epoch < s.configuration.Epoch:

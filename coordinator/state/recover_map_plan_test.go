@@ -3,6 +3,8 @@ package state
 import (
 	"strings"
 	"testing"
+
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 // Two histories have used the same epoch. Writes were acknowledged only in a configuration that all its in-sync
@@ -50,7 +52,7 @@ func TestRecoverMapWithReplacedReplica(t *testing.T) {
 	h.mustApply(h.changePartition("n2", 2, 3))
 	later := h.restoreBackup()
 	damaged := reportOf(h.m.Map(), 2, true)
-	damaged.Replicas = []StoredReplica{{Partition: 0}}
+	damaged.Replicas = []partition.StoredReplica{{Partition: 0}}
 	h.apply(damaged)
 	h.wantPartition("2 n1 [n1 n3] [n2] [] []")
 	mine := h.m.Map()

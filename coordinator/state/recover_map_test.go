@@ -49,7 +49,7 @@ func reportOf(m *partition.Map, i int, restarted bool) RegisterNode {
 	for k := range m.Partitions {
 		c := m.Partitions[k]
 		if c.InSync(n.ID) || c.IsLearner(n.ID) {
-			r.Replicas = append(r.Replicas, StoredReplica{Partition: c.ID, Epoch: c.Epoch, Lineage: c.Lineage, Configuration: &c})
+			r.Replicas = append(r.Replicas, partition.StoredReplica{Partition: c.ID, Epoch: c.Epoch, Lineage: c.Lineage, Configuration: &c})
 		}
 	}
 	return r
@@ -366,13 +366,13 @@ func BenchmarkPlanRecovery(b *testing.B) {
 		b.Fatal(err)
 	}
 	c.mustApply(PlacePartitions{placed})
-	c.mustApply(ReportRestore{LastEntry: LogPosition{Term: 1, Index: c.index}, Term: 1})
+	c.mustApply(ReportRestore{LastEntry: RaftPosition{Term: 1, Index: c.index}, Term: 1})
 	m := c.m.Map()
 	for _, n := range m.Nodes {
 		r := RegisterNode{Node: n, MapStamp: m.Stamp(), Settings: m.Settings, AcceptedIncarnation: n.Incarnation()}
 		for _, p := range m.Partitions {
 			if p.InSync(n.ID) {
-				r.Replicas = append(r.Replicas, StoredReplica{Partition: p.ID, Epoch: p.Epoch, Lineage: p.Lineage, Configuration: &p})
+				r.Replicas = append(r.Replicas, partition.StoredReplica{Partition: p.ID, Epoch: p.Epoch, Lineage: p.Lineage, Configuration: &p})
 			}
 		}
 		c.index++

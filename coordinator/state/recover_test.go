@@ -1,6 +1,10 @@
 package state
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/holdfast-io/holdfast/partition"
+)
 
 func TestRecoverPartition(t *testing.T) {
 	t.Parallel()
@@ -64,7 +68,7 @@ func TestUnsafeRecoverOfReplicaThatIsThenLost(t *testing.T) {
 	c := threeReplicas(t, 3)
 	c.mustApply(c.changePartition("n1", 1, 2))
 	r := c.nextIncarnation(3)
-	r.Replicas = []StoredReplica{{Partition: 0}}
+	r.Replicas = []partition.StoredReplica{{Partition: 0}}
 	c.mustApply(c.unsafeRecoverPartition("n3", 8))
 	c.apply(r)
 	c.wantPartition("4  [] [n1 n2 n3] [] [n3]")

@@ -65,7 +65,7 @@ func (t *txn) registerNode(c RegisterNode) Result {
 // node. It returns those whose replica is lost. Known is nil for a new node.
 func (t *txn) acceptRegistration(n partition.Node, known *partition.Node, c *RegisterNode) []PartitionResult {
 	exists := known != nil
-	b := &nodeUpdate{txn: t, node: n, liveNodes: c.LiveNodes, replicas: make(map[partition.ID]StoredReplica, len(c.Replicas)), addressChanged: exists && c.SilentIncarnation == known.Incarnation()}
+	b := &nodeUpdate{txn: t, node: n, liveNodes: c.LiveNodes, replicas: make(map[partition.ID]partition.StoredReplica, len(c.Replicas)), addressChanged: exists && c.SilentIncarnation == known.Incarnation()}
 	for _, have := range c.Replicas {
 		b.replicas[have.Partition] = have
 	}
@@ -132,7 +132,7 @@ func (t *txn) checkRegistration(n, known *partition.Node, c *RegisterNode, incar
 type nodeUpdate struct {
 	*txn
 	node      partition.Node
-	replicas  map[partition.ID]StoredReplica // as the node reports them
+	replicas  map[partition.ID]partition.StoredReplica // as the node reports them
 	liveNodes []partition.NodeID
 	// addressChanged means that the earlier incarnation was found silent. It may still run.
 	addressChanged bool

@@ -268,7 +268,7 @@ func TestFirstReplicasMayBeMissing(t *testing.T) {
 		t.Parallel()
 		c := first(t)
 		r := c.nextIncarnation(2)
-		r.Replicas = []StoredReplica{{Partition: 0}}
+		r.Replicas = []partition.StoredReplica{{Partition: 0}}
 		c.apply(r)
 		c.wantPartition("2 n1 [n1 n3] [n2] [] []")
 	})

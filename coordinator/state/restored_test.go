@@ -15,7 +15,7 @@ func TestMarkedRestoreFreezesMap(t *testing.T) {
 	h.mustApply(h.changePartition("n1", 1, 2)) // n3 does not learn of it
 	later := h.restoreBackup()
 	h.index = from
-	h.mustApply(ReportRestore{LastEntry: LogPosition{1, from}, Term: 2})
+	h.mustApply(ReportRestore{LastEntry: RaftPosition{1, from}, Term: 2})
 	failover := FailNode{Node: "n1", IncarnationNumber: 1, Changes: []partition.Change{{Partition: 0, Epoch: 1, Primary: "n3", Replicas: replicas(3)}}}
 	h.mustRefuse(failover, ErrMapFrozen)
 	for _, i := range []int{2, 3, 4} {
@@ -38,9 +38,9 @@ func TestRestoreFreezesMapOnce(t *testing.T) {
 	t.Parallel()
 	h := newBackupCluster(threeReplicas(t, 3))
 	from := h.index
-	h.mustApply(ReportRestore{LastEntry: LogPosition{3, from}, Term: 5})
+	h.mustApply(ReportRestore{LastEntry: RaftPosition{3, from}, Term: 5})
 	since := h.m.FrozenMap().Since
-	h.mustApply(ReportRestore{LastEntry: LogPosition{3, from - 1}, Term: 5})
+	h.mustApply(ReportRestore{LastEntry: RaftPosition{3, from - 1}, Term: 5})
 	if b := h.m.FrozenMap(); since == 0 || b.Since != since {
 		t.Fatalf("got a map frozen since command %d, then since %d, want the same", since, b.Since)
 	}
@@ -52,16 +52,16 @@ func TestRestoreFreezesMapOnce(t *testing.T) {
 		t.Fatal(err)
 	}
 	h.m = m
-	h.mustApply(ReportRestore{LastEntry: LogPosition{3, from}, Term: 5})
+	h.mustApply(ReportRestore{LastEntry: RaftPosition{3, from}, Term: 5})
 	h.recoverMap()
 	// One directory has further entries, which were never committed.
-	h.mustApply(ReportRestore{LastEntry: LogPosition{4, from + 100}, Term: 6})
+	h.mustApply(ReportRestore{LastEntry: RaftPosition{4, from + 100}, Term: 6})
 	if b := h.m.FrozenMap(); b.Since != 0 {
 		t.Fatalf("a mark of the same restore froze the map again: %+v", b)
 	}
 
 	// The next backup was made after the first restore.
-	h.mustApply(ReportRestore{LastEntry: LogPosition{5, h.index}, Term: 6})
+	h.mustApply(ReportRestore{LastEntry: RaftPosition{5, h.index}, Term: 6})
 	if h.m.FrozenMap().Since == 0 {
 		t.Fatal("the next restore did not freeze the map")
 	}
@@ -71,7 +71,7 @@ func TestRestoreFreezesMapOnce(t *testing.T) {
 func TestReportsFromBeforeRestoreAreDropped(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 3)
-	c.mustApply(ReportRestore{LastEntry: LogPosition{1, c.index}, Term: 2})
+	c.mustApply(ReportRestore{LastEntry: RaftPosition{1, c.index}, Term: 2})
 	c.mustApply(ReportForeignMap{Stamp: partition.Stamp{Version: 1 << 30, History: 5}})
 	for i := range 3 {
 		c.apply(reportOf(c.m.Map(), i+1, false))
@@ -79,7 +79,7 @@ func TestReportsFromBeforeRestoreAreDropped(t *testing.T) {
 	h := newBackupCluster(c)
 	h.recoverMap()
 	later := h.restoreBackup()
-	h.mustApply(ReportRestore{LastEntry: LogPosition{2, h.index}, Term: 3})
+	h.mustApply(ReportRestore{LastEntry: RaftPosition{2, h.index}, Term: 3})
 	p, err := h.m.PlanRecovery(nil)
 	if err != nil || len(p.MissingNodes) != 3 || p.Version <= 1<<30 {
 		t.Fatalf("got missing %v, version %d, %v, want all three nodes and a version above %d", p.MissingNodes, p.Version, err, 1<<30)

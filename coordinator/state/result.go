@@ -44,7 +44,7 @@ var (
 	ErrOperationReused         = errors.New("the operation ID belongs to another command: use a new ID")
 	ErrMapNotFrozen            = errors.New("the map is not frozen, so there is nothing to recover")
 	ErrReportsMissing          = errors.New("nodes have not reported yet")
-	ErrBadSeal                 = errors.New("the coordinators have not made this access table")
+	ErrBadSignature            = errors.New("the coordinators have not made this access table")
 	ErrMapFrozen               = errors.New("the coordinators have an old map, so it is frozen until an operator runs holdfast recover-map")
 )
 
@@ -76,7 +76,7 @@ type Result struct {
 	HighestIncarnation uint64
 	// Operation is the recorded result of an AdminCommand, possibly of an earlier one with the
 	// same ID; nil for other commands.
-	Operation *Operation
+	Operation *OperationRecord
 }
 
 // PartitionResult is the result of a command for one partition.

@@ -44,7 +44,7 @@ func TestLastInSyncStoreReturns(t *testing.T) {
 		c.mustApply(c.changePartition("n1", 1))
 		c.mustApply(emptyStore(c, 1))
 		damaged := c.registration(1, 2, 22, firstIncarnation(1))
-		damaged.Replicas = []StoredReplica{{Partition: 0}}
+		damaged.Replicas = []partition.StoredReplica{{Partition: 0}}
 		c.mustApply(damaged)
 		c.mustRefuse(c.recoverPartition("n1"), ErrNotEligible)
 	})

@@ -36,10 +36,10 @@ type adminCommand struct {
 	seenMap *partition.Map // the map that the operator had read
 
 	outcome      commandOutcome
-	deadline     instant          // no attempt begins after it
-	maybeApplied bool             // an attempt may have been applied
-	applications int              // log entries with this ID that changed the map
-	result       *state.Operation // nil: none yet
+	deadline     instant                // no attempt begins after it
+	maybeApplied bool                   // an attempt may have been applied
+	applications int                    // log entries with this ID that changed the map
+	result       *state.OperationRecord // nil: none yet
 }
 
 // runAdminCommand sends an admin command, and repeats it until it has a result or its time
@@ -66,7 +66,7 @@ func (a *adminCommand) attempt() {
 		return
 	}
 	answered := false
-	reply := func(applied *state.Operation, maybeApplied bool) {
+	reply := func(applied *state.OperationRecord, maybeApplied bool) {
 		if !w.healed && w.chance(w.profile.unreliableAdmin) {
 			w.coverage[adminAnswersLost]++
 			return
@@ -100,7 +100,7 @@ func (a *adminCommand) attempt() {
 
 // forward sends an attempt to the leader that the coordinator knows. Without a leader the
 // attempt is not applied.
-func (a *adminCommand) forward(via *coordinator, reply func(*state.Operation, bool)) {
+func (a *adminCommand) forward(via *coordinator, reply func(*state.OperationRecord, bool)) {
 	w := a.w
 	leader := via.knownLeader()
 	switch leader {
@@ -110,7 +110,7 @@ func (a *adminCommand) forward(via *coordinator, reply func(*state.Operation, bo
 		a.handleAtLeader(via, reply)
 	default:
 		w.net.send(via.index, leader.index, func() {
-			a.handleAtLeader(leader, func(o *state.Operation, maybeApplied bool) {
+			a.handleAtLeader(leader, func(o *state.OperationRecord, maybeApplied bool) {
 				w.net.send(leader.index, via.index, func() { reply(o, maybeApplied) })
 			})
 		})
@@ -120,7 +120,7 @@ func (a *adminCommand) forward(via *coordinator, reply func(*state.Operation, bo
 // handleAtLeader proposes the command, or answers with the result of an earlier attempt.
 // The leader may skip that lookup: the state machine must find a repeated operation anyway,
 // because two attempts can be in the log at the same time.
-func (a *adminCommand) handleAtLeader(leader *coordinator, reply func(*state.Operation, bool)) {
+func (a *adminCommand) handleAtLeader(leader *coordinator, reply func(*state.OperationRecord, bool)) {
 	if !leader.up || !leader.isLeading {
 		reply(nil, false)
 		return
@@ -167,7 +167,7 @@ func partitionOf(c state.Command) (partition.ID, bool) {
 }
 
 // handleResult takes the result of the operation, which may come from an earlier attempt.
-func (a *adminCommand) handleResult(o *state.Operation) {
+func (a *adminCommand) handleResult(o *state.OperationRecord) {
 	// Coordinators that were restored from a backup have forgotten their answers.
 	remembered := a.w.restore.count == 0
 	if remembered && a.result != nil && *o != *a.result {

@@ -24,10 +24,10 @@ type coordinator struct {
 	up    bool
 	pid   uint64 // counts its processes
 	raftMember
-	isLeading   bool              // it is Raft's leader, and has applied all earlier entries
-	endsLeases  bool              // commands of endLeases are not committed yet
-	isVerifying bool              // it checks that it still leads, to compare a node's map
-	restoreMark state.LogPosition // the last entry of a restored and marked directory; zero: not marked
+	isLeading   bool               // it is Raft's leader, and has applied all earlier entries
+	endsLeases  bool               // commands of endLeases are not committed yet
+	isVerifying bool               // it checks that it still leads, to compare a node's map
+	restoreMark state.RaftPosition // the last entry of a restored and marked directory; zero: not marked
 	clock       clock
 	detector    *liveness.Detector
 	rebalancer  *rebalance.Rebalancer

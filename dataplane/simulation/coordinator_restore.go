@@ -121,11 +121,11 @@ func (w *world) startFromBackup(b *backup, marked bool) {
 	for i, c := range w.coordinators {
 		d := &b.members[i]
 		w.restore.lastTerm = max(w.restore.lastTerm, d.term)
-		c.term, c.log, c.snapshot, c.snapshotIndex, c.restoreMark = d.term, d.log, d.snapshot, d.snapshotIndex, state.LogPosition{}
+		c.term, c.log, c.snapshot, c.snapshotIndex, c.restoreMark = d.term, d.log, d.snapshot, d.snapshotIndex, state.RaftPosition{}
 		if marked && (i == 0 || w.chance(0.8)) {
 			w.restore.marked++
 			w.restore.mustFreeze = w.restore.mustFreeze || len(c.log) >= lastReportIndex(b.log)
-			c.restoreMark = state.LogPosition{Term: c.lastLogTerm(), Index: uint64(len(c.log))}
+			c.restoreMark = state.RaftPosition{Term: c.lastLogTerm(), Index: uint64(len(c.log))}
 			w.after(w.between(0, 300*time.Millisecond), c.reportRestored)
 		}
 		w.after(w.between(10*time.Millisecond, 250*time.Millisecond), func() {
@@ -138,11 +138,11 @@ func (w *world) startFromBackup(b *backup, marked bool) {
 
 // lastReportIndex returns the index of the last ReportRestore in a log that froze the map; 0 if there is none.
 func lastReportIndex(log []*logEntry) int {
-	var last state.LogPosition
+	var last state.RaftPosition
 	for i, e := range log {
 		c, _ := state.Decode(e.command)
 		if report, ok := c.(state.ReportRestore); ok && !last.IsAfter(report.LastEntry) {
-			last = state.LogPosition{Term: e.term, Index: uint64(i + 1)}
+			last = state.RaftPosition{Term: e.term, Index: uint64(i + 1)}
 		}
 	}
 	return int(last.Index)
@@ -187,7 +187,7 @@ func (c *coordinator) reportRestored() {
 		c.forwardToLeader(func(leader *coordinator) {
 			leader.propose(state.ReportRestore{LastEntry: last}, func(done *state.Result) {
 				if done != nil && c.restoreMark == last {
-					c.restoreMark = state.LogPosition{}
+					c.restoreMark = state.RaftPosition{}
 					c.publishMap() // a marked coordinator sends no map
 				}
 			})

@@ -179,7 +179,7 @@ func (c *coordinator) startLeading(term uint64, caughtUp *state.Result) {
 	if last := c.restoreMark; last.Index != 0 {
 		c.propose(state.ReportRestore{LastEntry: last}, func(done *state.Result) {
 			if done != nil && c.restoreMark == last {
-				c.restoreMark = state.LogPosition{}
+				c.restoreMark = state.RaftPosition{}
 				c.publishMap() // a marked coordinator sends no map
 			}
 			c.startLeading(term, done)

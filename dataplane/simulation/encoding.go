@@ -88,9 +88,9 @@ func (w *world) recodeRegistration(r state.RegisterNode) state.RegisterNode {
 // or a delta to the one that the node has.
 func (w *world) recodeMap(have, m *partition.Map, full bool) *partition.Map {
 	if have == nil || full {
-		return recode(w, protocol.Snapshot{Map: m}).Map
+		return recode(w, protocol.MapSnapshot{Map: m}).Map
 	}
-	d := recode(w, protocol.Delta{Delta: partition.NewDelta(have, m)}).Delta
+	d := recode(w, protocol.MapDelta{Delta: partition.NewDelta(have, m)}).Delta
 	next, err := have.Apply(d)
 	if err != nil {
 		w.fail("apply the delta from map version %d to %d: %v", have.Version, m.Version, err)

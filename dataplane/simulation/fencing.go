@@ -140,7 +140,7 @@ func (w *world) registerSecondProcess(n *node, copied bool) {
 		r.AcceptedIncarnation, r.SilentIncarnation = mapped.Incarnation(), mapped.Incarnation()
 		second.IncarnationNumber, second.PeerAddr = mapped.IncarnationNumber+1, "elsewhere:7071"
 		for _, c := range n.process.reportedCopies {
-			r.Replicas = append(r.Replicas, state.StoredReplica{Partition: c.partition, Epoch: c.epoch, Lineage: c.lineage})
+			r.Replicas = append(r.Replicas, partition.StoredReplica{Partition: c.partition, Epoch: c.epoch, Lineage: c.lineage})
 		}
 	} else {
 		second.Store, second.IncarnationNumber = partition.StoreID(w.random.Uint64()|1), 1

@@ -30,7 +30,7 @@ type program struct {
 	paused   bool
 	deferred []func() // events that wait for the end of the pause
 	current  *partition.Map
-	lease    ownership.MemberLease
+	lease    ownership.NodeLease
 	holder   *ownership.Holder
 	accepted bool // some map named this incarnation
 	fenced   bool // a later map did not
@@ -222,7 +222,7 @@ func (p *program) sendRenewal(resign bool) {
 			}
 			w.after(late, func() {
 				answer(func() {
-					if a.IsMember {
+					if a.NodeRenewed {
 						p.lease.Extend(r.SentAt)
 						w.checkMember(p)
 					}

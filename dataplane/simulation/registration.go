@@ -90,7 +90,7 @@ func (p *process) registration() state.RegisterNode {
 		r.Settings = p.n.w.settings
 	}
 	for _, c := range p.reportedCopies {
-		r.Replicas = append(r.Replicas, state.StoredReplica{Partition: c.partition, Epoch: c.epoch, Lineage: c.lineage, Configuration: c.configuration})
+		r.Replicas = append(r.Replicas, partition.StoredReplica{Partition: c.partition, Epoch: c.epoch, Lineage: c.lineage, Configuration: c.configuration})
 	}
 	return p.n.w.recodeRegistration(r)
 }

@@ -231,7 +231,7 @@ func TestTableSizeIsLimited(t *testing.T) {
 	}
 }
 
-// JSON has no times after the year 9999. A node with a stolen key could send them, and the seal is made of JSON.
+// JSON has no times after the year 9999. A node with a stolen key could send them, and the signature is made of JSON.
 func TestTimesAreLimited(t *testing.T) {
 	t.Parallel()
 	for at, want := range map[Time]error{maxTime: nil, maxTime + 1: ErrInvalid, math.MaxInt64: ErrInvalid, -1: ErrInvalid} {
@@ -243,19 +243,19 @@ func TestTimesAreLimited(t *testing.T) {
 			if !errors.Is(err, want) {
 				t.Errorf("%+v: got %v, want %v", table, err, want)
 			}
-			if err == nil && !table.Sealed(SealKey{1}).HasSeal(SealKey{1}) {
-				t.Errorf("%+v: the seal is not valid", table)
+			if err == nil && !table.Signed(SigningKey{1}).HasSignature(SigningKey{1}) {
+				t.Errorf("%+v: the signature is not valid", table)
 			}
 		}
 	}
 }
 
-func TestEncodeAndSeal(t *testing.T) {
+func TestEncodeAndSignature(t *testing.T) {
 	t.Parallel()
 	table, _, _ := testTable(t)
 	table = mustApply(t, table, SetRole{Role{Name: "binary", Grants: []Grant{{"\xff\xfe", Read}, {"", List}}}})
-	key := SealKey{7}
-	table = table.Sealed(key)
+	key := SigningKey{7}
+	table = table.Signed(key)
 	text, err := table.Encode()
 	if err != nil {
 		t.Fatal(err)
@@ -264,11 +264,11 @@ func TestEncodeAndSeal(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(got, table) {
 		t.Fatalf("got %+v, %v\nwant %+v", got, err, table)
 	}
-	if !got.HasSeal(key) || got.HasSeal(SealKey{8}) {
-		t.Error("the seal does not depend on the key alone")
+	if !got.HasSignature(key) || got.HasSignature(SigningKey{8}) {
+		t.Error("the signature does not depend on the key alone")
 	}
-	if got.Users[0].Role = "reader"; got.HasSeal(key) {
-		t.Error("a changed table still has the seal")
+	if got.Users[0].Role = "reader"; got.HasSignature(key) {
+		t.Error("a changed table still has the signature")
 	}
 	for _, bad := range []string{
 		"", "{}{}", `{"version":1,"other":2}`, `{"roles":[{"name":"x","grants":[{"verbs":["read"]}]}]}`, `{"roles":[{"name":"x","grants":[{"prefix":"","verbs":[]}]}]}`,

@@ -45,7 +45,7 @@ type AcceptCertificate struct{ Subject string }
 // refused change returns an error that says what would be right.
 func (t *Table) Apply(c Change, version uint64, now Time) (*Table, error) {
 	next := *t
-	next.Version, next.Seal = version, Hash{}
+	next.Version, next.Signature = version, Hash{}
 	next.Tokens = without(t.Tokens, func(k *Token) bool { return k.ExpiresAt != 0 && k.ExpiresAt+keepExpired < now })
 	if err := c.apply(&next); err != nil {
 		return nil, err
@@ -57,10 +57,10 @@ func (t *Table) Apply(c Change, version uint64, now Time) (*Table, error) {
 }
 
 // WithRevocations returns the table with the revocations of another one too. If it lacks any, the result is the
-// next version, without a seal. A table that would be too large stays as it is.
+// next version, without a signature. A table that would be too large stays as it is.
 func (t *Table) WithRevocations(more []Revocation) *Table {
 	next := *t
-	next.Version, next.Seal = t.Version+1, Hash{}
+	next.Version, next.Signature = t.Version+1, Hash{}
 	for _, r := range more {
 		if !t.IsRevoked(r.Subject, "") {
 			next.Revocations = with(next.Revocations, r, revokedSubject)

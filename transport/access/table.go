@@ -44,7 +44,7 @@ type Table struct {
 	Tokens      []Token      `json:"tokens,omitempty"`
 	Roles       []Role       `json:"roles,omitempty"` // without the built-in ones
 	Revocations []Revocation `json:"revocations,omitempty"`
-	Seal        Hash         `json:"seal,omitzero"` // see Sealed
+	Signature   Hash         `json:"signature,omitzero"` // see Signed
 }
 
 // User gives a role to a client that has a certificate.

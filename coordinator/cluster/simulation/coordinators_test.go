@@ -76,7 +76,7 @@ func (c *coordinators) sendMap(l *link) {
 	case have.Version > 0 && (c.machine.FrozenMap().Since != 0 || time.Now().Before(c.mapsAfter)):
 	default:
 		c.links[l] = m.Stamp()
-		l.deliver(protocol.Encode(protocol.Snapshot{Map: m}))
+		l.deliver(protocol.Encode(protocol.MapSnapshot{Map: m}))
 	}
 }
 
@@ -140,7 +140,7 @@ func (c *coordinators) request(from *link, body []byte) []byte {
 		c.applyLocked(state.ChangePartitions{Changes: m.Changes})
 	case protocol.RenewOwnership:
 		n, known := c.machine.Map().Node(from.client.Node)
-		reply.Ownership = ownership.Answer{IsMember: known && n.Incarnation() == from.client.Incarnation}
+		reply.Ownership = ownership.Answer{NodeRenewed: known && n.Incarnation() == from.client.Incarnation}
 	}
 	reply.Version = c.machine.Map().Version
 	return protocol.Encode(reply)
@@ -186,7 +186,7 @@ func (c *coordinators) restore() {
 	if err != nil {
 		panic(err)
 	}
-	last := state.LogPosition{Term: c.term, Index: b.index}
+	last := state.RaftPosition{Term: c.term, Index: b.index}
 	c.machine, c.index, c.backups = m, b.index, nil
 	c.term++
 	for l := range c.links {

@@ -1,0 +1,35 @@
+package ownership
+
+import (
+	"sync/atomic"
+	"time"
+)
+
+// NodeLease is the lease under which one incarnation acts as a node of an ephemeral cluster. Unlike
+// the lease of a session, it begins again after it has run out, if the leader still renews
+// it. Any goroutine may use it. The zero value has run out.
+type NodeLease struct{ end atomic.Int64 } // in ns; resigned: it never begins again
+
+// resigned is the end of a lease that the node has given up.
+const resigned = -1
+
+// IsValid reports whether the node may act in the cluster now.
+func (l *NodeLease) IsValid(now time.Duration) bool { return int64(now) < l.end.Load() }
+
+// Remaining returns how long the lease lasts without another renewal.
+func (l *NodeLease) Remaining(now time.Duration) time.Duration {
+	return time.Duration(l.end.Load()) - now
+}
+
+// Extend makes the lease last from the sending of a request that the leader has accepted.
+func (l *NodeLease) Extend(sentAt time.Duration) {
+	for end := int64(sentAt + Lease); ; {
+		if old := l.end.Load(); old == resigned || end <= old || l.end.CompareAndSwap(old, end) {
+			return
+		}
+	}
+}
+
+// Resign ends the lease for good. The leader removes the node at once when it knows, so an answer to
+// an earlier renewal must not extend the lease.
+func (l *NodeLease) Resign() { l.end.Store(resigned) }
