@@ -10,7 +10,7 @@ import (
 
 // loadAccessTable reads the access table from the data directory. So the node judges requests before it
 // reaches a coordinator, and also if it reaches none. Without a valid table it waits for one.
-func (n *Node) loadAccessTable() {
+func (n *DataNode) loadAccessTable() {
 	encoded, err := n.storage.AccessTable()
 	if encoded == nil && err == nil {
 		return
@@ -27,7 +27,7 @@ func (n *Node) loadAccessTable() {
 }
 
 // setAccessTable judges requests with a newer table, and stores it.
-func (n *Node) setAccessTable(t *access.Table) error {
+func (n *DataNode) setAccessTable(t *access.Table) error {
 	n.gateway.SetAccessTable(t) // first, so that a full disk does not keep a revoked token alive
 	encoded, err := t.Encode()
 	return errors.Join(err, n.storage.SaveAccessTable(encoded))
@@ -35,7 +35,7 @@ func (n *Node) setAccessTable(t *access.Table) error {
 
 // confirmAccessTable confirms the table while the node has contact with coordinators that have a leader.
 // They send each change at once.
-func (n *Node) confirmAccessTable() {
+func (n *DataNode) confirmAccessTable() {
 	ticks := time.NewTicker(time.Second)
 	defer ticks.Stop()
 	for {

@@ -12,9 +12,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
-// backend is the node as its gateway uses it. The embedded Node has the method Fenced. The gateway
+// backend is the node as its gateway uses it. The embedded DataNode has the method Fenced. The gateway
 // runs before the node has joined. Until then the backend has no map, and serves nothing.
-type backend struct{ *Node }
+type backend struct{ *DataNode }
 
 var _ gateway.Backend = backend{}
 

@@ -7,7 +7,7 @@ import (
 
 // backpressure returns which resources this node is short of. Primaries on other nodes get the same
 // flags in the replies to their beacons.
-func (n *Node) backpressure() (s replica.Backpressure) {
+func (n *DataNode) backpressure() (s replica.Backpressure) {
 	if n.storage.MemoryFull() {
 		s |= replica.MemoryPressure
 	}
@@ -21,7 +21,7 @@ func (n *Node) backpressure() (s replica.Backpressure) {
 }
 
 // logBytes returns how many bytes the logs of all replicas take in memory.
-func (n *Node) logBytes() int64 {
+func (n *DataNode) logBytes() int64 {
 	return executor.Sum(n.executors, func(s *executor.Status) int64 { return s.LogBytes })
 }
 
@@ -29,7 +29,7 @@ func (n *Node) logBytes() int64 {
 // number means no limit. There is a limit only while the logs in memory exceed
 // Config.LearnerMemory. It is one byte less than the learner with the longest retained log needs,
 // so that its primary pauses that learner first (K1).
-func (n *Node) learnerLimit() int {
+func (n *DataNode) learnerLimit() int {
 	if n.logBytes() <= n.cfg.LearnerMemory {
 		return -1
 	}

@@ -9,14 +9,14 @@ import (
 
 // Close ends the node, and waits for all its goroutines. First it waits up to 2 s for HTTP requests
 // to finish. The node stays in the map, and may start again.
-func (n *Node) Close() error {
+func (n *DataNode) Close() error {
 	n.closing.Do(func() { n.closeErr = n.close() })
 	return n.closeErr
 }
 
 // close also closes a node whose start failed, so some parts may be missing. Each part closes
 // before the parts that it uses.
-func (n *Node) close() error {
+func (n *DataNode) close() error {
 	var errs []error
 	note := func(part string, err error) {
 		if err != nil {

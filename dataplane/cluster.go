@@ -98,7 +98,7 @@ func (s *clusterState) unreachable() error {
 
 // setCoordinatorStatus stores which coordinators are connected. The coordinators' client calls it
 // for each change.
-func (n *Node) setCoordinatorStatus(all []cluster.CoordinatorStatus) {
+func (n *DataNode) setCoordinatorStatus(all []cluster.CoordinatorStatus) {
 	n.cluster.coordinators.Store(&all)
 	n.metrics.CoordinatorConnected.Reset() // removes coordinators that are gone
 	for _, c := range all {
@@ -111,7 +111,7 @@ func (n *Node) setCoordinatorStatus(all []cluster.CoordinatorStatus) {
 }
 
 // setMap gives a new map to the links, the throttle and the replicas. A fenced node ignores it.
-func (n *Node) setMap(m *partition.Map) {
+func (n *DataNode) setMap(m *partition.Map) {
 	if n.Fenced() != nil {
 		n.checkAccepted()
 		return
@@ -124,7 +124,7 @@ func (n *Node) setMap(m *partition.Map) {
 
 // coordinatorStatus returns the latest status of the coordinators. It is empty until the node is
 // ready.
-func (n *Node) coordinatorStatus() cluster.Status {
+func (n *DataNode) coordinatorStatus() cluster.Status {
 	if !n.ready.Load() {
 		return cluster.Status{}
 	}
@@ -132,7 +132,7 @@ func (n *Node) coordinatorStatus() cluster.Status {
 }
 
 // isConnected reports whether the beacon link to a node has a connection.
-func (n *Node) isConnected(id partition.NodeID) bool {
+func (n *DataNode) isConnected(id partition.NodeID) bool {
 	link := n.links.Get(id, peer.Beacon)
 	return link != nil && link.Connected()
 }

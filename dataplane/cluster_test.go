@@ -35,7 +35,7 @@ type testCluster struct {
 	configure    func(*Config)
 
 	mu    sync.Mutex
-	nodes map[partition.NodeID]*Node // those that run
+	nodes map[partition.NodeID]*DataNode // those that run
 	dirs  map[partition.NodeID]string
 }
 
@@ -48,7 +48,7 @@ func newCluster(t *testing.T, nodes, partitions int) *testCluster {
 func newConfiguredCluster(t *testing.T, nodes, partitions int, configure func(*Config)) *testCluster {
 	t.Helper()
 	c := &testCluster{
-		t: t, dir: t.TempDir(), network: memnet.New(), configure: configure, nodes: map[partition.NodeID]*Node{}, dirs: map[partition.NodeID]string{},
+		t: t, dir: t.TempDir(), network: memnet.New(), configure: configure, nodes: map[partition.NodeID]*DataNode{}, dirs: map[partition.NodeID]string{},
 		client: &http.Client{Transport: memhttp.NewTransport()}, began: time.Now(),
 		coordinators: newFakeCoordinators(&partition.Map{Version: 1, ClusterID: "test cluster", Settings: partition.Settings{
 			Partitions: partitions, ReplicationFactor: min(nodes, 3), MinInSync: min(nodes, 2), ExpectNodes: nodes,
@@ -142,7 +142,7 @@ func (c *testCluster) stop(id partition.NodeID) {
 	}
 }
 
-func (c *testCluster) node(id partition.NodeID) *Node {
+func (c *testCluster) node(id partition.NodeID) *DataNode {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.nodes[id]
@@ -239,7 +239,7 @@ func (c *testCluster) do(to partition.NodeID, method, key string, body []byte) (
 }
 
 // request is do for any path.
-func (c *testCluster) request(to *Node, method, path string, body []byte) (int, string) {
+func (c *testCluster) request(to *DataNode, method, path string, body []byte) (int, string) {
 	c.t.Helper()
 	request, err := http.NewRequestWithContext(context.Background(), method, "http://"+to.HTTPAddr()+path, bytes.NewReader(body))
 	if err != nil {

@@ -37,7 +37,7 @@ var (
 // Fenced returns nil, or the reason why this incarnation no longer acts for its node: the map names
 // another one, or the coordinators refuse this one for good. A fenced node serves no requests, and
 // its replicas answer no other node.
-func (n *Node) Fenced() error {
+func (n *DataNode) Fenced() error {
 	if reason := n.fence.reason.Load(); reason != nil {
 		return *reason
 	}
@@ -47,7 +47,7 @@ func (n *Node) Fenced() error {
 // setFenced fences the node at once. It does not block. The coordinators' client calls it before it
 // shows the map that names another incarnation, and again when the coordinators have confirmed the
 // reason.
-func (n *Node) setFenced(reason error) {
+func (n *DataNode) setFenced(reason error) {
 	reason = fmt.Errorf("%w: %w", errFenced, reason)
 	if n.fence.reason.Swap(&reason) != nil {
 		return // it was fenced before; only the reason is new
@@ -63,7 +63,7 @@ func (n *Node) setFenced(reason error) {
 
 // fenceReplicas fences the replicas, and closes the connections of other nodes to them. If the node
 // is fenced before its replicas run, startReplicas calls it.
-func (n *Node) fenceReplicas() {
+func (n *DataNode) fenceReplicas() {
 	n.fence.replicasOnce.Do(func() {
 		n.executors.Fence()
 		n.background.Go(func() {
@@ -76,7 +76,7 @@ func (n *Node) fenceReplicas() {
 
 // onRefused handles a refusal of the coordinators. If it is temporary, the node is not ready, and
 // the coordinators' client tries again. Otherwise the node fails.
-func (n *Node) onRefused(refused *cluster.RefusedError) {
+func (n *DataNode) onRefused(refused *cluster.RefusedError) {
 	if refused.HighestIncarnation > 0 {
 		if err := n.storage.AdvanceIncarnation(refused.HighestIncarnation); err != nil {
 			n.cfg.Logger.Error("incarnation number not raised; the next start may be refused as well", slog.Any("err", err))
@@ -92,7 +92,7 @@ func (n *Node) onRefused(refused *cluster.RefusedError) {
 }
 
 // failSoon fails the node after fenceLinger. Only the first call counts.
-func (n *Node) failSoon(err error) {
+func (n *DataNode) failSoon(err error) {
 	n.fence.failOnce.Do(func() {
 		n.background.Go(func() {
 			linger := time.NewTimer(fenceLinger)
@@ -108,7 +108,7 @@ func (n *Node) failSoon(err error) {
 
 // checkAccepted fails a fenced node that the coordinators accept again. It asks the client, because
 // a map from before the fence may arrive after it.
-func (n *Node) checkAccepted() {
+func (n *DataNode) checkAccepted() {
 	if n.cluster.client().Err() == nil {
 		n.failSoon(errAcceptedAgain)
 	}

@@ -7,7 +7,7 @@ import (
 )
 
 // onFinding counts and logs an observation of a replica. The executors call it on their goroutines.
-func (n *Node) onFinding(f replica.Finding) {
+func (n *DataNode) onFinding(f replica.Finding) {
 	attrs := []any{slog.String("partition", f.Partition.String()), slog.Uint64("sequence", f.Sequence)}
 	switch f.Kind {
 	case replica.HashesEqual:

@@ -3,7 +3,7 @@ package dataplane
 import "github.com/holdfast-io/holdfast/dataplane/executor"
 
 // registerGauges registers the gauges that are computed from the state of the replicas.
-func (n *Node) registerGauges() {
+func (n *DataNode) registerGauges() {
 	sum := func(value func(*executor.Status) int) func() float64 {
 		return func() float64 { return float64(executor.Sum(n.executors, value)) }
 	}

@@ -14,7 +14,7 @@ const unreachableAfter = 3 * time.Second
 
 // heartbeat returns the contents of the next heartbeat. The coordinators' client calls it from the
 // start of join on, when there are no replicas to report yet.
-func (n *Node) heartbeat() cluster.Report {
+func (n *DataNode) heartbeat() cluster.Report {
 	r := cluster.Report{OldestFsync: n.storage.LogStall(), OldestUnsynced: n.storage.LogQueueAge()}
 	r.Load.FreeBytes, r.Load.DiskFull = uint64(max(0, n.storage.DiskFree())), n.storage.DiskFull()
 	// The headroom is a share of the space that this node can use, not of the disk, which others may fill.
@@ -39,7 +39,7 @@ func (n *Node) heartbeat() cluster.Report {
 }
 
 // reportStatus adds the pending takeovers and the learners of an executor.
-func (n *Node) reportStatus(r *cluster.Report, s *executor.Status, now replica.Time) {
+func (n *DataNode) reportStatus(r *cluster.Report, s *executor.Status, now replica.Time) {
 	first := len(r.NotServing)
 	r.NotServing = slices.Grow(r.NotServing, len(s.PendingTakeovers))[:first+len(s.PendingTakeovers)]
 	for i, t := range s.PendingTakeovers {

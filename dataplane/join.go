@@ -16,7 +16,7 @@ func joinCluster(ctx context.Context, c cluster.Config) (clusterClient, error) {
 }
 
 // join registers the node with the coordinators, together with the replicas on its disk.
-func (n *Node) join(ctx context.Context, join joinFunc) error {
+func (n *DataNode) join(ctx context.Context, join joinFunc) error {
 	httpAddr, err := advertisedAddr(n.cfg.HTTPAddr, n.cfg.AdvertiseHTTPAddr, n.HTTPAddr())
 	if err != nil {
 		return err
@@ -32,7 +32,7 @@ func (n *Node) join(ctx context.Context, join joinFunc) error {
 		Store: identity.StoreID, Incarnation: identity.Incarnation,
 		AcceptedIncarnation: identity.Accepted, AcceptedMapVersion: identity.AcceptedMapVersion, LaterIncarnations: identity.LaterIncarnations,
 		OnAccepted: n.storage.AcceptIncarnation, ClusterID: identity.ClusterID, Settings: identity.Settings,
-		StoredReplicas: recovered, CurrentReplicas: func(sealed uint64) []cluster.StoredReplica { return n.currentReplicas(recovered, sealed) },
+		StoredReplicas: recovered, CurrentReplicas: func(frozenUpTo uint64) []cluster.StoredReplica { return n.currentReplicas(recovered, frozenUpTo) },
 		Report: n.heartbeat, OnMap: n.cluster.setMap, OnFenced: n.setFenced, OnRefused: n.onRefused, OnCoordinatorStatus: n.setCoordinatorStatus, ManagesReplication: true,
 		Certificates: n.cfg.Certificates, Insecure: n.cfg.Insecure, Network: n.cfg.Network, Logger: n.cfg.Logger,
 	}
@@ -52,7 +52,7 @@ func (n *Node) join(ctx context.Context, join joinFunc) error {
 
 // recoveredReplicas returns the replicas that storage found on disk, for the registration. Lost
 // ones have no lineage.
-func (n *Node) recoveredReplicas() []cluster.StoredReplica {
+func (n *DataNode) recoveredReplicas() []cluster.StoredReplica {
 	var replicas []cluster.StoredReplica
 	for _, r := range n.recovered {
 		replicas = append(replicas, cluster.StoredReplica{Partition: r.Partition, Epoch: r.AdoptedEpoch, Lineage: r.Lineage, Configuration: r.Configuration})
@@ -63,26 +63,26 @@ func (n *Node) recoveredReplicas() []cluster.StoredReplica {
 	return replicas
 }
 
-// seal is the map version up to which the replicas must adopt no configuration, because the
-// coordinators were restored from an old backup (see replica.Group.Seal). The executors get it when
+// freeze is the map version up to which the replicas must adopt no configuration, because the
+// coordinators were restored from an old backup (see replica.Shard.Freeze). The executors get it when
 // they start.
-type seal struct {
+type freeze struct {
 	sync.Mutex
 	version          uint64
 	executorsRunning bool
 }
 
 // currentReplicas returns the replicas for a repeated registration: the coordinators were restored
-// from an old backup, and the replicas may have adopted later epochs. If sealed is not zero, the
+// from an old backup, and the replicas may have adopted later epochs. If frozenUpTo is not zero, the
 // replicas adopt nothing from then on until a map above that version. Before the executors run,
 // currentReplicas returns the recovered replicas.
-func (n *Node) currentReplicas(recovered []cluster.StoredReplica, sealed uint64) []cluster.StoredReplica {
-	n.seal.Lock()
-	n.seal.version = max(n.seal.version, sealed)
-	running := n.seal.executorsRunning
-	n.seal.Unlock()
+func (n *DataNode) currentReplicas(recovered []cluster.StoredReplica, frozenUpTo uint64) []cluster.StoredReplica {
+	n.freeze.Lock()
+	n.freeze.version = max(n.freeze.version, frozenUpTo)
+	running := n.freeze.executorsRunning
+	n.freeze.Unlock()
 	if !running {
 		return recovered
 	}
-	return n.executors.Replicas(sealed, n.ctx.Done())
+	return n.executors.Replicas(frozenUpTo, n.ctx.Done())
 }

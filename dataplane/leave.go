@@ -28,7 +28,7 @@ const (
 // Withdraw prepares load balancers and clients for the end of the node: /readyz answers 503, and
 // all responses close their connections. The node serves all requests as before. Withdraw returns
 // after the delay, or when ctx ends. Call Leave afterwards.
-func (n *Node) Withdraw(ctx context.Context, delay time.Duration) {
+func (n *DataNode) Withdraw(ctx context.Context, delay time.Duration) {
 	if !n.ready.Load() || n.Fenced() != nil {
 		return
 	}
@@ -53,7 +53,7 @@ func (n *Node) Withdraw(ctx context.Context, delay time.Duration) {
 //
 // Leave returns early if ctx ends, and at once if the node is fenced. Call Close afterwards. The
 // node may start again at any time.
-func (n *Node) Leave(ctx context.Context) {
+func (n *DataNode) Leave(ctx context.Context) {
 	if !n.ready.Load() || n.Fenced() != nil {
 		return
 	}
@@ -86,7 +86,7 @@ func (n *Node) Leave(ctx context.Context) {
 
 // settleGrants ends all read grants. Those that another node does not return end by themselves
 // within the time of a promise.
-func (n *Node) settleGrants(ctx context.Context) {
+func (n *DataNode) settleGrants(ctx context.Context) {
 	n.executors.BeginShutdown()
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.Timings.Promise)
 	defer cancel()
@@ -95,7 +95,7 @@ func (n *Node) settleGrants(ctx context.Context) {
 }
 
 // poll waits until a condition holds. It returns false if ctx or the node ends first.
-func (n *Node) poll(ctx context.Context, holds func() bool) bool {
+func (n *DataNode) poll(ctx context.Context, holds func() bool) bool {
 	ticks := time.NewTicker(leavePoll)
 	defer ticks.Stop()
 	for !holds() {
@@ -114,7 +114,7 @@ func (n *Node) poll(ctx context.Context, holds func() bool) bool {
 
 // isHandedOver reports whether the coordinators have removed this node from the in-sync set of each
 // partition that has a successor, and whether all executors have that map.
-func (n *Node) isHandedOver() bool {
+func (n *DataNode) isHandedOver() bool {
 	m := n.cluster.Map()
 	if !m.Placed() {
 		return true
@@ -133,7 +133,7 @@ func (n *Node) isHandedOver() bool {
 
 // hasSuccessor reports whether the coordinators will remove this node from a partition's in-sync
 // set: enough other replicas are in sync, or a learner is connected and may join them.
-func (n *Node) hasSuccessor(c *partition.Configuration, minInSync int) bool {
+func (n *DataNode) hasSuccessor(c *partition.Configuration, minInSync int) bool {
 	if len(c.Replicas)-1 >= max(1, minInSync) {
 		return true
 	}

@@ -18,7 +18,7 @@ func newListSlots() chan struct{} { return make(chan struct{}, 2*runtime.GOMAXPR
 
 // listReplicas returns a page of the partitions that this node's replicas can serve, and the other
 // partitions.
-func (n *Node) listReplicas(ctx context.Context, q *listing.Query, partitions []partition.ID) (listing.Page, []partition.ID) {
+func (n *DataNode) listReplicas(ctx context.Context, q *listing.Query, partitions []partition.ID) (listing.Page, []partition.ID) {
 	select {
 	case n.lists <- struct{}{}:
 		defer func() { <-n.lists }()
@@ -43,7 +43,7 @@ func (b backend) List(ctx context.Context, node partition.NodeID, q *listing.Que
 	return b.links.List(ctx, node, q, partitions)
 }
 
-// List implements peer.Node.
+// List implements peer.Handler.
 func (n peerNode) List(q *listing.Query, partitions []partition.ID, done func(listing.Page, []partition.ID)) {
 	n.background.Go(func() {
 		ctx, cancel := context.WithTimeout(n.ctx, listWait)

@@ -21,8 +21,8 @@ import (
 // ErrClosed means that the node was closed.
 var ErrClosed = errors.New("node is closed")
 
-// Node is a running data node. Its methods are safe for concurrent use.
-type Node struct {
+// DataNode is a running data node. Its methods are safe for concurrent use.
+type DataNode struct {
 	cfg         Config
 	self        replica.Peer
 	storage     *storage.Engine
@@ -30,7 +30,7 @@ type Node struct {
 	cluster     *clusterState
 	requests    *requestIDs
 	accessTable *access.Table // from the data directory; nil if there is none, and without authorization
-	metrics     *metrics.Node
+	metrics     *metrics.Counters
 	history     *history.Log // of all replicas
 	registry    *metrics.Registry
 
@@ -49,7 +49,7 @@ type Node struct {
 	lists   chan struct{} // has an element for each page that is being made
 	ready   atomic.Bool   // the replicas run
 	started chan struct{} // closed when ready is set for the first time
-	seal    seal
+	freeze  freeze
 	catchUp catchUp
 	leaving leaving
 	fence   fence
@@ -81,22 +81,22 @@ type failure struct {
 //
 // Start fails if the configuration, the data directory or an address is wrong. If the coordinators
 // refuse the node, the error is a *cluster.RefusedError.
-func Start(ctx context.Context, c Config) (*Node, error) { return start(ctx, c, joinCluster) }
+func Start(ctx context.Context, c Config) (*DataNode, error) { return start(ctx, c, joinCluster) }
 
 // HTTPAddr returns the address of the HTTP interface, with its actual port.
-func (n *Node) HTTPAddr() string { return n.http.Addr().String() }
+func (n *DataNode) HTTPAddr() string { return n.http.Addr().String() }
 
 // PeerAddr returns the address for other nodes, with its actual port.
-func (n *Node) PeerAddr() string { return n.listener.Addr() }
+func (n *DataNode) PeerAddr() string { return n.listener.Addr() }
 
 // Done returns a channel that is closed when the node cannot continue: its disk failed, or the
 // coordinators refuse it for good. Err then returns the reason. The caller must still close the
 // node.
-func (n *Node) Done() <-chan struct{} { return n.failure.done }
+func (n *DataNode) Done() <-chan struct{} { return n.failure.done }
 
 // Err returns nil until Done is closed, and then the reason. It is a *cluster.RefusedError if the
 // coordinators refuse the node.
-func (n *Node) Err() error {
+func (n *DataNode) Err() error {
 	select {
 	case <-n.failure.done:
 		return n.failure.err
@@ -106,7 +106,7 @@ func (n *Node) Err() error {
 }
 
 // fail ends the node's service for good. It does not block.
-func (n *Node) fail(err error) {
+func (n *DataNode) fail(err error) {
 	n.failure.once.Do(func() {
 		if n.Fenced() == nil { // setFenced has logged the reason
 			n.cfg.Logger.Error("node failed; its process must restart", slog.Any("err", err))

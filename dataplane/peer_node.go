@@ -6,20 +6,20 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 )
 
-// peerNode is the node as package peer uses it. The embedded Node has the method Fenced.
-type peerNode struct{ *Node }
+// peerNode is the node as package peer uses it. The embedded DataNode has the method Fenced.
+type peerNode struct{ *DataNode }
 
-var _ peer.Node = peerNode{}
+var _ peer.Handler = peerNode{}
 
-// Executor implements peer.Node.
+// Executor implements peer.Handler.
 func (n peerNode) Executor(shard int) int { return n.executors.Index(shard) }
 
-// Deliver implements peer.Node.
+// Deliver implements peer.Handler.
 func (n peerNode) Deliver(executor int, c peer.Class, messages []peer.Message, bytes int64) bool {
 	return n.executors[executor].Deliver(c, messages, bytes)
 }
 
-// Operation implements peer.Node. The connection's next frames do not wait for a read from the disk.
+// Operation implements peer.Handler. The connection's next frames do not wait for a read from the disk.
 // The connection limits its unanswered requests, and so the goroutines.
 func (n peerNode) Operation(op replica.Operation, reply func(body []byte)) {
 	switch {
@@ -42,5 +42,5 @@ func (n peerNode) readForwarded(op replica.Operation, reply func(body []byte)) {
 	n.executors.Of(op.Partition).SubmitForwarded(op, reply)
 }
 
-// Snapshots implements peer.Node.
+// Snapshots implements peer.Handler.
 func (n peerNode) Snapshots() peer.SnapshotReceiver { return n.snapshots.receiver }

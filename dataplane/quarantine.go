@@ -11,7 +11,7 @@ import (
 
 // onCorruption tells a replica that its file is damaged. Storage calls it, also before the replicas have
 // started, and must not wait.
-func (n *Node) onCorruption(id partition.ID, err error) {
+func (n *DataNode) onCorruption(id partition.ID, err error) {
 	n.background.Go(func() {
 		select {
 		case <-n.started:
@@ -22,7 +22,7 @@ func (n *Node) onCorruption(id partition.ID, err error) {
 }
 
 // quarantine keeps the file of a corrupt replica, so that it can be inspected after its replacement.
-func (n *Node) quarantine(id partition.ID) {
+func (n *DataNode) quarantine(id partition.ID) {
 	if n.Fenced() != nil {
 		return // another process may use the data directory
 	}
@@ -34,7 +34,7 @@ func (n *Node) quarantine(id partition.ID) {
 }
 
 // corruptReplicas returns the corrupt replicas of this node, sorted by partition.
-func (n *Node) corruptReplicas() (corrupt []cluster.CorruptReplica) {
+func (n *DataNode) corruptReplicas() (corrupt []cluster.CorruptReplica) {
 	for _, e := range n.executors {
 		corrupt = append(corrupt, e.Status().Corrupt...)
 	}

@@ -73,7 +73,7 @@ func (b backend) InSync() error {
 }
 
 // serves reports whether this node's replica of a partition answers requests.
-func (n *Node) serves(c *partition.Configuration) bool {
+func (n *DataNode) serves(c *partition.Configuration) bool {
 	return n.published.Serves(c, n.cfg.NodeID, n.cfg.Clock())
 }
 

@@ -16,7 +16,7 @@ import (
 
 // startReplicas starts the executors with the replicas from disk, and then accepts maps and
 // connections of other nodes.
-func (n *Node) startReplicas(context.Context) error {
+func (n *DataNode) startReplicas(context.Context) error {
 	client := n.cluster.client()
 	settings := client.Map().Settings
 	earlierPromise := n.storage.Identity().HeldPromise
@@ -59,17 +59,17 @@ func (n *Node) startReplicas(context.Context) error {
 }
 
 // createExecutors creates the executors, and divides the shards among them.
-func (n *Node) createExecutors(s partition.Settings, earlierPromise time.Duration) {
+func (n *DataNode) createExecutors(s partition.Settings, earlierPromise time.Duration) {
 	startedAt := n.cfg.Clock()
 	for range n.cfg.Executors {
 		n.executors = append(n.executors, executor.New(n.executorConfig()))
 	}
 	for shard := range replica.Shards {
-		n.executors[n.executors.Index(shard)].AddShard(shard, replica.NewGroup(n.groupConfig(shard, s, startedAt, earlierPromise)))
+		n.executors[n.executors.Index(shard)].AddShard(shard, replica.NewShard(n.groupConfig(shard, s, startedAt, earlierPromise)))
 	}
 }
 
-func (n *Node) executorConfig() executor.Config {
+func (n *DataNode) executorConfig() executor.Config {
 	return executor.Config{
 		InboxBytes: n.cfg.InboxBytes, Now: n.cfg.Clock, Metrics: n.metrics, Links: n.links, Published: n.published, Go: n.workers.Go,
 		Write: n.storage.Append, Propose: n.cluster.client().ProposeNotify, SendSnapshot: n.snapshots.sender.Send, OnFinding: n.onFinding,
@@ -84,7 +84,7 @@ func (n *Node) executorConfig() executor.Config {
 // are in memory in any case, and can take as much again.
 const retainedShare = 4
 
-func (n *Node) groupConfig(shard int, s partition.Settings, startedAt replica.Time, earlierPromise time.Duration) replica.Config {
+func (n *DataNode) groupConfig(shard int, s partition.Settings, startedAt replica.Time, earlierPromise time.Duration) replica.Config {
 	return replica.Config{
 		Self: n.self, MinInSync: s.MinInSync, ReplicationFactor: s.ReplicationFactor,
 		Timings: n.cfg.Timings, StartedAt: startedAt, EarlierPromise: earlierPromise,
@@ -111,7 +111,7 @@ func expiryBatch(rate int) int {
 }
 
 // loadReplicas gives the recovered replicas to the executors.
-func (n *Node) loadReplicas() error {
+func (n *DataNode) loadReplicas() error {
 	for _, r := range n.recovered {
 		if int(r.Partition) >= len(n.published) {
 			return fmt.Errorf("found %v on disk, but the cluster has only %d partitions", r.Partition, len(n.published))
@@ -126,18 +126,18 @@ func (n *Node) loadReplicas() error {
 	return nil
 }
 
-func (n *Node) runExecutors() {
-	n.seal.Lock()
-	defer n.seal.Unlock()
+func (n *DataNode) runExecutors() {
+	n.freeze.Lock()
+	defer n.freeze.Unlock()
 	for _, e := range n.executors {
-		e.Seal(n.seal.version)
+		e.Freeze(n.freeze.version)
 		n.workers.Go(func() { e.Run(n.stop) })
 	}
-	n.seal.executorsRunning = true
+	n.freeze.executorsRunning = true
 }
 
 // deleteReplica deletes a replica whose partition has moved away. It does not wait for the disk.
-func (n *Node) deleteReplica(id partition.ID) {
+func (n *DataNode) deleteReplica(id partition.ID) {
 	finish := n.storage.BeginDrop(id)
 	n.published.Remove(id)
 	n.workers.Go(func() {

@@ -19,7 +19,7 @@ type snapshots struct {
 	compressor *snapshot.Compressor
 }
 
-func (n *Node) createSnapshots() (err error) {
+func (n *DataNode) createSnapshots() (err error) {
 	s := &n.snapshots
 	if s.compressor, err = snapshot.NewCompressor(); err != nil {
 		return err
@@ -50,7 +50,7 @@ func (n *Node) createSnapshots() (err error) {
 }
 
 // receiveSnapshot creates the files for a snapshot, unless the disk is nearly full.
-func (n *Node) receiveSnapshot(id partition.ID, lineage uint32, applied entry.Position) (*storage.Receiver, error) {
+func (n *DataNode) receiveSnapshot(id partition.ID, lineage uint32, applied entry.Position) (*storage.Receiver, error) {
 	if n.storage.DiskFull() {
 		return nil, snapshot.ErrDiskFull
 	}

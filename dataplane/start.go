@@ -17,12 +17,12 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/storage"
 )
 
-func start(ctx context.Context, c Config, join joinFunc) (*Node, error) {
+func start(ctx context.Context, c Config, join joinFunc) (*DataNode, error) {
 	c = c.WithDefaults()
 	if err := c.Validate(); err != nil {
 		return nil, fmt.Errorf("node configuration: %w", err)
 	}
-	n := &Node{
+	n := &DataNode{
 		cfg: c, cluster: &clusterState{}, registry: metrics.NewRegistry(c.Registerer),
 		started: make(chan struct{}), stop: make(chan struct{}), failure: failure{done: make(chan struct{})},
 		leaving: leaving{done: make(chan struct{})}, lists: newListSlots(),
@@ -46,8 +46,8 @@ func start(ctx context.Context, c Config, join joinFunc) (*Node, error) {
 }
 
 // openStorage opens the data directory, and recovers the replicas in it.
-func (n *Node) openStorage(context.Context) error {
-	n.metrics = metrics.NewNode(n.registry, replica.MessageKindNames())
+func (n *DataNode) openStorage(context.Context) error {
+	n.metrics = metrics.NewCounters(n.registry, replica.MessageKindNames())
 	if err := n.registry.Err(); err != nil {
 		return fmt.Errorf("metrics: %w", err)
 	}
@@ -81,7 +81,7 @@ func (n *Node) openStorage(context.Context) error {
 }
 
 // peerConfig returns the configuration of all connections to other nodes.
-func (n *Node) peerConfig() peer.Config {
+func (n *DataNode) peerConfig() peer.Config {
 	return peer.Config{
 		Self: n.self, Cluster: n.cluster, Network: n.cfg.Network, Certificates: n.cfg.Certificates,
 		Now: n.cfg.Clock, Lease: n.cfg.Timings.Lease, Metrics: n.metrics, Logger: n.cfg.Logger,
@@ -90,7 +90,7 @@ func (n *Node) peerConfig() peer.Config {
 }
 
 // listen binds the peer address. Handshakes are refused until startReplicas has run.
-func (n *Node) listen(context.Context) (err error) {
+func (n *DataNode) listen(context.Context) (err error) {
 	if n.listener, err = peer.Listen(n.cfg.PeerAddr, n.peerConfig(), peerNode{n}); err != nil {
 		return fmt.Errorf("listen on peer address %s: %w", n.cfg.PeerAddr, err)
 	}
@@ -99,7 +99,7 @@ func (n *Node) listen(context.Context) (err error) {
 }
 
 // serveHTTP starts the gateway. It answers 503 until the node is ready.
-func (n *Node) serveHTTP(context.Context) error {
+func (n *DataNode) serveHTTP(context.Context) error {
 	var err error
 	if n.http, err = n.cfg.ListenHTTP(n.cfg.HTTPAddr); err != nil {
 		return fmt.Errorf("listen on HTTP address %s: %w", n.cfg.HTTPAddr, err)

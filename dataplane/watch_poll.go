@@ -15,7 +15,7 @@ const (
 	pollCheckInterval = 2 * time.Millisecond
 )
 
-// Poll implements peer.Node.
+// Poll implements peer.Handler.
 func (n peerNode) Poll(p *watch.Poll, done func(*watch.PollResult)) {
 	n.background.Go(func() {
 		ctx, cancel := context.WithTimeout(n.ctx, min(p.Wait, pollInterval))
@@ -25,7 +25,7 @@ func (n peerNode) Poll(p *watch.Poll, done func(*watch.PollResult)) {
 }
 
 // awaitChanges waits until a followed partition has changed, or until ctx ends.
-func (n *Node) awaitChanges(ctx context.Context, p *watch.Poll) *watch.PollResult {
+func (n *DataNode) awaitChanges(ctx context.Context, p *watch.Poll) *watch.PollResult {
 	for isFirst := true; ; isFirst = false {
 		changed := n.history.Changed()
 		if isFirst || ctx.Err() != nil || n.hasNews(p) {
@@ -44,7 +44,7 @@ func (n *Node) awaitChanges(ctx context.Context, p *watch.Poll) *watch.PollResul
 	}
 }
 
-func (n *Node) hasNews(p *watch.Poll) bool {
+func (n *DataNode) hasNews(p *watch.Poll) bool {
 	for i := range p.Partitions {
 		if n.published.HasNews(&p.Partitions[i]) {
 			return true
@@ -54,7 +54,7 @@ func (n *Node) hasNews(p *watch.Poll) bool {
 }
 
 // changesOf returns what this node's replicas know of followed partitions, and whether it is anything new.
-func (n *Node) changesOf(p *watch.Poll) (r *watch.PollResult, isNews bool) {
+func (n *DataNode) changesOf(p *watch.Poll) (r *watch.PollResult, isNews bool) {
 	r = &watch.PollResult{}
 	size := 0
 	for i := range p.Partitions {

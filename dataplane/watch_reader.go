@@ -48,7 +48,7 @@ type watchReader struct {
 func (r *watchReader) Page(after []byte, one bool) (listing.Page, error) {
 	ctx, cancel := context.WithTimeout(r.ctx, watchReadTimeout)
 	defer cancel()
-	q := &listing.Query{Prefix: []byte(r.request.Text), IsKey: r.request.IsKey, After: after, Limit: watchPageKeys, MaxBytes: watchPageBytes, Values: r.request.Values, Positions: true}
+	q := &listing.Query{Prefix: []byte(r.request.Text), IsKey: r.request.IsKey, After: after, Limit: watchPageKeys, MaxBytes: watchPageBytes, Values: r.request.Values, Offsets: true}
 	if one {
 		q.Limit, q.Values = 1, false
 	}
@@ -59,7 +59,7 @@ func (r *watchReader) Page(after []byte, one bool) (listing.Page, error) {
 func (r *watchReader) Changes(id partition.ID, lineage uint32, after, upTo uint64) ([]*entry.Entry, error) {
 	ctx, cancel := context.WithTimeout(r.ctx, watchReadTimeout)
 	defer cancel()
-	f := watch.Followed{Partition: id, IsKnown: true, At: watch.Position{Lineage: lineage, Sequence: after}}
+	f := watch.Followed{Partition: id, IsKnown: true, At: watch.Offset{Lineage: lineage, Sequence: after}}
 	for {
 		m := r.cluster.Map()
 		if !m.Placed() || m.Partitions[id].Lineage != lineage {

@@ -12,7 +12,7 @@ import (
 // watches feeds the watches of this node's clients with changes: those of its own replicas, and those that
 // it gets from other nodes. The goroutine of run owns the fields without another owner.
 type watches struct {
-	node      *Node
+	node      *DataNode
 	hub       *watch.Hub
 	sources   *watch.Sources
 	asked     []bool          // by partition: another node was asked, and has not answered
@@ -44,7 +44,7 @@ const (
 	maxWatchBacklog = 32 << 20
 )
 
-func newWatches(n *Node, partitions int) *watches {
+func newWatches(n *DataNode, partitions int) *watches {
 	sources := watch.NewSources()
 	sources.Connected = n.isConnected
 	w := &watches{

@@ -30,7 +30,7 @@ type watcher struct {
 }
 
 // startWatch begins a watch of all keys at a node.
-func startWatch(t *testing.T, n *Node, cursor string) *watcher {
+func startWatch(t *testing.T, n *DataNode, cursor string) *watcher {
 	t.Helper()
 	w := &watcher{t: t, keys: map[string]string{}, changes: map[string]int{}}
 	q := watch.Request{Target: watch.Target{Text: "key-"}, Initial: true, Values: true}
@@ -74,8 +74,8 @@ func (w *watcher) receive(c *watch.Content) error {
 		default:
 		}
 	}
-	if c.Positions != nil {
-		w.cursor = c.Positions.Cursor()
+	if c.Offsets != nil {
+		w.cursor = c.Offsets.Cursor()
 	}
 	return nil
 }

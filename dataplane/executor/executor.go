@@ -28,7 +28,7 @@ type Config struct {
 	// waiting beacons each have a limit of the same size.
 	InboxBytes int64
 	Now        func() replica.Time
-	Metrics    *metrics.Node
+	Metrics    *metrics.Counters
 	Links      *peer.Links
 	Published  Published
 
@@ -82,7 +82,7 @@ type Executor struct {
 // shard is one replica group with its latest output.
 type shard struct {
 	number  int
-	group   *replica.Group
+	group   *replica.Shard
 	output  replica.Output
 	touched bool
 }
@@ -96,14 +96,14 @@ func New(c Config) *Executor {
 }
 
 // AddShard gives a shard to the executor. It must be called before Run.
-func (e *Executor) AddShard(number int, group *replica.Group) {
+func (e *Executor) AddShard(number int, group *replica.Shard) {
 	e.shards[number] = &shard{number: number, group: group}
 }
 
 // Load adds a replica that storage recovered. It must be called before Run.
 func (e *Executor) Load(c replica.Copy) { e.group(c.Partition).Load(c) }
 
-func (e *Executor) group(id partition.ID) *replica.Group { return e.shards[replica.ShardOf(id)].group }
+func (e *Executor) group(id partition.ID) *replica.Shard { return e.shards[replica.ShardOf(id)].group }
 
 // Run handles inputs until stop is closed. Then it ends all operations that wait.
 func (e *Executor) Run(stop <-chan struct{}) {

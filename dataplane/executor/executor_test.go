@@ -88,7 +88,7 @@ func (d *testDisk) sync() (n int) {
 func startExecutor(t testing.TB, limit int64, d *testDisk) (e *Executor, stop func()) {
 	t.Helper()
 	e = New(Config{
-		InboxBytes: limit, Now: clock.Now, Metrics: metrics.NewNode(metrics.NewRegistry(nil), replica.MessageKindNames()), Links: peer.NewLinks(peer.Config{}, nil),
+		InboxBytes: limit, Now: clock.Now, Metrics: metrics.NewCounters(metrics.NewRegistry(nil), replica.MessageKindNames()), Links: peer.NewLinks(peer.Config{}, nil),
 		Write: d.write, Propose: func(partition.Change, func()) {}, SendSnapshot: func(replica.SnapshotRequest) {}, OnFinding: func(replica.Finding) {},
 		Fenced: func() bool { return false }, Backpressure: func() replica.Backpressure { return 0 },
 		CatchUpBytes: func(int) int { return -1 }, LearnerLimit: func() int { return -1 },
@@ -104,7 +104,7 @@ func startExecutor(t testing.TB, limit int64, d *testDisk) (e *Executor, stop fu
 		})
 	}
 	for i := range replica.Shards {
-		e.AddShard(i, replica.NewGroup(replica.Config{
+		e.AddShard(i, replica.NewShard(replica.Config{
 			Self: self, MinInSync: 1, ReplicationFactor: 1, Timings: replica.DefaultTimings(), StartedAt: clock.Now(),
 			Owns:    func(id partition.ID) bool { return replica.ShardOf(id) == i },
 			Open:    func(partition.ID, uint32) replica.State { return memoryState{} },

@@ -18,7 +18,7 @@ const frameBytes = 256 << 10
 // uses it.
 type outbox struct {
 	links   *peer.Links
-	metrics *metrics.Node
+	metrics *metrics.Counters
 	fenced  func() bool
 
 	frames map[partition.NodeID]*frames

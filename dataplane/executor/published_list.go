@@ -44,8 +44,8 @@ func (p Published) List(q *listing.Query, partitions []partition.ID, now func() 
 			}
 		}
 		if len(valid) == len(sources) {
-			if q.Positions {
-				page.Positions = positionsOf(sources)
+			if q.Offsets {
+				page.Offsets = offsetsOf(sources)
 			}
 			return page, others
 		}
@@ -68,13 +68,13 @@ func (p Published) validAfter(sources []listing.Source, now func() replica.Time)
 	return valid
 }
 
-func positionsOf(sources []listing.Source) []listing.Position {
-	positions := make([]listing.Position, len(sources))
+func offsetsOf(sources []listing.Source) []listing.PartitionOffset {
+	offsets := make([]listing.PartitionOffset, len(sources))
 	for i, s := range sources {
 		s := s.(*replicaScan)
-		positions[i] = listing.Position{Partition: s.id, Lineage: s.lineage, Sequence: s.Applied()}
+		offsets[i] = listing.PartitionOffset{Partition: s.id, Lineage: s.lineage, Sequence: s.Applied()}
 	}
-	return positions
+	return offsets
 }
 
 // scan begins a scan of a replica; nil if this node may not serve the partition.

@@ -111,7 +111,7 @@ func TestReadOnSecondary(t *testing.T) {
 	}
 	var view *replica.View
 	now := replica.Time(time.Hour)
-	group := replica.NewGroup(replica.Config{
+	group := replica.NewShard(replica.Config{
 		Self: replica.Peer{Node: "n1", Store: 1, Incarnation: partition.Incarnation{Number: 1}}, MinInSync: 2, ReplicationFactor: 2, StartedAt: now,
 		Open:    func(id partition.ID, lineage uint32) replica.State { return engine.CreatePartition(id, lineage) },
 		Publish: func(_ partition.ID, v *replica.View) { view = v },

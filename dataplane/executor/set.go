@@ -19,9 +19,9 @@ func (s Set) Index(shard int) int { return shard % len(s) }
 func (s Set) Of(id partition.ID) *Executor { return s[s.Index(replica.ShardOf(id))] }
 
 // forEachGroup calls f with every group, on the goroutine of its executor.
-func (s Set) forEachGroup(f func(g *replica.Group, now replica.Time)) {
+func (s Set) forEachGroup(f func(g *replica.Shard, now replica.Time)) {
 	for _, e := range s {
-		e.inbox.addEvent(func(t replica.Time) { e.each(func(g *replica.Group) { f(g, t) }) })
+		e.inbox.addEvent(func(t replica.Time) { e.each(func(g *replica.Shard) { f(g, t) }) })
 	}
 }
 
@@ -30,7 +30,7 @@ func (s Set) SetMap(m *partition.Map) {
 	stamp := m.Stamp()
 	for _, e := range s {
 		e.inbox.addEvent(func(t replica.Time) {
-			e.each(func(g *replica.Group) { g.SetMap(t, m) })
+			e.each(func(g *replica.Shard) { g.SetMap(t, m) })
 			e.stamp.Store(&stamp)
 		})
 	}
@@ -53,16 +53,16 @@ func (s Set) MapStamp() (oldest partition.Stamp) {
 
 // SetConnected reports that the data link to a node went up or down.
 func (s Set) SetConnected(node partition.NodeID, up bool) {
-	s.forEachGroup(func(g *replica.Group, t replica.Time) { g.SetConnected(t, node, up) })
+	s.forEachGroup(func(g *replica.Shard, t replica.Time) { g.SetConnected(t, node, up) })
 }
 
-// Fence fences all replicas (F1): see replica.Group.Fence.
-func (s Set) Fence() { s.forEachGroup(func(g *replica.Group, t replica.Time) { g.Fence(t) }) }
+// Fence fences all replicas (F1): see replica.Shard.Fence.
+func (s Set) Fence() { s.forEachGroup(func(g *replica.Shard, t replica.Time) { g.Fence(t) }) }
 
 // BeginShutdown prepares the replicas for the end of the process: they return their read grants
 // (L4).
 func (s Set) BeginShutdown() {
-	s.forEachGroup(func(g *replica.Group, t replica.Time) { g.BeginShutdown(t) })
+	s.forEachGroup(func(g *replica.Shard, t replica.Time) { g.BeginShutdown(t) })
 }
 
 // GrantsSettled reports whether no other node has to wait for a read grant when this process ends.
@@ -89,14 +89,14 @@ func (s Set) GrantsSettled() bool {
 }
 
 // Replicas returns the replicas of all executors, for a registration with the coordinators. If
-// sealed is not zero, the replicas adopt no configuration from then on until a map above that
-// version (see replica.Group.Seal). Replicas waits for the executors. If done is closed first, some
+// frozenUpTo is not zero, the replicas adopt no configuration from then on until a map above that
+// version (see replica.Shard.Freeze). Replicas waits for the executors. If done is closed first, some
 // replicas are missing.
-func (s Set) Replicas(sealed uint64, done <-chan struct{}) (all []cluster.StoredReplica) {
+func (s Set) Replicas(frozenUpTo uint64, done <-chan struct{}) (all []cluster.StoredReplica) {
 	results := make(chan []cluster.StoredReplica, len(s))
 	asked := 0
 	for _, e := range s {
-		if e.inbox.addEvent(func(replica.Time) { results <- e.replicas(sealed) }) {
+		if e.inbox.addEvent(func(replica.Time) { results <- e.replicas(frozenUpTo) }) {
 			asked++
 		}
 	}
@@ -111,8 +111,8 @@ func (s Set) Replicas(sealed uint64, done <-chan struct{}) (all []cluster.Stored
 	return all
 }
 
-func (e *Executor) replicas(sealed uint64) (all []cluster.StoredReplica) {
-	e.Seal(sealed)
+func (e *Executor) replicas(frozenUpTo uint64) (all []cluster.StoredReplica) {
+	e.Freeze(frozenUpTo)
 	for _, shard := range e.shards {
 		if shard == nil {
 			continue
@@ -124,12 +124,12 @@ func (e *Executor) replicas(sealed uint64) (all []cluster.StoredReplica) {
 	return all
 }
 
-// Seal stops the replicas from adopting configurations until a map above that version. Zero changes
+// Freeze stops the replicas from adopting configurations until a map above that version. Zero changes
 // nothing. It must be called before Run, or on the executor's goroutine.
-func (e *Executor) Seal(version uint64) {
+func (e *Executor) Freeze(version uint64) {
 	for _, shard := range e.shards {
 		if shard != nil {
-			shard.group.Seal(version)
+			shard.group.Freeze(version)
 		}
 	}
 }

@@ -5,7 +5,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/storage"
 )
 
-// The methods below call the methods of replica.Group with the same names, on the executor's
+// The methods below call the methods of replica.Shard with the same names, on the executor's
 // goroutine. The first three are for a node that sends a snapshot, the others for its receiver.
 
 // StartSnapshotSend reports whether the snapshot is still wanted. If it is, the replica keeps all

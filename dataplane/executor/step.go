@@ -46,7 +46,7 @@ func (e *Executor) step(b *batch, tick bool) {
 // tick lets all shards check their timers, and sets their limits.
 func (e *Executor) tick(t replica.Time) {
 	pressure, limit := e.Backpressure(), e.LearnerLimit()
-	e.each(func(g *replica.Group) {
+	e.each(func(g *replica.Shard) {
 		g.SetBackpressure(t, pressure)
 		g.SetLearnerLogLimit(t, limit)
 		g.Tick(t)
@@ -63,7 +63,7 @@ func (e *Executor) propose(t replica.Time, op *replica.Operation) {
 }
 
 // touch returns a shard's group for an input. The shard's output is handled after this batch.
-func (e *Executor) touch(number int) *replica.Group {
+func (e *Executor) touch(number int) *replica.Shard {
 	s := e.shards[number]
 	if !s.touched {
 		s.touched = true
@@ -73,7 +73,7 @@ func (e *Executor) touch(number int) *replica.Group {
 }
 
 // each calls f with every group of the executor.
-func (e *Executor) each(f func(*replica.Group)) {
+func (e *Executor) each(f func(*replica.Shard)) {
 	for i, s := range e.shards {
 		if s != nil {
 			f(e.touch(i))

@@ -148,7 +148,7 @@ func (r *fakeReader) Page(after []byte, one bool) (listing.Page, error) {
 	defer r.mu.Unlock()
 	page, _ := r.page("n2", q, all)
 	for _, id := range all {
-		page.Positions = append(page.Positions, listing.Position{Partition: id, Lineage: lineage, Sequence: r.watches.histories[id].Last()})
+		page.Offsets = append(page.Offsets, listing.PartitionOffset{Partition: id, Lineage: lineage, Sequence: r.watches.histories[id].Last()})
 	}
 	return page, nil
 }

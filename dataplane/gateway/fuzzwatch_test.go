@@ -86,8 +86,8 @@ func FuzzWatchBody(f *testing.F) {
 
 // A cursor that a node accepts comes back unchanged, so that the client can continue.
 func FuzzLastEventID(f *testing.F) {
-	wide := (&watch.Positions{List: make([]watch.Position, fakePartitions)}).Cursor()
-	for _, id := range []string{"", noCursor, wide, (&watch.Positions{List: make([]watch.Position, 1)}).Cursor(), wide + "A", "A", "*", " " + wide} {
+	wide := (&watch.Offsets{List: make([]watch.Offset, fakePartitions)}).Cursor()
+	for _, id := range []string{"", noCursor, wide, (&watch.Offsets{List: make([]watch.Offset, 1)}).Cursor(), wide + "A", "A", "*", " " + wide} {
 		f.Add(id, "")
 		f.Add(id, "{t}")
 	}

@@ -59,7 +59,7 @@ func TestFingerprint(t *testing.T) {
 func TestIdempotencyOfTransaction(t *testing.T) {
 	t.Parallel()
 	idempotency := func(key string) *entry.Idempotency {
-		tx := &transaction.Transaction{Then: []transaction.Operation{{Action: transaction.Delete, Key: []byte(key)}}}
+		tx := &transaction.Transaction{Then: []transaction.Op{{Action: transaction.Delete, Key: []byte(key)}}}
 		return newIdempotency("", "name", &replica.Operation{Action: replica.Transact, Transaction: tx, Value: tx.Encode()})
 	}
 	a := idempotency("{user-1}a")

@@ -55,9 +55,9 @@ func parseTransaction(body []byte) (t *transaction.Transaction, p *problem, deta
 	for _, b := range []struct {
 		name string
 		from []jsonOperation
-		to   *[]transaction.Operation
+		to   *[]transaction.Op
 	}{{"then", j.Then, &t.Then}, {"else", j.Else, &t.Else}} {
-		branch, writes := make([]transaction.Operation, len(b.from)), map[string]int{}
+		branch, writes := make([]transaction.Op, len(b.from)), map[string]int{}
 		for i := range branch {
 			if detail := b.from[i].fillTransaction(&branch[i]); detail != "" {
 				return invalid(b.name, i, detail)
@@ -136,7 +136,7 @@ func (j *jsonCheck) fill(c *transaction.Check) (detail string) {
 }
 
 // fillTransaction sets an operation of a transaction. detail says what is wrong with its JSON.
-func (o *jsonOperation) fillTransaction(to *transaction.Operation) (detail string) {
+func (o *jsonOperation) fillTransaction(to *transaction.Op) (detail string) {
 	if detail = o.checkMembers(transactionMembers); detail != "" {
 		return detail
 	}

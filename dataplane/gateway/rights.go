@@ -183,7 +183,7 @@ func transactionRight(t *transaction.Transaction) func(*access.Caller) error {
 				return err
 			}
 		}
-		for _, branch := range [2][]transaction.Operation{t.Then, t.Else} {
+		for _, branch := range [2][]transaction.Op{t.Then, t.Else} {
 			for i := range branch {
 				if err := c.CheckKey(transactionVerbs[branch[i].Action], string(branch[i].Key)); err != nil {
 					return err

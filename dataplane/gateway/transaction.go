@@ -138,7 +138,7 @@ func (req *kvRequest) respondTransaction(a *replica.Answer) {
 	req.respondJSON(out)
 }
 
-func (req *kvRequest) rejectOperation(result *transaction.Result, branch []transaction.Operation, name string) {
+func (req *kvRequest) rejectOperation(result *transaction.Result, branch []transaction.Op, name string) {
 	switch {
 	case result.Refusal == transaction.NotAnInteger:
 		req.reject(&notAnInteger, name+" increments a value that is not a decimal number of 64 bits. Nothing was applied")
@@ -156,7 +156,7 @@ func transactionValue(a *replica.Answer, v *transaction.Value) operationResult {
 }
 
 // transactionResult returns the JSON of an operation's result.
-func transactionResult(a *replica.Answer, o *transaction.Operation, r *transaction.OperationResult) (out operationResult) {
+func transactionResult(a *replica.Answer, o *transaction.Op, r *transaction.OperationResult) (out operationResult) {
 	switch o.Action {
 	case transaction.Get:
 		if r.Value != nil {

@@ -132,7 +132,7 @@ func (s *stream) take(c *watch.Content, readsContents bool) error {
 	if err := s.send(c); err != nil {
 		return err
 	}
-	if c.Positions != nil && !c.More {
+	if c.Offsets != nil && !c.More {
 		s.endRead()
 	}
 	if c.Events[0].Kind == watch.Resync && readsContents {

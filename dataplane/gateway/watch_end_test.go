@@ -273,9 +273,9 @@ func TestReadsOfMissedChangesAreLimited(t *testing.T) {
 			f.watches.add(uint64(i)+1, &op, true)
 		}
 		cursor := func(sequence uint64) string {
-			p := watch.Positions{List: make([]watch.Position, fakePartitions)}
+			p := watch.Offsets{List: make([]watch.Offset, fakePartitions)}
 			for i := range p.List {
-				p.List[i] = watch.Position{Lineage: lineage, Sequence: sequence}
+				p.List[i] = watch.Offset{Lineage: lineage, Sequence: sequence}
 			}
 			return p.Cursor()
 		}

@@ -64,8 +64,8 @@ func encodeMessage(c *watch.Content, withValues bool) []byte {
 	for i := range c.Events {
 		m.Events[i] = encodeEvent(&c.Events[i], withValues)
 	}
-	if c.Positions != nil {
-		m.Cursor = c.Positions.Cursor()
+	if c.Offsets != nil {
+		m.Cursor = c.Offsets.Cursor()
 	}
 	return marshalJSON(m)
 }

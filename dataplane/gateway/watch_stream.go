@@ -97,8 +97,8 @@ func (s *stream) send(c *watch.Content) error {
 	defer s.mu.Unlock()
 	isResync := c.Events[0].Kind == watch.Resync
 	switch {
-	case c.Positions != nil:
-		s.position = c.Positions.Cursor()
+	case c.Offsets != nil:
+		s.position = c.Offsets.Cursor()
 		s.stopQuiet()
 	case isResync || s.position == "":
 		s.position = noCursor

@@ -321,7 +321,7 @@ func TestLongCursorIsNoID(t *testing.T) {
 	w := httptest.NewRecorder()
 	s := &stream{gateway: g, ctx: t.Context(), w: w, conn: http.NewResponseController(w)}
 	for _, partitions := range []int{256, 16384} {
-		if err := s.send(&watch.Content{Events: []watch.Event{{Kind: watch.Bookmark}}, Positions: &watch.Positions{List: make([]watch.Position, partitions)}}); err != nil {
+		if err := s.send(&watch.Content{Events: []watch.Event{{Kind: watch.Bookmark}}, Offsets: &watch.Offsets{List: make([]watch.Offset, partitions)}}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -68,15 +68,15 @@ func Gather(ctx context.Context, c Cluster, q *Query, hold func(bytes int) bool)
 			return Page{}, err
 		}
 		if found := pages[0].Items; len(found) == 1 && !found[0].IsOmitted && bytes.Compare(found[0].Name, large.Name) <= 0 {
-			return Page{Items: found, More: true, Positions: replacePositions(page.Positions, pages[0].Positions)}, nil
+			return Page{Items: found, More: true, Offsets: replaceOffsets(page.Offsets, pages[0].Offsets)}, nil
 		} // otherwise the key was deleted, or its value is larger now
 	}
 }
 
-// replacePositions returns positions with newer ones for some partitions.
-func replacePositions(old, newer []Position) []Position {
-	return append(slices.DeleteFunc(old, func(p Position) bool {
-		return slices.ContainsFunc(newer, func(n Position) bool { return n.Partition == p.Partition })
+// replaceOffsets returns offsets with newer ones for some partitions.
+func replaceOffsets(old, newer []PartitionOffset) []PartitionOffset {
+	return append(slices.DeleteFunc(old, func(p PartitionOffset) bool {
+		return slices.ContainsFunc(newer, func(n PartitionOffset) bool { return n.Partition == p.Partition })
 	}), newer...)
 }
 

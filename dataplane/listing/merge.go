@@ -172,9 +172,9 @@ func Combine(q *Query, pages []Page) Page {
 			bound = p.Items[n-1].Name
 		}
 	}
-	var positions []Position
+	var offsets []PartitionOffset
 	for _, p := range pages {
-		positions = append(positions, p.Positions...)
+		offsets = append(offsets, p.Offsets...)
 	}
 	b := builder{limit: q.Limit, maxBytes: MaxPageBytes}
 	next := make([]int, len(pages))
@@ -186,14 +186,14 @@ func Combine(q *Query, pages []Page) Page {
 			}
 		}
 		if first < 0 {
-			return Page{Items: b.items, More: bound != nil, Positions: positions}
+			return Page{Items: b.items, More: bound != nil, Offsets: offsets}
 		}
 		i := pages[first].Items[next[first]]
 		if next[first]++; i.IsPrefix && b.isLast(i.Name) {
 			continue
 		}
 		if bound != nil && bytes.Compare(i.Name, bound) > 0 || i.IsOmitted && len(b.items) > 0 || !b.add(i) || i.IsOmitted {
-			return Page{Items: b.items, More: true, Positions: positions}
+			return Page{Items: b.items, More: true, Offsets: offsets}
 		}
 	}
 }

@@ -26,7 +26,7 @@ type Query struct {
 	MaxBytes  int  // roughly the largest page of one node; larger values are omitted
 	Values    bool // the items have the values
 	Stale     bool // replicas may answer that are out of date
-	Positions bool // the page has the positions of its partitions
+	Offsets   bool // the page has the offsets of its partitions
 }
 
 // Item is a key, or a common prefix of several keys.
@@ -54,8 +54,8 @@ type Page struct {
 	Items []Item
 	// More means that there may be keys after the last item. A page without items has all.
 	More bool
-	// Positions says for each partition which entries the page shows, if the query asked for that.
-	Positions []Position
+	// Offsets says for each partition which entries the page shows, if the query asked for that.
+	Offsets []PartitionOffset
 }
 
 // Bytes returns roughly how much memory the items take.
@@ -66,8 +66,8 @@ func (p *Page) Bytes() (sum int) {
 	return sum
 }
 
-// Position says that a page has a partition as it was after an entry of its log.
-type Position struct {
+// PartitionOffset says that a page has a partition as it was after an entry of its log.
+type PartitionOffset struct {
 	Partition partition.ID
 	Lineage   uint32
 	Sequence  uint64

@@ -1,4 +1,4 @@
-// Package metrics registers the metrics of a data node with Prometheus. Node has the counters of
+// Package metrics registers the metrics of a data node with Prometheus. Counters has the counters of
 // the node itself. Storage and gateway register their own with a Registry. Counters and histograms
 // belong to the process: they continue when a node ends and another one starts in the same process.
 package metrics

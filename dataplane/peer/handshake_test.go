@@ -136,7 +136,7 @@ func TestHandshakeMustFitCertificate(t *testing.T) {
 }
 
 // openNode is a node that is not fenced.
-type openNode struct{ Node }
+type openNode struct{ Handler }
 
 func (openNode) Fenced() error { return nil }
 

@@ -16,7 +16,7 @@ import (
 func TestInvalidMessagesAreRefused(t *testing.T) {
 	t.Parallel()
 	const partitions, lease = 8, time.Second
-	h := &inboundHandler{Config: Config{Lease: lease, Now: clock.Now, Metrics: metrics.NewNode(metrics.NewRegistry(nil), replica.MessageKindNames()), Logger: slog.New(slog.DiscardHandler)}}
+	h := &inboundHandler{Config: Config{Lease: lease, Now: clock.Now, Metrics: metrics.NewCounters(metrics.NewRegistry(nil), replica.MessageKindNames()), Logger: slog.New(slog.DiscardHandler)}}
 	s := &Session{partitions: partitions}
 	for name, c := range map[string]struct {
 		m    replica.Message

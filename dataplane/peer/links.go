@@ -24,7 +24,7 @@ type Config struct {
 	Certificates *certs.Store
 	Now          func() replica.Time
 	Lease        time.Duration // the longest lease for which this node gives promises (L2)
-	Metrics      *metrics.Node
+	Metrics      *metrics.Counters
 	Logger       *slog.Logger
 	HTTPResponse []byte // what HTTP clients get at the peer address
 }

@@ -17,8 +17,8 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
-// Node is the data node that receives what other nodes send. Its methods must not block.
-type Node interface {
+// Handler is the data node that receives what other nodes send. Its methods must not block.
+type Handler interface {
 	// Fenced returns why the node must not answer other nodes any more, or nil.
 	Fenced() error
 	// Executor returns the index of the executor that owns a shard.
@@ -53,7 +53,7 @@ type Listener struct {
 
 // Listen accepts connections of other nodes at an address, and answers the address checks of
 // coordinators. Handshakes are refused until the node has joined its cluster.
-func Listen(addr string, c Config, node Node) (*Listener, error) {
+func Listen(addr string, c Config, node Handler) (*Listener, error) {
 	h := &inboundHandler{Config: c, node: node, open: map[transport.Conn]struct{}{}}
 	l, err := c.Network.Listen(addr, transport.Options{
 		Certificates: c.Certificates, Logger: c.Logger, MaxMessage: maxFrame, SendBuffer: sendBuffer,
@@ -83,7 +83,7 @@ func (l *Listener) SetMap(m *partition.Map) { l.handler.closeOthers(m) }
 // inboundHandler handles the connections that other nodes open. It implements transport.Handler.
 type inboundHandler struct {
 	Config
-	node     Node
+	node     Handler
 	sessions atomic.Uint64 // accepted so far
 
 	mu   sync.Mutex // guards open

@@ -11,7 +11,7 @@ import (
 // adopt switches to a newer configuration (W4). The adoption is not yet on disk when adopt returns.
 // Whatever acts in the new epoch waits for adoptedDurable.
 func (r *replica) adopt(c *partition.Configuration) {
-	if r.conf != nil && c.Epoch <= r.conf.Epoch || c.Epoch < r.adopted || r.g.sealedVersion != 0 {
+	if r.conf != nil && c.Epoch <= r.conf.Epoch || c.Epoch < r.adopted || r.g.frozenUpTo != 0 {
 		return // if the map is behind the disk, the partition waits for an operator
 	}
 	r.switchTo(c)

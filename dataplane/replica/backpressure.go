@@ -20,7 +20,7 @@ const (
 
 // SetBackpressure sets what this node lacks. Primaries on other nodes learn it with the next answer
 // to their beacons.
-func (g *Group) SetBackpressure(now Time, s Backpressure) {
+func (g *Shard) SetBackpressure(now Time, s Backpressure) {
 	g.advanceClock(now)
 	g.backpressure = s
 }

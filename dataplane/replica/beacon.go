@@ -55,18 +55,18 @@ func newBeacons(self Peer) beacons {
 // beaconCutoff returns the time before which beacons, and answers to them, no longer count: their
 // leases and grants have ended. Both sides forget beacons by age. If they kept a fixed number, a
 // busy primary would forget beacons whose answers are still on the way, and lose its leases.
-func (g *Group) beaconCutoff() Time { return g.now.Add(-g.cfg.Timings.Promise) }
+func (g *Shard) beaconCutoff() Time { return g.now.Add(-g.cfg.Timings.Promise) }
 
 // shouldSendBeacons reports whether beacons are due, and the interval since the last ones is long
 // enough. Otherwise a later input sends them.
-func (g *Group) shouldSendBeacons() bool {
+func (g *Shard) shouldSendBeacons() bool {
 	interval := max(minBeaconInterval, time.Duration(len(g.sorted))*beaconIntervalPerPartition)
 	return g.beacons.due && (g.beacons.lastSentAt == 0 || g.now.Sub(g.beacons.lastSentAt) >= interval)
 }
 
 // sendBeacons claims the partitions that this node is primary of. Each replica's node gets one
 // beacon (L1).
-func (g *Group) sendBeacons() {
+func (g *Shard) sendBeacons() {
 	g.beacons.due = false
 	g.beacons.lastSentAt, g.beacons.nextAt = g.now, g.now.Add(g.cfg.Timings.BeaconInterval)
 	claims := map[partition.NodeID][]Claim{}
@@ -96,7 +96,7 @@ func (g *Group) sendBeacons() {
 
 // onBeaconReply extends the leases of the promised partitions. A lease counts from when the beacon
 // was sent (L3).
-func (g *Group) onBeaconReply(from Peer, a *BeaconReply) {
+func (g *Shard) onBeaconReply(from Peer, a *BeaconReply) {
 	at := slices.IndexFunc(g.beacons.sent[from.Node], func(s sentBeacon) bool { return s.id == a.ID })
 	if at < 0 {
 		return

@@ -24,7 +24,7 @@ type sentReply struct {
 
 // onBeacon promises the claimed partitions, or refuses them (L1, L2), and takes the read grants
 // (L6).
-func (g *Group) onBeacon(from Peer, b *Beacon) {
+func (g *Shard) onBeacon(from Peer, b *Beacon) {
 	reply := &BeaconReply{ID: b.ID, Backpressure: g.backpressure, ShuttingDown: g.shuttingDown, Starting: g.inStartupWait()}
 	received := g.beacons.receivedFrom(from)
 	if g.shuttingDown {
@@ -72,7 +72,7 @@ func (r *replica) acceptClaim(from Peer, c *Claim) bool {
 }
 
 // promiseDuration returns how long the promise for a lease lasts: G/L times as long, rounded up.
-func (g *Group) promiseDuration(lease time.Duration) time.Duration {
+func (g *Shard) promiseDuration(lease time.Duration) time.Duration {
 	t := &g.cfg.Timings
 	if lease <= 0 || lease >= t.Lease {
 		return t.Promise

@@ -13,7 +13,7 @@ import (
 // batches of 64 writes.
 func BenchmarkWrite(b *testing.B) {
 	state := newTestState()
-	g := NewGroup(Config{
+	g := NewShard(Config{
 		Self: Peer{Node: "n1", Store: 1, Incarnation: partition.Incarnation{Number: 1}}, MinInSync: 2, ReplicationFactor: 3,
 		Open: func(partition.ID, uint32) State { return state },
 	})

@@ -32,7 +32,7 @@ func DefaultTimings() Timings {
 	}
 }
 
-// Config configures a Group. Self, MinInSync, ReplicationFactor and Open are required.
+// Config configures a Shard. Self, MinInSync, ReplicationFactor and Open are required.
 type Config struct {
 	Self                 Peer
 	MinInSync            int

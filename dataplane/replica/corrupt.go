@@ -18,7 +18,7 @@ import (
 
 // MarkDamaged reports that storage cannot read a part of the copy. Checksums protect what is read
 // from the rest, so the copy acknowledges entries until it has left the in-sync set.
-func (g *Group) MarkDamaged(now Time, id partition.ID, reason string) {
+func (g *Shard) MarkDamaged(now Time, id partition.ID, reason string) {
 	g.advanceClock(now)
 	if r := g.replicas[id]; r != nil && r.state != nil && !r.installingSnapshot {
 		r.noteCorrupt(r.applied, reason)

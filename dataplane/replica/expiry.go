@@ -23,7 +23,7 @@ func (r *replica) deleteExpired(key []byte) *entry.Entry {
 
 // sweepExpired deletes expired values of the partitions that this node serves: at most ExpiryBatch
 // in each tick, so that many expired values do not delay requests.
-func (g *Group) sweepExpired() {
+func (g *Shard) sweepExpired() {
 	remaining := g.cfg.ExpiryBatch
 	for i := range g.sorted {
 		if remaining <= 0 {

@@ -6,7 +6,7 @@ import "github.com/holdfast-io/holdfast/partition"
 // its place, or the coordinators refuse it. From now on the group answers no node, serves nothing,
 // writes nothing, adopts no map and deletes no copy. Data on disk stays as it is. Logged writes get
 // Unknown, all other operations NotPrimary.
-func (g *Group) Fence(now Time) {
+func (g *Shard) Fence(now Time) {
 	g.advanceClock(now)
 	if g.fenced {
 		return
@@ -19,16 +19,16 @@ func (g *Group) Fence(now Time) {
 }
 
 // Fenced reports whether the group is fenced, by Fence or by a map.
-func (g *Group) Fenced() bool { return g.fenced }
+func (g *Shard) Fenced() bool { return g.fenced }
 
 // supersededBy reports whether the next map names a newer incarnation of this node.
-func (g *Group) supersededBy(next *partition.Map) bool {
+func (g *Shard) supersededBy(next *partition.Map) bool {
 	self := partition.Node{ID: g.cfg.Self.Node, Store: g.cfg.Self.Store, IncarnationNumber: g.cfg.Self.Incarnation.Number, IncarnationID: g.cfg.Self.Incarnation.ID}
 	return g.wasRegistered && g.current != nil && partition.IsSuperseded(g.current, next, &self)
 }
 
 // discardOutput removes all output except for answers to operations.
-func (g *Group) discardOutput() {
+func (g *Shard) discardOutput() {
 	g.sendQueue, g.unsynced, g.beacons.due = nil, nil, false
 	g.out = Output{Answers: g.out.Answers}
 }

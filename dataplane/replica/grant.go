@@ -119,7 +119,7 @@ func (r *replica) dropReturnedGrant(from Peer, beaconID uint64) {
 }
 
 // dropGrantsTo forgets all grants to a process that shuts down, and so accepts no more.
-func (g *Group) dropGrantsTo(from Peer) {
+func (g *Shard) dropGrantsTo(from Peer) {
 	for _, r := range g.sorted {
 		if grant, ok := r.grants[from.Node]; ok && grant.holder == from.Incarnation {
 			delete(r.grants, from.Node)

@@ -9,10 +9,10 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Group is one shard of a node: its replicas, and the beacons about them. It is not safe for
+// Shard is one shard of a node: its replicas, and the beacons about them. It is not safe for
 // concurrent use. Its owner passes the current clock reading with each input, and calls TakeOutput
 // after each batch of inputs.
-type Group struct {
+type Shard struct {
 	cfg      Config
 	now      Time // of the latest input
 	lastTick Time
@@ -45,10 +45,10 @@ type connection struct {
 	since Time
 }
 
-// NewGroup returns a group without replicas.
-func NewGroup(cfg Config) *Group {
+// NewShard returns a group without replicas.
+func NewShard(cfg Config) *Shard {
 	cfg.setDefaults()
-	return &Group{
+	return &Shard{
 		cfg:      cfg,
 		now:      cfg.StartedAt,
 		lastTick: cfg.StartedAt,
@@ -62,7 +62,7 @@ func NewGroup(cfg Config) *Group {
 }
 
 // Load adds a replica that storage recovered. It must be called before the first input.
-func (g *Group) Load(c Copy) {
+func (g *Shard) Load(c Copy) {
 	r := g.replica(c.Partition)
 	r.lineage = c.Lineage
 	r.adopted, r.adoptedDurable, r.adoptedConf = c.Adopted, c.Adopted, c.Configuration
@@ -83,7 +83,7 @@ func (g *Group) Load(c Copy) {
 // Step handles a message of another node's replica. It drops messages of incarnations that the
 // newest known one supersedes, and of stores that the map does not name: incarnation numbers are
 // comparable only within one store.
-func (g *Group) Step(now Time, from Peer, m *Message) {
+func (g *Shard) Step(now Time, from Peer, m *Message) {
 	g.advanceClock(now)
 	known := g.peers[from.Node]
 	if !g.registered || from.Node == g.cfg.Self.Node || from.Store != known.Store || from.Incarnation.SupersededBy(known.Incarnation) {
@@ -110,7 +110,7 @@ func (g *Group) Step(now Time, from Peer, m *Message) {
 
 // Propose handles a client's operation. The group answers it exactly once, in the output of this
 // input or of a later one.
-func (g *Group) Propose(now Time, op Operation) {
+func (g *Shard) Propose(now Time, op Operation) {
 	g.advanceClock(now)
 	if g.fenced {
 		g.out.Answers = append(g.out.Answers, Answer{Tag: op.Tag, Partition: op.Partition, Outcome: NotPrimary})
@@ -120,7 +120,7 @@ func (g *Group) Propose(now Time, op Operation) {
 }
 
 // SetConnected reports that the replication link to a node went up or down.
-func (g *Group) SetConnected(now Time, node partition.NodeID, up bool) {
+func (g *Shard) SetConnected(now Time, node partition.NodeID, up bool) {
 	g.advanceClock(now)
 	g.connections[node] = connection{up: up, since: g.now}
 	if !up {
@@ -140,7 +140,7 @@ func (g *Group) SetConnected(now Time, node partition.NodeID, up bool) {
 const maxTickDelay = 500 * time.Millisecond
 
 // Tick runs everything that depends on time. The driver calls it every 10 to 50 ms.
-func (g *Group) Tick(now Time) {
+func (g *Shard) Tick(now Time) {
 	g.advanceClock(now)
 	paused := g.now.Sub(g.lastTick) > maxTickDelay
 	g.lastTick = g.now
@@ -171,15 +171,15 @@ func (g *Group) Tick(now Time) {
 }
 
 // owns reports whether the partition belongs to this group.
-func (g *Group) owns(id partition.ID) bool {
+func (g *Shard) owns(id partition.ID) bool {
 	return int(id) < g.current.Settings.Partitions && (g.cfg.Owns == nil || g.cfg.Owns(id))
 }
 
 // advanceClock sets the time of an input. Inputs may arrive with slightly older readings.
-func (g *Group) advanceClock(now Time) { g.now = max(g.now, now) }
+func (g *Shard) advanceClock(now Time) { g.now = max(g.now, now) }
 
 // replica returns the partition's replica. It adds an idle one if there is none.
-func (g *Group) replica(id partition.ID) *replica {
+func (g *Shard) replica(id partition.ID) *replica {
 	if r := g.replicas[id]; r != nil {
 		return r
 	}

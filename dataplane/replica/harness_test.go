@@ -37,7 +37,7 @@ type delivery struct {
 type testNode struct {
 	c          *cluster
 	self       Peer
-	g          *Group
+	g          *Shard
 	state      *testState
 	view       *View
 	disk       []entry.Record // synced
@@ -88,7 +88,7 @@ func (c *cluster) sorted() []*testNode {
 // start starts a new group from the node's disk.
 func (n *testNode) start(earlierPromise time.Duration) {
 	n.down, n.pending, n.lastRecord, n.view = false, nil, 0, nil
-	n.g = NewGroup(Config{
+	n.g = NewShard(Config{
 		Self: n.self, MinInSync: 2, ReplicationFactor: 3, StartedAt: n.c.now, EarlierPromise: earlierPromise,
 		Open:    func(partition.ID, uint32) State { n.state = newTestState(); return n.state },
 		Publish: func(_ partition.ID, v *View) { n.view = v },

@@ -133,8 +133,8 @@ func TestRecoveredMapReplacesLaterIncarnations(t *testing.T) {
 	}
 	n := c.nodes["n3"]
 	c.kill("n3")
-	c.nodes["n1"].g.Seal(c.m.Version)
-	c.nodes["n2"].g.Seal(c.m.Version)
+	c.nodes["n1"].g.Freeze(c.m.Version)
+	c.nodes["n2"].g.Freeze(c.m.Version)
 	n.self.Incarnation.Number = 0 // restart makes it 1
 	c.m.Version += 1 << 20
 	c.restart("n3")

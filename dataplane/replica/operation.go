@@ -52,7 +52,7 @@ func (c *Condition) holds(v entry.Version, ok bool, lineage uint32) bool {
 }
 
 // Operation is one attempt at a client's request, for the partition's primary. The caller does not
-// change Key and Value after Group.Propose.
+// change Key and Value after Shard.Propose.
 type Operation struct {
 	Action    Action
 	Partition partition.ID

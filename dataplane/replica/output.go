@@ -5,13 +5,13 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Output is the work that a Group has for its driver. The driver hands the records to the log, then
+// Output is the work that a Shard has for its driver. The driver hands the records to the log, then
 // sends the messages, gives the answers, and does the rest. It does not wait for the log in
-// between: the group acknowledges and commits entries only after Group.Synced.
+// between: the group acknowledges and commits entries only after Shard.Synced.
 type Output struct {
 	// Records are for the shared log, those of each partition in order.
 	Records []entry.Record
-	// LastRecord is the number of the last record, for Group.Synced; zero without records. The
+	// LastRecord is the number of the last record, for Shard.Synced; zero without records. The
 	// records of a group are numbered from 1.
 	LastRecord       uint64
 	Messages         []Envelope
@@ -23,7 +23,7 @@ type Output struct {
 
 // TakeOutput moves the output of all inputs since the last call into out. It reuses the slices of
 // out, so their previous contents are lost.
-func (g *Group) TakeOutput(out *Output) {
+func (g *Shard) TakeOutput(out *Output) {
 	if g.fenced {
 		g.discardOutput()
 	}
@@ -80,6 +80,6 @@ func (r *replica) send(to partition.NodeID, m Message) {
 	r.g.send(to, m)
 }
 
-func (g *Group) send(to partition.NodeID, m Message) {
+func (g *Shard) send(to partition.NodeID, m Message) {
 	g.out.Messages = append(g.out.Messages, Envelope{To: to, Message: m})
 }

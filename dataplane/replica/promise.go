@@ -58,7 +58,7 @@ func (r *replica) hasActivePromise() bool {
 
 // inStartupWait reports whether promises, leases or grants of an earlier incarnation may still
 // hold. Until they end, this node takes nothing over and releases nothing (L5).
-func (g *Group) inStartupWait() bool { return g.now < g.cfg.StartedAt.Add(g.cfg.EarlierPromise) }
+func (g *Shard) inStartupWait() bool { return g.now < g.cfg.StartedAt.Add(g.cfg.EarlierPromise) }
 
 // startRelease schedules a release for the new primary. This replica's view no longer serves when
 // the release is sent.

@@ -133,7 +133,7 @@ func TestPromiseLengthFollowsLease(t *testing.T) { // L2
 	c := newCluster(t, 3)
 	timings := DefaultTimings()
 	timings.Lease, timings.Promise = 20*time.Second, 25*time.Second
-	g := NewGroup(Config{
+	g := NewShard(Config{
 		Self: c.nodes["n2"].self, MinInSync: 2, ReplicationFactor: 3, Timings: timings, StartedAt: c.now,
 		Open: func(partition.ID, uint32) State { return newTestState() },
 	})

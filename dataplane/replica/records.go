@@ -17,7 +17,7 @@ type unsynced struct {
 }
 
 // writeRecords hands records of one replica to the driver.
-func (g *Group) writeRecords(r *replica, last entry.Position, adopted partition.Epoch, records ...entry.Record) {
+func (g *Shard) writeRecords(r *replica, last entry.Position, adopted partition.Epoch, records ...entry.Record) {
 	g.out.Records = append(g.out.Records, records...)
 	g.lastRecord += uint64(len(records))
 	g.unsynced = append(g.unsynced, unsynced{record: g.lastRecord, replica: r, last: last, adopted: adopted})
@@ -25,7 +25,7 @@ func (g *Group) writeRecords(r *replica, last entry.Position, adopted partition.
 
 // Synced reports that the records numbered after+1 to upTo are on disk. The records of one
 // partition are synced in order. Those of another partition may overtake them.
-func (g *Group) Synced(now Time, after, upTo uint64) {
+func (g *Shard) Synced(now Time, after, upTo uint64) {
 	g.advanceClock(now)
 	first, _ := slices.BinarySearchFunc(g.unsynced, after+1, func(run unsynced, record uint64) int { return cmp.Compare(run.record, record) })
 	n := first

@@ -33,12 +33,12 @@ func (r Role) String() string { return roleNames[r] }
 
 // replica is this node's replica of one partition.
 type replica struct {
-	g          *Group
+	g          *Shard
 	id         partition.ID
 	role       Role
 	conf       *partition.Configuration // the newest adopted; nil before the first
 	view       *View                    // the last published; nil: none
-	sendQueued bool                     // it is in Group.sendQueue
+	sendQueued bool                     // it is in Shard.sendQueue
 
 	localData
 	obligations
@@ -111,7 +111,7 @@ type primary struct {
 	commitsBlockedUntil Time // the end of the read grants that block commits (C3)
 	commitBlocked       bool // entries wait for commitsBlockedUntil
 	recallingGrants     bool // grants are recalled, so that a learner can be added (L7)
-	throttled           bool // a learner waits for Group.AllowCatchUp
+	throttled           bool // a learner waits for Shard.AllowCatchUp
 
 	attempts map[entry.RequestID]int // the latest attempt of each request that is in doubt in this epoch (Q4)
 

@@ -9,7 +9,7 @@ import (
 // Trim reports that a partition's entries up to sequence are flushed, so recovery does not need
 // them. The group keeps flushed entries in memory for learners, within Config.LogRetention or
 // DegradedLogRetention.
-func (g *Group) Trim(id partition.ID, sequence uint64) {
+func (g *Shard) Trim(id partition.ID, sequence uint64) {
 	if r := g.replicas[id]; r != nil {
 		r.trim(sequence)
 	}

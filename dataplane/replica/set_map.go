@@ -8,12 +8,12 @@ type mapState struct {
 	registered    bool   // the map names this incarnation; until then the node acts in no epoch (W4)
 	wasRegistered bool   // some map named it
 	fenced        bool   // for good: see Fence
-	sealedVersion uint64 // nothing is adopted before a map above this version; zero: not sealed
+	frozenUpTo    uint64 // nothing is adopted before a map above this version; zero: not frozen
 }
 
 // SetMap gives the group the next map. The driver passes the maps in order. A map that names a
 // superseding incarnation of this node fences the group (F1).
-func (g *Group) SetMap(now Time, m *partition.Map) {
+func (g *Shard) SetMap(now Time, m *partition.Map) {
 	g.advanceClock(now)
 	if g.fenced {
 		return
@@ -22,14 +22,14 @@ func (g *Group) SetMap(now Time, m *partition.Map) {
 		g.Fence(now)
 		return
 	}
-	if g.sealedVersion != 0 {
-		if m.Version <= g.sealedVersion {
+	if g.frozenUpTo != 0 {
+		if m.Version <= g.frozenUpTo {
 			return // published before the copies were reported
 		}
 		// The recovered map may name lower incarnations than the lost history did. They are valid.
 		clear(g.peers)
 	}
-	g.current, g.sealedVersion = m, 0
+	g.current, g.frozenUpTo = m, 0
 	g.updateIncarnations(m)
 	if !g.registered {
 		return
@@ -54,7 +54,7 @@ func (g *Group) SetMap(now Time, m *partition.Map) {
 
 // updateIncarnations takes the incarnations of all nodes from the map, unless a newer one is known,
 // and finds out whether the map names this one.
-func (g *Group) updateIncarnations(m *partition.Map) {
+func (g *Shard) updateIncarnations(m *partition.Map) {
 	for i := range m.Nodes {
 		n := &m.Nodes[i]
 		if p := g.peers[n.ID]; p.Store != n.Store || p.Incarnation.SupersededBy(n.Incarnation()) {
@@ -70,8 +70,8 @@ func (g *Group) updateIncarnations(m *partition.Map) {
 	g.wasRegistered = g.wasRegistered || g.registered
 }
 
-// Seal stops the replicas from adopting configurations until SetMap gets a map above version. The
+// Freeze stops the replicas from adopting configurations until SetMap gets a map above version. The
 // driver calls it when the coordinators went back to an old map, before it reports what Copies
 // returns: they recover the map from these reports. Maps and messages of the lost history may still
 // arrive.
-func (g *Group) Seal(version uint64) { g.sealedVersion = max(g.sealedVersion, version) }
+func (g *Shard) Freeze(version uint64) { g.frozenUpTo = max(g.frozenUpTo, version) }

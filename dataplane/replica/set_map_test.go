@@ -39,12 +39,12 @@ func TestLowerEpochThanOnDiskIsNotAdopted(t *testing.T) { // W4
 
 // The coordinators went back to an old map, and this node has reported its copies. If it then
 // adopted more from other nodes, the recovered map would not know of it.
-func TestSealedGroupAdoptsNothingBeforeNextMap(t *testing.T) {
+func TestFrozenShardAdoptsNothingBeforeNextMap(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
 	n := c.nodes["n2"]
-	n.g.Seal(c.m.Version + 1)
+	n.g.Freeze(c.m.Version + 1)
 	later := c.m.Partitions[0]
 	later.Epoch, later.Replicas = later.Epoch+1, later.Replicas[:2]
 	n.g.Step(c.now, c.nodes["n1"].self, &Message{Kind: Probe, Epoch: later.Epoch, Configuration: &later})
@@ -53,7 +53,7 @@ func TestSealedGroupAdoptsNothingBeforeNextMap(t *testing.T) {
 	old.Partitions = []partition.Configuration{later}
 	n.g.SetMap(c.now, &old)
 	if s, _ := n.g.Status(0); s.Epoch >= later.Epoch {
-		t.Errorf("got epoch %d while the group is sealed, want less than %d", s.Epoch, later.Epoch)
+		t.Errorf("got epoch %d while the group is frozen, want less than %d", s.Epoch, later.Epoch)
 	}
 	next := *c.m
 	next.Version += 2
@@ -126,7 +126,7 @@ func TestReplicasRetainNoOldMap(t *testing.T) {
 	t.Parallel()
 	const partitions = 128
 	m := manyPartitions(partitions)
-	g := NewGroup(Config{
+	g := NewShard(Config{
 		Self: Peer{Node: "n1", Store: 101, Incarnation: partition.Incarnation{Number: 1}}, MinInSync: 2, ReplicationFactor: 3,
 		Open: func(partition.ID, uint32) State { return newTestState() },
 	})

@@ -4,7 +4,7 @@ package replica
 // Secondaries return theirs, and say so in each answer to a beacon. Learners acknowledge no more
 // entries, so that no primary adds them. Everything else continues until the map has other
 // primaries.
-func (g *Group) BeginShutdown(now Time) {
+func (g *Shard) BeginShutdown(now Time) {
 	g.advanceClock(now)
 	g.shuttingDown = true
 	g.beacons.due = true
@@ -19,7 +19,7 @@ func (g *Group) BeginShutdown(now Time) {
 // GrantsSettled reports whether no other node has to wait for a read grant when this process ends:
 // all grants that this node gave have ended or were returned, and each primary that it follows
 // knows that it holds none.
-func (g *Group) GrantsSettled(now Time) bool {
+func (g *Shard) GrantsSettled(now Time) bool {
 	g.advanceClock(now)
 	for _, r := range g.sorted {
 		if g.now < r.lastGrantEnd() {

@@ -39,7 +39,7 @@ func (d *delays) discard() {
 }
 
 // delayOf returns the times of a node's current incarnation.
-func (g *Group) delayOf(node partition.NodeID) *delay {
+func (g *Shard) delayOf(node partition.NodeID) *delay {
 	d := g.delays.nodes[node]
 	if d == nil || d.peer != g.peers[node] {
 		if g.delays.nodes == nil {
@@ -65,7 +65,7 @@ func (r *replica) measureAck(pr *progress) {
 // compareDelays finds the slow nodes, once in each slowCheckInterval. It compares each other node
 // with the median of the rest, and this node's disk with the quickest node. It forgets nodes without a
 // connection: the last time of a node that has left would make the others look slow for ever.
-func (g *Group) compareDelays() {
+func (g *Shard) compareDelays() {
 	t := &g.cfg.Timings
 	if t.SlowReplicaAfter < 0 || g.now.Sub(g.delays.comparedAt) < slowCheckInterval {
 		return
@@ -95,7 +95,7 @@ func (g *Group) compareDelays() {
 	}
 }
 
-func (g *Group) reportSlow(node partition.NodeID, ackTime time.Duration) {
+func (g *Shard) reportSlow(node partition.NodeID, ackTime time.Duration) {
 	g.beacons.due = true // recalls the grants that the removal would wait for
 	g.out.Findings = append(g.out.Findings, Finding{Kind: SlowNode, Slow: node, AckTime: ackTime})
 }
@@ -103,7 +103,7 @@ func (g *Group) reportSlow(node partition.NodeID, ackTime time.Duration) {
 // medianExcept returns the median time of all nodes, this one included, but without one node and
 // without those known to be slow. Of two times it returns the longer: if another node takes as
 // long, a removal does not help. Zero means that nothing was measured.
-func (g *Group) medianExcept(except *delay) time.Duration {
+func (g *Shard) medianExcept(except *delay) time.Duration {
 	var others []time.Duration
 	if d := &g.delays.disk; d.ackTime > 0 {
 		others = append(others, d.ackTime)
@@ -121,14 +121,14 @@ func (g *Group) medianExcept(except *delay) time.Duration {
 }
 
 // isSlow reports whether a node's current incarnation is slow.
-func (g *Group) isSlow(node partition.NodeID) bool {
+func (g *Shard) isSlow(node partition.NodeID) bool {
 	d := g.delays.nodes[node]
 	return d != nil && d.slow && d.peer == g.peers[node]
 }
 
 // SlowNodes returns the nodes that this group's primaries measure as slow, sorted. This node is
 // among them if its disk is slow.
-func (g *Group) SlowNodes() (nodes []partition.NodeID) {
+func (g *Shard) SlowNodes() (nodes []partition.NodeID) {
 	for id := range g.delays.nodes {
 		if g.isSlow(id) {
 			nodes = append(nodes, id)

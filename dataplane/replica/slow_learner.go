@@ -25,7 +25,7 @@ func (p *pace) reset(now Time) { p.minLag, p.minLagAt = math.MaxInt, now }
 
 // SetLearnerLogLimit sets how many bytes of its log a primary keeps in memory for one learner
 // alone, from the next tick on. A negative number means no limit, which is the default.
-func (g *Group) SetLearnerLogLimit(now Time, bytes int) {
+func (g *Shard) SetLearnerLogLimit(now Time, bytes int) {
 	g.advanceClock(now)
 	if bytes < 0 {
 		bytes = math.MaxInt

@@ -21,7 +21,7 @@ type SnapshotMeta struct {
 // WantsSnapshot reports whether a learner on this node can use a snapshot. A snapshot never
 // replaces a copy that the map relies on, in sync or eligible (C5), nor entries that a primary may
 // rely on (K1).
-func (g *Group) WantsSnapshot(meta SnapshotMeta) bool {
+func (g *Shard) WantsSnapshot(meta SnapshotMeta) bool {
 	r := g.replicas[meta.Partition]
 	if r == nil || r.conf == nil || r.role != Learner || r.installingSnapshot || meta.Lineage != r.conf.Lineage {
 		return false
@@ -39,7 +39,7 @@ func (g *Group) WantsSnapshot(meta SnapshotMeta) bool {
 // StartSnapshotInstall reports whether the driver may replace the copy on disk with a snapshot. If
 // so, the replica ignores messages and takes nothing over until FinishSnapshotInstall or
 // AbortSnapshotInstall: what it wrote meanwhile would be lost with the old copy.
-func (g *Group) StartSnapshotInstall(meta SnapshotMeta) bool {
+func (g *Shard) StartSnapshotInstall(meta SnapshotMeta) bool {
 	if !g.WantsSnapshot(meta) {
 		return false
 	}
@@ -48,7 +48,7 @@ func (g *Group) StartSnapshotInstall(meta SnapshotMeta) bool {
 }
 
 // AbortSnapshotInstall reports that the old copy was not replaced.
-func (g *Group) AbortSnapshotInstall(id partition.ID) {
+func (g *Shard) AbortSnapshotInstall(id partition.ID) {
 	if r := g.replicas[id]; r != nil {
 		r.installingSnapshot = false
 	}
@@ -56,7 +56,7 @@ func (g *Group) AbortSnapshotInstall(id partition.ID) {
 
 // FinishSnapshotInstall reports that the snapshot has replaced the old copy, and is synced. The map
 // may have a new lineage by now. Then the copy is invalid, or is the one that the recovery chose.
-func (g *Group) FinishSnapshotInstall(now Time, meta SnapshotMeta, state State) {
+func (g *Shard) FinishSnapshotInstall(now Time, meta SnapshotMeta, state State) {
 	g.advanceClock(now)
 	r := g.replica(meta.Partition)
 	at := meta.Applied.Sequence

@@ -49,7 +49,7 @@ func (r *replica) requestSnapshot(pr *progress) {
 
 // requestedSnapshot returns the primary and the progress that a request belongs to; nil if the
 // request is no longer valid.
-func (g *Group) requestedSnapshot(request SnapshotRequest) (*replica, *progress) {
+func (g *Shard) requestedSnapshot(request SnapshotRequest) (*replica, *progress) {
 	r := g.replicas[request.Partition]
 	if r == nil || !r.isPrimary() {
 		return nil, nil
@@ -64,7 +64,7 @@ func (g *Group) requestedSnapshot(request SnapshotRequest) (*replica, *progress)
 // StartSnapshotSend reports whether a request is still valid. If it is, the driver sends the state
 // as it is now, and the group keeps all later entries for the learner. Requests that wait keep
 // nothing: after the loss of a disk, there is one for each partition of a node.
-func (g *Group) StartSnapshotSend(now Time, request SnapshotRequest) bool {
+func (g *Shard) StartSnapshotSend(now Time, request SnapshotRequest) bool {
 	g.advanceClock(now)
 	r, pr := g.requestedSnapshot(request)
 	if pr == nil {
@@ -76,14 +76,14 @@ func (g *Group) StartSnapshotSend(now Time, request SnapshotRequest) bool {
 
 // IsSnapshotSendActive reports whether a snapshot that is being sent is still wanted. The learner
 // may have been paused since it began.
-func (g *Group) IsSnapshotSendActive(request SnapshotRequest) bool {
+func (g *Shard) IsSnapshotSendActive(request SnapshotRequest) bool {
 	_, pr := g.requestedSnapshot(request)
 	return pr != nil
 }
 
 // FinishSnapshotSend reports the end of a snapshot. err is nil if the learner has installed it. In
 // either case the learner is probed.
-func (g *Group) FinishSnapshotSend(now Time, request SnapshotRequest, err error) {
+func (g *Shard) FinishSnapshotSend(now Time, request SnapshotRequest, err error) {
 	g.advanceClock(now)
 	_, pr := g.requestedSnapshot(request)
 	if pr == nil {

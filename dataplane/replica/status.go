@@ -37,7 +37,7 @@ type LearnerStatus struct {
 }
 
 // Status returns the status of one replica; false if there is none, or it has no configuration.
-func (g *Group) Status(id partition.ID) (Status, bool) {
+func (g *Shard) Status(id partition.ID) (Status, bool) {
 	r := g.replicas[id]
 	if r == nil || r.conf == nil {
 		return Status{}, false
@@ -46,7 +46,7 @@ func (g *Group) Status(id partition.ID) (Status, bool) {
 }
 
 // Statuses calls yield for every replica that has a configuration, in the order of partitions.
-func (g *Group) Statuses(yield func(Status)) {
+func (g *Shard) Statuses(yield func(Status)) {
 	for _, r := range g.sorted {
 		if r.conf != nil {
 			yield(r.status())
@@ -56,7 +56,7 @@ func (g *Group) Statuses(yield func(Status)) {
 
 // Copies calls yield for each copy on this node, in the order of partitions. Only Partition,
 // Lineage, Adopted and Configuration are set.
-func (g *Group) Copies(yield func(Copy)) {
+func (g *Shard) Copies(yield func(Copy)) {
 	for _, r := range g.sorted {
 		if r.state != nil {
 			yield(Copy{Partition: r.id, Lineage: r.lineage, Adopted: r.adopted, Configuration: r.adoptedConf})

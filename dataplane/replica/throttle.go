@@ -12,7 +12,7 @@ type throttle struct {
 
 // AllowCatchUp allows that many more bytes of backlog. A negative number removes the limit. There
 // is none at first.
-func (g *Group) AllowCatchUp(now Time, bytes int) {
+func (g *Shard) AllowCatchUp(now Time, bytes int) {
 	g.advanceClock(now)
 	t := &g.throttle
 	if t.limited = bytes >= 0; t.limited {
@@ -34,7 +34,7 @@ func (g *Group) AllowCatchUp(now Time, bytes int) {
 
 // CatchUpBacklog returns how many bytes AllowCatchUp must allow for all backlog that waits. It is
 // zero if no learner waits.
-func (g *Group) CatchUpBacklog() (bytes int) {
+func (g *Shard) CatchUpBacklog() (bytes int) {
 	if !g.throttle.throttled {
 		return 0
 	}

@@ -91,7 +91,7 @@ func (j *judgement) version(key []byte) (entry.Version, bool, error) {
 }
 
 // choose judges the checks, and returns the branch that they choose.
-func (j *judgement) choose(t *transaction.Transaction) ([]transaction.Operation, error) {
+func (j *judgement) choose(t *transaction.Transaction) ([]transaction.Op, error) {
 	for i := range t.Checks {
 		c := &t.Checks[i]
 		holds, err := j.holds(c)
@@ -143,7 +143,7 @@ func (j *judgement) value(key []byte) (*transaction.Value, error) {
 }
 
 // run runs a branch, and returns its writes. If it is refused, there are none.
-func (j *judgement) run(branch []transaction.Operation) ([]entry.Entry, error) {
+func (j *judgement) run(branch []transaction.Op) ([]entry.Entry, error) {
 	var writes []entry.Entry
 	if transaction.Writes(branch) {
 		writes = make([]entry.Entry, 0, len(branch))
@@ -186,7 +186,7 @@ func (j *judgement) refuse(why transaction.Refusal, operation int) {
 }
 
 // fill sets the effect of a writing operation. version is that of the key's value, if it has one.
-func (j *judgement) fill(w *entry.Entry, o *transaction.Operation, version entry.Version, result *transaction.OperationResult) (transaction.Refusal, error) {
+func (j *judgement) fill(w *entry.Entry, o *transaction.Op, version entry.Version, result *transaction.OperationResult) (transaction.Refusal, error) {
 	if o.TTL > 0 {
 		w.Expires = j.loggedNow() + entry.LoggedTime(o.TTL/time.Millisecond)
 	}
@@ -208,7 +208,7 @@ func (j *judgement) fill(w *entry.Entry, o *transaction.Operation, version entry
 	return transaction.NotRefused, nil
 }
 
-func (j *judgement) increment(w *entry.Entry, o *transaction.Operation, version entry.Version, result *transaction.OperationResult) (transaction.Refusal, error) {
+func (j *judgement) increment(w *entry.Entry, o *transaction.Op, version entry.Version, result *transaction.OperationResult) (transaction.Refusal, error) {
 	old := int64(0)
 	if w.Existed {
 		value, _, err := j.newestValue(o.Key)

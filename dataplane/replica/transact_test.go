@@ -56,16 +56,16 @@ func (c *cluster) wantValue(key, value string) {
 	}
 }
 
-func putOp(key, value string) transaction.Operation {
-	return transaction.Operation{Action: transaction.Put, Key: []byte(key), Value: []byte(value)}
+func putOp(key, value string) transaction.Op {
+	return transaction.Op{Action: transaction.Put, Key: []byte(key), Value: []byte(value)}
 }
 
-func getOp(key string) transaction.Operation {
-	return transaction.Operation{Action: transaction.Get, Key: []byte(key)}
+func getOp(key string) transaction.Op {
+	return transaction.Op{Action: transaction.Get, Key: []byte(key)}
 }
 
-func addOp(key string, delta int64) transaction.Operation {
-	return transaction.Operation{Action: transaction.Increment, Key: []byte(key), Delta: delta}
+func addOp(key string, delta int64) transaction.Op {
+	return transaction.Op{Action: transaction.Increment, Key: []byte(key), Delta: delta}
 }
 
 func TestTransactionChangesKeysTogether(t *testing.T) {
@@ -74,7 +74,7 @@ func TestTransactionChangesKeysTogether(t *testing.T) {
 	c.waitUntilServing("n1")
 	r := c.transact("first", true, transaction.Transaction{
 		Checks: []transaction.Check{{Key: []byte("a"), Condition: transaction.Absent}},
-		Then:   []transaction.Operation{putOp("a", "1"), putOp("b", "x"), {Action: transaction.Delete, Key: []byte("c")}},
+		Then:   []transaction.Op{putOp("a", "1"), putOp("b", "x"), {Action: transaction.Delete, Key: []byte("c")}},
 	})
 	if r.FailedCheck != -1 || len(r.Operations) != 3 || r.Operations[0].Existed || r.Operations[2].Existed {
 		t.Errorf("got result %+v, want three operations on absent keys", r)
@@ -90,7 +90,7 @@ func TestTransactionChangesKeysTogether(t *testing.T) {
 	}
 	r = c.transact("second", false, transaction.Transaction{
 		Checks:        []transaction.Check{{Key: []byte("b"), Condition: transaction.Exists}, {Key: []byte("a"), Condition: transaction.Absent}},
-		Then:          []transaction.Operation{putOp("b", "y")},
+		Then:          []transaction.Op{putOp("b", "y")},
 		ReturnCurrent: true,
 	})
 	if r.FailedCheck != 1 || r.Current == nil || string(r.Current.Data) != "1" || r.Current.Sequence != a.Sequence {
@@ -115,7 +115,7 @@ func TestChecksOfAbsentAndEmptyValues(t *testing.T) {
 	} {
 		r := c.transact(strconv.Itoa(i), false, transaction.Transaction{
 			Checks: []transaction.Check{{Key: []byte(test.key), Condition: test.condition, Value: []byte{}}},
-			Then:   []transaction.Operation{getOp(test.key)},
+			Then:   []transaction.Op{getOp(test.key)},
 		})
 		if (r.FailedCheck == -1) != test.holds {
 			t.Errorf("condition %d of %s: got failed check %d, want it to hold: %v", test.condition, test.key, r.FailedCheck, test.holds)
@@ -143,7 +143,7 @@ func TestIncrement(t *testing.T) {
 		if test.value != "" {
 			c.do("n1", c.operation("put"+key, Put, key, test.value))
 		}
-		r := c.transact(key, test.refusal == 0, transaction.Transaction{Then: []transaction.Operation{putOp("other", key), addOp(key, test.delta)}})
+		r := c.transact(key, test.refusal == 0, transaction.Transaction{Then: []transaction.Op{putOp("other", key), addOp(key, test.delta)}})
 		if r.Refusal != test.refusal || test.refusal != 0 && r.Refused != 1 {
 			t.Errorf("%q %+d: got refusal %d of operation %d, want %d of 1", test.value, test.delta, r.Refusal, r.Refused, test.refusal)
 		}
@@ -166,14 +166,14 @@ func TestIncrementKeepsTTLAndFormat(t *testing.T) {
 	op.TTL, op.Format = time.Minute, "text/plain"
 	c.do("n1", op)
 	before, _, _ := c.nodes["n1"].state.Lookup([]byte("k"))
-	c.transact("add", true, transaction.Transaction{Then: []transaction.Operation{addOp("k", 1)}})
+	c.transact("add", true, transaction.Transaction{Then: []transaction.Op{addOp("k", 1)}})
 	after, _, _ := c.nodes["n1"].state.Lookup([]byte("k"))
 	if after.Expires != before.Expires || after.Format != "text/plain" || before.Expires == 0 {
 		t.Errorf("got version %+v, want expiry and format of %+v", after, before)
 	}
 	add := addOp("k", 1)
 	add.HasTTL = true
-	c.transact("none", true, transaction.Transaction{Then: []transaction.Operation{add}})
+	c.transact("none", true, transaction.Transaction{Then: []transaction.Op{add}})
 	if after, _, _ = c.nodes["n1"].state.Lookup([]byte("k")); after.Expires != 0 {
 		t.Errorf("the value expires at %d, want never", after.Expires)
 	}
@@ -186,10 +186,10 @@ func TestTransactionOnUncommittedState(t *testing.T) {
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
 	c.hold = func(_ partition.NodeID, e Envelope) bool { return e.Message.Kind == Ack }
-	first := c.transaction("first", transaction.Transaction{Then: []transaction.Operation{addOp("n", 1), putOp("k", "v")}})
+	first := c.transaction("first", transaction.Transaction{Then: []transaction.Op{addOp("n", 1), putOp("k", "v")}})
 	first.Request = entry.RequestID{Origin: 9, Counter: 1}
 	c.do("n1", first)
-	c.do("n1", c.transaction("read", transaction.Transaction{Then: []transaction.Operation{getOp("n"), getOp("k")}}))
+	c.do("n1", c.transaction("read", transaction.Transaction{Then: []transaction.Op{getOp("n"), getOp("k")}}))
 	repeated := first
 	repeated.Tag = "repeated"
 	c.do("n1", repeated)
@@ -216,7 +216,7 @@ func TestKeysOfTransactionAreDirty(t *testing.T) {
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
 	c.hold = func(_ partition.NodeID, e Envelope) bool { return e.Message.Kind == Ack }
-	c.do("n1", c.transaction("t", transaction.Transaction{Then: []transaction.Operation{putOp("a", "1"), putOp("b", "2")}}))
+	c.do("n1", c.transaction("t", transaction.Transaction{Then: []transaction.Op{putOp("a", "1"), putOp("b", "2")}}))
 	dirty := c.nodes["n2"].view.DirtyKeys
 	if dirty.IsClean([]byte("a")) || dirty.IsClean([]byte("b")) || dirty.AllClean() {
 		t.Error("a key of an unapplied transaction is clean, want all dirty")
@@ -238,7 +238,7 @@ func TestTransactionOnExpiredValue(t *testing.T) {
 	c.now = c.now.Add(2 * time.Millisecond)
 	r := c.transact("t", true, transaction.Transaction{
 		Checks: []transaction.Check{{Key: []byte("k"), Condition: transaction.Absent}},
-		Then:   []transaction.Operation{addOp("k", 3)},
+		Then:   []transaction.Op{addOp("k", 3)},
 	})
 	if r.FailedCheck != -1 || r.Operations[0].Existed || r.Operations[0].Sum != 3 {
 		t.Errorf("got result %+v, want an absent key", r)
@@ -253,10 +253,10 @@ func TestTransactionThatIsTooLarge(t *testing.T) {
 	half := string(make([]byte, transaction.MaxBytes/2+1))
 	c.do("n1", c.operation("a", Put, "a", half))
 	c.do("n1", c.operation("b", Put, "b", half))
-	touch := func(key string) transaction.Operation {
-		return transaction.Operation{Action: transaction.Touch, Key: []byte(key), TTL: time.Hour, HasTTL: true}
+	touch := func(key string) transaction.Op {
+		return transaction.Op{Action: transaction.Touch, Key: []byte(key), TTL: time.Hour, HasTTL: true}
 	}
-	for tag, branch := range map[string][]transaction.Operation{"read": {getOp("a"), getOp("b")}, "touch": {touch("a"), touch("b")}} {
+	for tag, branch := range map[string][]transaction.Op{"read": {getOp("a"), getOp("b")}, "touch": {touch("a"), touch("b")}} {
 		if r := c.transact(tag, false, transaction.Transaction{Then: branch}); r.Refusal != transaction.TooLarge || r.Refused != 1 {
 			t.Errorf("%s: got refusal %d of operation %d, want %d of 1", tag, r.Refusal, r.Refused, transaction.TooLarge)
 		}

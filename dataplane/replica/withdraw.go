@@ -9,7 +9,7 @@ import (
 // ChangeNotSent reports that one proposal of Output.Changes was never sent to a coordinator, and
 // will not be. The driver calls it at most once for each proposal, and never for one that a
 // coordinator may have received.
-func (g *Group) ChangeNotSent(now Time, notSent partition.Change) {
+func (g *Shard) ChangeNotSent(now Time, notSent partition.Change) {
 	g.advanceClock(now)
 	if r := g.replicas[notSent.Partition]; r != nil {
 		r.changeNotSent(&notSent)

@@ -285,12 +285,12 @@ func (p *process) hasReportedTo(b *state.FrozenMap) bool {
 // version. From then on the node adopts nothing before the next map.
 func (p *process) reportCopies(frozen uint64) {
 	p.reportedCopies = p.reportedCopies[:0]
-	sealed := frozen
+	frozenUpTo := frozen
 	if p.currentMap != nil {
-		sealed = max(sealed, p.currentMap.Version)
+		frozenUpTo = max(frozenUpTo, p.currentMap.Version)
 	}
-	p.forEachShard(func(g *replica.Group, _ replica.Time) {
-		g.Seal(sealed)
+	p.forEachShard(func(g *replica.Shard, _ replica.Time) {
+		g.Freeze(frozenUpTo)
 		g.Copies(func(c replica.Copy) {
 			p.reportedCopies = append(p.reportedCopies, copyReport{c.Partition, c.Adopted, c.Lineage, c.Configuration})
 		})

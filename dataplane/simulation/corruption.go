@@ -74,7 +74,7 @@ func (p *process) hearCopy(m *partition.Map) {
 		n.hearsCopy, d.foreign, d.wasForeign = false, foreign, true
 		w.coverage[faultForeignConfiguration]++
 		w.logf("%s hears from a copy of the cluster: %s", n.id, describeConfiguration(foreign))
-		p.shard(c.ID).input(func(g *replica.Group, now replica.Time) {
+		p.shard(c.ID).input(func(g *replica.Shard, now replica.Time) {
 			g.Step(now, replica.Peer{Node: sender.ID, Store: sender.Store, Incarnation: sender.Incarnation()},
 				&replica.Message{Kind: replica.WrongEpoch, Partition: c.ID, Epoch: c.Epoch, Configuration: foreign})
 			g.SetMap(now, m) // before the replica can pass the configuration on
@@ -98,7 +98,7 @@ func (s *replicaState) readFile(key []byte) error {
 	}
 	p.later(0, func() {
 		if p.states[s.id] == s {
-			p.shard(s.id).input(func(g *replica.Group, now replica.Time) { g.MarkDamaged(now, s.id, errDamagedFile.Error()) })
+			p.shard(s.id).input(func(g *replica.Shard, now replica.Time) { g.MarkDamaged(now, s.id, errDamagedFile.Error()) })
 		}
 	})
 	return errDamagedFile

@@ -170,7 +170,7 @@ func (d *disk) sync(p *process) {
 				continue
 			}
 			p.later(w.between(0, 50*time.Microsecond), func() {
-				shard.input(func(g *replica.Group, now replica.Time) {
+				shard.input(func(g *replica.Shard, now replica.Time) {
 					for _, s := range synced[i] {
 						g.Synced(now, s.after, s.upTo)
 					}

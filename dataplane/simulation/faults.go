@@ -144,7 +144,7 @@ func (w *world) applyBackpressure(n *node) {
 func (n *node) reportBackpressure() {
 	if n.up {
 		n.process.later(0, func() {
-			n.process.forEachShard(func(g *replica.Group, now replica.Time) { g.SetBackpressure(now, n.backpressure) })
+			n.process.forEachShard(func(g *replica.Shard, now replica.Time) { g.SetBackpressure(now, n.backpressure) })
 		})
 	}
 }

@@ -38,7 +38,7 @@ func (p *process) dial(to int) {
 		}
 		w.connectionCount++
 		l.up, l.pid, l.id, l.node = true, other.pid, w.connectionCount, other.id
-		p.forEachShard(func(g *replica.Group, now replica.Time) { g.SetConnected(now, other.id, true) })
+		p.forEachShard(func(g *replica.Shard, now replica.Time) { g.SetConnected(now, other.id, true) })
 	})
 }
 
@@ -54,7 +54,7 @@ func (p *process) disconnect(to int) {
 	w.logf("%s loses its connection to %s", p.n.id, l.node)
 	// The node may already be connected from another machine.
 	if !slices.ContainsFunc(p.links, func(o link) bool { return o.up && o.node == l.node }) {
-		p.forEachShard(func(g *replica.Group, now replica.Time) { g.SetConnected(now, l.node, false) })
+		p.forEachShard(func(g *replica.Shard, now replica.Time) { g.SetConnected(now, l.node, false) })
 	}
 	for _, q := range p.requestsTo(to) {
 		q.failAttempt(true)

@@ -67,7 +67,7 @@ func (p *process) delivery(body []byte, l link, to int) func() {
 			}
 			q.newestPIDs[index] = pid
 			m := w.decodeMessage(body) // a duplicate must be a separate value
-			q.shardFor(&m).input(func(g *replica.Group, now replica.Time) { g.Step(now, from, &m) })
+			q.shardFor(&m).input(func(g *replica.Shard, now replica.Time) { g.Step(now, from, &m) })
 		})
 	}
 }

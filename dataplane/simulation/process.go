@@ -93,7 +93,7 @@ func (p *process) now() replica.Time { return p.n.clock.read(p.n.w.now) }
 
 func (p *process) tick() {
 	w := p.n.w
-	p.forEachShard(func(g *replica.Group, now replica.Time) {
+	p.forEachShard(func(g *replica.Shard, now replica.Time) {
 		p.setLearnerLimit(g, now)
 		g.Tick(now)
 		p.checkLearnerLimit(g)
@@ -104,7 +104,7 @@ func (p *process) tick() {
 
 // throttleLearners lets the group send a limited amount of old log entries to learners.
 // Sometimes, and after all faults have ended, there is no limit.
-func (p *process) throttleLearners(g *replica.Group, now replica.Time) {
+func (p *process) throttleLearners(g *replica.Shard, now replica.Time) {
 	w := p.n.w
 	backlog := g.CatchUpBacklog()
 	if backlog > 0 {

@@ -74,7 +74,7 @@ func (p *process) dropProposals(changes []partition.Change) {
 	p.later(d, func() {
 		for _, c := range changes {
 			w.coverage[proposalsDropped]++
-			p.shard(c.Partition).input(func(g *replica.Group, now replica.Time) { g.ChangeNotSent(now, c) })
+			p.shard(c.Partition).input(func(g *replica.Shard, now replica.Time) { g.ChangeNotSent(now, c) })
 		}
 	})
 }

@@ -161,7 +161,7 @@ func (p *process) adoptMap(m *partition.Map) {
 	}
 	p.detectSuperseded(m)
 	p.hearCopy(m)
-	p.forEachShard(func(g *replica.Group, now replica.Time) { g.SetMap(now, m) })
+	p.forEachShard(func(g *replica.Shard, now replica.Time) { g.SetMap(now, m) })
 	p.abandonRequests()
 	p.disconnectMoved()
 	switch {

@@ -196,7 +196,7 @@ func (q *request) send(d routing.Decision) {
 }
 
 func (p *process) execute(op replica.Operation) {
-	p.shard(op.Partition).input(func(g *replica.Group, now replica.Time) { g.Propose(now, op) })
+	p.shard(op.Partition).input(func(g *replica.Shard, now replica.Time) { g.Propose(now, op) })
 }
 
 // settleAnswer makes the last check of a replica's answer, and delivers it.

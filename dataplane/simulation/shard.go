@@ -13,7 +13,7 @@ import (
 type shard struct {
 	p          *process
 	number     int
-	group      *replica.Group
+	group      *replica.Shard
 	isBatching bool // the output of earlier inputs is not processed yet
 	// answersAllowed: the next output may still have answers, because its inputs came before
 	// the map that superseded the process.
@@ -33,7 +33,7 @@ const degradedRetentionFactor = 20
 func (p *process) newShard(number int, heldPromise time.Duration) *shard {
 	w := p.n.w
 	s := &shard{p: p, number: number}
-	s.group = replica.NewGroup(replica.Config{
+	s.group = replica.NewShard(replica.Config{
 		Self: p.self, MinInSync: w.settings.MinInSync, ReplicationFactor: w.settings.ReplicationFactor,
 		Timings: w.timings, MaxAppendBytes: w.profile.maxAppendBytes, MaxInflightBytes: w.profile.maxUnackedBytes, LogRetention: w.profile.logRetention, DegradedLogRetention: degradedRetentionFactor * w.profile.logRetention,
 		StartedAt: p.now(), EarlierPromise: heldPromise, Open: p.open, Drop: p.drop, Publish: p.publish,
@@ -45,7 +45,7 @@ func (p *process) newShard(number int, heldPromise time.Duration) *shard {
 // shard returns the shard that owns a partition.
 func (p *process) shard(id partition.ID) *shard { return p.shards[int(id)%p.n.w.profile.shards] }
 
-func (p *process) group(id partition.ID) *replica.Group { return p.shard(id).group }
+func (p *process) group(id partition.ID) *replica.Shard { return p.shard(id).group }
 
 // shardFor returns the shard that a message is for. Beacons and their replies carry the
 // number of the shard in place of a partition.
@@ -63,7 +63,7 @@ func (p *process) statuses(visit func(s replica.Status)) {
 }
 
 // forEachShard gives each shard an input.
-func (p *process) forEachShard(do func(g *replica.Group, now replica.Time)) {
+func (p *process) forEachShard(do func(g *replica.Shard, now replica.Time)) {
 	for _, s := range p.shards {
 		s.input(do)
 	}
@@ -71,7 +71,7 @@ func (p *process) forEachShard(do func(g *replica.Group, now replica.Time)) {
 
 // input gives the group one input, and processes the output: at once, or after more inputs,
 // as a busy executor does.
-func (s *shard) input(do func(g *replica.Group, now replica.Time)) {
+func (s *shard) input(do func(g *replica.Shard, now replica.Time)) {
 	p := s.p
 	w := p.n.w
 	do(s.group, p.now())

@@ -23,7 +23,7 @@ func (n *node) shutDown() {
 	w.logf("%s begins a graceful shutdown", n.id)
 	w.coverage[faultShutdown]++
 	p.shuttingDown = true
-	p.forEachShard(func(g *replica.Group, now replica.Time) { g.BeginShutdown(now) })
+	p.forEachShard(func(g *replica.Shard, now replica.Time) { g.BeginShutdown(now) })
 	p.awaitHandover(w.now.add(shutdownTimeout))
 }
 

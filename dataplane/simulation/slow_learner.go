@@ -75,7 +75,7 @@ func (n *node) learnerDelay(m *replica.Message) time.Duration {
 
 // setLearnerLimit limits the log that a primary keeps for one learner. Without that limit a
 // node's memory could fill up, and writes would be refused.
-func (p *process) setLearnerLimit(g *replica.Group, now replica.Time) {
+func (p *process) setLearnerLimit(g *replica.Shard, now replica.Time) {
 	limit := p.n.w.profile.learnerLogLimit
 	if p.n.w.healed || limit == 0 {
 		limit = -1
@@ -84,7 +84,7 @@ func (p *process) setLearnerLimit(g *replica.Group, now replica.Time) {
 }
 
 // checkLearnerLimit checks that primaries keep to the limit.
-func (p *process) checkLearnerLimit(g *replica.Group) {
+func (p *process) checkLearnerLimit(g *replica.Shard) {
 	w := p.n.w
 	limit := w.profile.learnerLogLimit
 	if w.healed || limit == 0 {

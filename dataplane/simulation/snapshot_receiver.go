@@ -137,6 +137,6 @@ func (p *process) installSnapshot(meta replica.SnapshotMeta, image *replicaState
 		t := image.clone(p)
 		meta.LoggedAt = t.logged
 		p.states[meta.Partition] = t
-		p.shard(meta.Partition).input(func(g *replica.Group, now replica.Time) { g.FinishSnapshotInstall(now, meta, t) })
+		p.shard(meta.Partition).input(func(g *replica.Shard, now replica.Time) { g.FinishSnapshotInstall(now, meta, t) })
 	})
 }

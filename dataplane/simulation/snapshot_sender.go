@@ -28,7 +28,7 @@ func (p *process) sendSnapshot(o replica.SnapshotRequest) {
 	w.coverage[snapshotsRequested]++
 	p.later(w.between(0, w.profile.snapshotTime/4), func() {
 		isWanted := false
-		p.shard(o.Partition).input(func(g *replica.Group, now replica.Time) { isWanted = g.StartSnapshotSend(now, o) })
+		p.shard(o.Partition).input(func(g *replica.Shard, now replica.Time) { isWanted = g.StartSnapshotSend(now, o) })
 		s := &outgoingSnapshot{p: p, request: o, to: p.machineOf(o.To)}
 		if !isWanted {
 			s.finish(errUnwanted)
@@ -195,6 +195,6 @@ func (o *outgoingSnapshot) finish(err error) {
 	p.outgoing = slices.DeleteFunc(p.outgoing, func(other *outgoingSnapshot) bool { return other == o })
 	o.connection = 0
 	p.later(0, func() {
-		p.shard(o.request.Partition).input(func(g *replica.Group, now replica.Time) { g.FinishSnapshotSend(now, o.request, err) })
+		p.shard(o.request.Partition).input(func(g *replica.Shard, now replica.Time) { g.FinishSnapshotSend(now, o.request, err) })
 	})
 }

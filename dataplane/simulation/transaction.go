@@ -45,16 +45,16 @@ func (w *world) drawCheck(k *key) transaction.Check {
 
 // drawBranch draws a branch that is empty, reads, or writes each key at most once. Values are small
 // numbers, so that increments and checks of values succeed at times.
-func (c *call) drawBranch(keys []*key) (branch []transaction.Operation) {
+func (c *call) drawBranch(keys []*key) (branch []transaction.Op) {
 	w := c.w
 	reads := w.chance(0.3)
 	for _, k := range keys {
 		if w.chance(0.4) {
 			continue
 		}
-		o := transaction.Operation{Action: transaction.Get, Key: k.name}
+		o := transaction.Op{Action: transaction.Get, Key: k.name}
 		if !reads {
-			o = transaction.Operation{Action: transaction.Action(2 + w.pick(4)), Key: k.name, TTL: c.ttl, HasTTL: true}
+			o = transaction.Op{Action: transaction.Action(2 + w.pick(4)), Key: k.name, TTL: c.ttl, HasTTL: true}
 			switch o.Action {
 			case transaction.Put:
 				o.Value = []byte(strconv.Itoa(w.pick(3)))
@@ -279,7 +279,7 @@ func describeTransaction(t *transaction.Transaction) string {
 	for i := range t.Checks {
 		s += fmt.Sprintf(" check %s %d", t.Checks[i].Key, t.Checks[i].Condition)
 	}
-	for i, branch := range [2][]transaction.Operation{t.Then, t.Else} {
+	for i, branch := range [2][]transaction.Op{t.Then, t.Else} {
 		s += [...]string{" then", " else"}[i]
 		for j := range branch {
 			s += fmt.Sprintf(" %d(%s %q %+d)", branch[j].Action, branch[j].Key, branch[j].Value, branch[j].Delta)

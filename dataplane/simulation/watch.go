@@ -18,10 +18,10 @@ type watcher struct {
 	w       *world
 	target  watch.Target
 	initial bool
-	p       *process         // of its connection; nil: none
-	stop    func()           // ends the watch at the node
-	cursor  string           // the last that it got; "": none
-	at      *watch.Positions // of the cursor
+	p       *process       // of its connection; nil: none
+	stop    func()         // ends the watch at the node
+	cursor  string         // the last that it got; "": none
+	at      *watch.Offsets // of the cursor
 	seen    watchHistory
 }
 
@@ -148,7 +148,7 @@ func (r *watchReader) Wait(ready <-chan struct{}, atMost time.Duration) error {
 
 // Changes asks the present replicas, one after another, until one has the entries.
 func (r *watchReader) Changes(id partition.ID, lineage uint32, after, upTo uint64) ([]*entry.Entry, error) {
-	from := watch.Position{Lineage: lineage, Sequence: after}
+	from := watch.Offset{Lineage: lineage, Sequence: after}
 	answered := 0
 	for _, c := range r.p.currentMap.Partitions[id].Replicas {
 		var b *watch.Batch
@@ -196,17 +196,17 @@ func (r *watchReader) Page(after []byte, one bool) (listing.Page, error) {
 		first, count = partition.Of(q.Prefix, count), 1
 	}
 	var sources []listing.Source
-	var positions []listing.Position
+	var offsets []listing.PartitionOffset
 	for id := first; id < first+partition.ID(count); id++ {
 		state, lineage, err := r.scan(id)
 		if err != nil {
 			return listing.Page{}, err
 		}
 		sources = append(sources, newStateSource(state, lineage))
-		positions = append(positions, listing.Position{Partition: id, Lineage: lineage, Sequence: state.applied.Sequence})
+		offsets = append(offsets, listing.PartitionOffset{Partition: id, Lineage: lineage, Sequence: state.applied.Sequence})
 	}
 	page, err := listing.Merge(q, sources)
-	page.Positions = positions
+	page.Offsets = offsets
 	return page, err
 }
 

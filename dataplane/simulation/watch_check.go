@@ -60,14 +60,14 @@ func (t *watcher) receive(c *watch.Content) error {
 			t.checkChange(e)
 		case watch.Synced:
 			t.w.coverage[watchesSynced]++
-			t.checkSynced(c.Positions)
+			t.checkSynced(c.Offsets)
 		default:
 		}
 	}
-	if c.Positions != nil {
-		t.checkLineages(c.Positions)
-		t.checkPositions(c.Positions)
-		t.cursor, t.at = c.Positions.Cursor(), c.Positions
+	if c.Offsets != nil {
+		t.checkLineages(c.Offsets)
+		t.checkOffsets(c.Offsets)
+		t.cursor, t.at = c.Offsets.Cursor(), c.Offsets
 	}
 	return nil
 }
@@ -139,7 +139,7 @@ func (t *watcher) isWatched(w *entry.Entry) bool {
 }
 
 // checkLineages checks that a client is told to begin again before it gets changes of another lineage.
-func (t *watcher) checkLineages(p *watch.Positions) {
+func (t *watcher) checkLineages(p *watch.Offsets) {
 	for i := range p.List {
 		if t.cursor != "" && t.at.List[i].Lineage != p.List[i].Lineage {
 			t.w.fail("a watch at %s goes on in another lineage of %s", t.p.n.id, p.First+partition.ID(i))
@@ -147,8 +147,8 @@ func (t *watcher) checkLineages(p *watch.Positions) {
 	}
 }
 
-// checkPositions checks a cursor: the client must have seen every change up to it.
-func (t *watcher) checkPositions(p *watch.Positions) {
+// checkOffsets checks a cursor: the client must have seen every change up to it.
+func (t *watcher) checkOffsets(p *watch.Offsets) {
 	if !t.seen.isSynced {
 		return
 	}
@@ -165,9 +165,9 @@ func (t *watcher) checkPositions(p *watch.Positions) {
 	}
 }
 
-// checkSynced checks that the client has exactly the keys that the partitions had at the positions, and
+// checkSynced checks that the client has exactly the keys that the partitions had at the offsets, and
 // that these include what any client had seen before the watch was asked for.
-func (t *watcher) checkSynced(p *watch.Positions) {
+func (t *watcher) checkSynced(p *watch.Offsets) {
 	w, h := t.w, &t.seen
 	h.isSynced = true
 	for i, at := range p.List {

@@ -68,7 +68,7 @@ func (p *process) takeBatch(f watch.Followed, b *watch.Batch) {
 }
 
 // readBatch returns what the process's replica knows; nil if it has none.
-func (p *process) readBatch(id partition.ID, at watch.Position) *watch.Batch {
+func (p *process) readBatch(id partition.ID, at watch.Offset) *watch.Batch {
 	state, view := p.states[id], p.views[id]
 	if state == nil || view == nil || p.isFenced() {
 		return nil
@@ -78,7 +78,7 @@ func (p *process) readBatch(id partition.ID, at watch.Position) *watch.Batch {
 }
 
 // askForEntries asks another process. The answer may get lost.
-func (p *process) askForEntries(to int, id partition.ID, at watch.Position, answer func(*watch.Batch)) {
+func (p *process) askForEntries(to int, id partition.ID, at watch.Offset, answer func(*watch.Batch)) {
 	w, other := p.n.w, p.n.w.nodes[to]
 	w.net.sendOnce(p.n.index, to, func() {
 		if !other.up {

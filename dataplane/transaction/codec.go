@@ -18,7 +18,7 @@ func (t *Transaction) Encode() []byte {
 	for i := range t.Checks {
 		size += len(t.Checks[i].Value)
 	}
-	for _, branch := range [2][]Operation{t.Then, t.Else} {
+	for _, branch := range [2][]Op{t.Then, t.Else} {
 		for i := range branch {
 			size += len(branch[i].Value) + len(branch[i].Format)
 		}
@@ -61,14 +61,14 @@ func (c *Check) walk(w *codec.Walker) {
 }
 
 // walkBranch visits a list of operations. All of them read, or all write.
-func walkBranch(w *codec.Walker, branch *[]Operation) {
+func walkBranch(w *codec.Walker, branch *[]Op) {
 	for o := range codec.List(w, branch, "operations") {
 		o.walk(w)
 		w.Check(o.Writes() == (*branch)[0].Writes(), "action")
 	}
 }
 
-func (o *Operation) walk(w *codec.Walker) {
+func (o *Op) walk(w *codec.Walker) {
 	codec.Uint(w, &o.Action, "action")
 	w.Check(o.Action >= Get && o.Action <= lastAction, "action")
 	walkKey(w, &o.Key)

@@ -18,12 +18,12 @@ func examples() []*Transaction {
 		{Checks: []Check{
 			{Key: key, Condition: Absent}, {Key: key, Condition: Exists}, {Key: key, Condition: HasETag, ETag: entry.ETag{Lineage: 7, Sequence: 99}},
 			{Key: key, Condition: HasValue, Value: []byte("v")}, {Key: key, Condition: HasValue, Value: []byte{}},
-		}, Then: []Operation{{Action: Get, Key: key}}, ReturnCurrent: true},
-		{Then: []Operation{
+		}, Then: []Op{{Action: Get, Key: key}}, ReturnCurrent: true},
+		{Then: []Op{
 			{Action: Put, Key: key, Value: []byte("v"), TTL: time.Second, HasTTL: true, Format: "text/plain", HasFormat: true},
 			{Action: Delete, Key: []byte("b")}, {Action: Touch, Key: []byte("c"), HasTTL: true},
 			{Action: Increment, Key: []byte("d"), Delta: math.MinInt64},
-		}, Else: []Operation{{Action: Delete, Key: key}}},
+		}, Else: []Op{{Action: Delete, Key: key}}},
 	}
 }
 
@@ -54,9 +54,9 @@ func TestRoundTrip(t *testing.T) {
 func TestMixedBranchIsRefused(t *testing.T) {
 	t.Parallel()
 	for _, bad := range []*Transaction{
-		{Then: []Operation{{Action: Get, Key: []byte("a")}, {Action: Delete, Key: []byte("b")}}},
-		{Else: []Operation{{Action: Delete, Key: []byte("b")}}, ReturnCurrent: true},
-		{Then: []Operation{{Action: Delete}}},
+		{Then: []Op{{Action: Get, Key: []byte("a")}, {Action: Delete, Key: []byte("b")}}},
+		{Else: []Op{{Action: Delete, Key: []byte("b")}}, ReturnCurrent: true},
+		{Then: []Op{{Action: Delete}}},
 	} {
 		if _, err := Decode(bad.Encode()); !errors.Is(err, ErrMalformed) {
 			t.Errorf("%+v: got error %v, want %v", bad, err, ErrMalformed)

@@ -24,7 +24,7 @@ const (
 // Transaction is a transaction. It is immutable.
 type Transaction struct {
 	Checks     []Check
-	Then, Else []Operation
+	Then, Else []Op
 	// ReturnCurrent asks for the value of the key whose check failed. Else must not write then.
 	ReturnCurrent bool
 }
@@ -52,7 +52,7 @@ type Check struct {
 	Value     []byte
 }
 
-// Action is what an Operation does.
+// Action is what an Op does.
 type Action uint8
 
 const (
@@ -69,8 +69,8 @@ const (
 	lastAction = Increment
 )
 
-// Operation reads or writes one key.
-type Operation struct {
+// Op reads or writes one key.
+type Op struct {
 	Action Action
 	Key    []byte
 	Value  []byte // of a Put
@@ -85,17 +85,17 @@ type Operation struct {
 }
 
 // Writes reports whether the operation may change its key.
-func (o *Operation) Writes() bool { return o.Action != Get }
+func (o *Op) Writes() bool { return o.Action != Get }
 
 // Writes reports whether a branch changes keys. A branch either reads or writes.
-func Writes(branch []Operation) bool { return len(branch) > 0 && branch[0].Writes() }
+func Writes(branch []Op) bool { return len(branch) > 0 && branch[0].Writes() }
 
 // IsReadOnly reports whether neither branch writes.
 func (t *Transaction) IsReadOnly() bool { return !Writes(t.Then) && !Writes(t.Else) }
 
 // LargestValue returns the length of the largest value that a branch puts.
 func (t *Transaction) LargestValue() (size int) {
-	for _, branch := range [2][]Operation{t.Then, t.Else} {
+	for _, branch := range [2][]Op{t.Then, t.Else} {
 		for i := range branch {
 			size = max(size, len(branch[i].Value))
 		}
@@ -110,7 +110,7 @@ func (t *Transaction) Keys(yield func(key []byte) bool) {
 			return
 		}
 	}
-	for _, branch := range [2][]Operation{t.Then, t.Else} {
+	for _, branch := range [2][]Op{t.Then, t.Else} {
 		for i := range branch {
 			if !yield(branch[i].Key) {
 				return

@@ -10,7 +10,7 @@ import (
 const (
 	// hubCheckInterval is how often a watch looks whether the hub has caught up with it.
 	hubCheckInterval = 10 * time.Millisecond
-	// maxUnknownInterval is the longest interval while the position of a partition is unknown. It grows up to that,
+	// maxUnknownInterval is the longest interval while the offset of a partition is unknown. It grows up to that,
 	// because all watches of the node may wait as long as an outage lasts.
 	maxUnknownInterval = time.Second
 	// maxHubDelay is how long a watch waits for the hub before it checks its cursor.
@@ -20,9 +20,9 @@ const (
 	closeBehind = time.Second
 )
 
-// catchUp sends the changes between the client's positions and those of the group. Meanwhile there are
+// catchUp sends the changes between the client's offsets and those of the group. Meanwhile there are
 // new ones, so it goes on until the client is close behind. It returns the group's last message at the
-// client's positions. Without isNew the client has a cursor, and gets newer ones.
+// client's offsets. Without isNew the client has a cursor, and gets newer ones.
 func (w *watch) catchUp(isNew bool) (*message, error) {
 	for {
 		last, now, err := w.awaitHub(w.at)
@@ -39,12 +39,12 @@ func (w *watch) catchUp(isNew bool) (*message, error) {
 	}
 }
 
-// sendMissed sends the changes between the client's positions and later ones.
-func (w *watch) sendMissed(upTo *Positions, isNew bool) error {
-	at := &Positions{First: upTo.First, List: slices.Clone(w.at.List)}
+// sendMissed sends the changes between the client's offsets and later ones.
+func (w *watch) sendMissed(upTo *Offsets, isNew bool) error {
+	at := &Offsets{First: upTo.First, List: slices.Clone(w.at.List)}
 	cursorAt, hasSent := w.reader.Now(), false
 	for i := range upTo.List {
-		err := w.eachChange(upTo.First+partition.ID(i), at.List[i], upTo.List[i], func(next Position, changes []Event) error {
+		err := w.eachChange(upTo.First+partition.ID(i), at.List[i], upTo.List[i], func(next Offset, changes []Event) error {
 			hasSent = hasSent || len(changes) > 0
 			if err := w.queue(changes); err != nil {
 				return err
@@ -52,7 +52,7 @@ func (w *watch) sendMissed(upTo *Positions, isNew bool) error {
 			at.List[i] = next
 			if now := w.reader.Now(); !isNew && hasSent && now.Sub(cursorAt) >= cursorInterval {
 				cursorAt = now
-				return w.flush(&Positions{First: at.First, List: slices.Clone(at.List)}, true)
+				return w.flush(&Offsets{First: at.First, List: slices.Clone(at.List)}, true)
 			}
 			return nil
 		})
@@ -66,9 +66,9 @@ func (w *watch) sendMissed(upTo *Positions, isNew bool) error {
 	return w.flush(upTo, false)
 }
 
-// eachChange calls f with the changes of the target in a partition between two positions: one part after
-// another, each with the position behind it.
-func (w *watch) eachChange(id partition.ID, from, to Position, f func(next Position, changes []Event) error) error {
+// eachChange calls f with the changes of the target in a partition between two offsets: one part after
+// another, each with the offset behind it.
+func (w *watch) eachChange(id partition.ID, from, to Offset, f func(next Offset, changes []Event) error) error {
 	if from.Lineage != to.Lineage {
 		return ErrNoHistory
 	}
@@ -107,9 +107,9 @@ func (w *watch) queue(events []Event) error {
 	return w.flush(nil, true)
 }
 
-// flush sends what queue has left, in messages of a limited size. The last one has the positions as its
+// flush sends what queue has left, in messages of a limited size. The last one has the offsets as its
 // cursor, unless they are nil. more means that the watch has a backlog after it.
-func (w *watch) flush(at *Positions, more bool) error {
+func (w *watch) flush(at *Offsets, more bool) error {
 	events := w.queued
 	w.queued, w.queuedSize = nil, 0
 	if len(events) == 0 {
@@ -125,7 +125,7 @@ func (w *watch) flush(at *Positions, more bool) error {
 		}
 		c := &Content{Events: part, Backlog: w.backlog, More: true}
 		if i == len(parts)-1 {
-			c.Positions, c.More = at, more
+			c.Offsets, c.More = at, more
 		}
 		if !c.More {
 			w.backlog = 0
@@ -137,9 +137,9 @@ func (w *watch) flush(at *Positions, more bool) error {
 	return nil
 }
 
-// awaitHub waits until the hub knows the positions of all partitions, and is at least as far as the given
+// awaitHub waits until the hub knows the offsets of all partitions, and is at least as far as the given
 // ones; nil: anywhere.
-func (w *watch) awaitHub(at *Positions) (*message, *Positions, error) {
+func (w *watch) awaitHub(at *Offsets) (*message, *Offsets, error) {
 	var interval, unknown time.Duration
 	for waited := time.Duration(0); ; waited += interval {
 		last, now := w.group.end(w.reader.Now())
@@ -165,14 +165,14 @@ func (w *watch) awaitHub(at *Positions) (*message, *Positions, error) {
 	}
 }
 
-// checkCursor returns ErrNoHistory if the positions are ahead of the newest committed entries. So the
+// checkCursor returns ErrNoHistory if the offsets are ahead of the newest committed entries. So the
 // cursor is from a history that was lost, although it has the same lineage.
-func (w *watch) checkCursor(at *Positions) error {
+func (w *watch) checkCursor(at *Offsets) error {
 	page, err := w.reader.Page(nil, true)
 	if err != nil {
 		return err
 	}
-	for _, p := range page.Positions {
+	for _, p := range page.Offsets {
 		if have := at.List[p.Partition-at.First]; have.Lineage != p.Lineage || have.Sequence > p.Sequence {
 			return ErrNoHistory
 		}

@@ -58,9 +58,9 @@ func (e *Event) size() int {
 // Content is what a message tells all watches of a group. It is immutable.
 type Content struct {
 	Events []Event
-	// Positions is how far a client has seen everything when it has the message; nil: the message has no
+	// Offsets is how far a client has seen everything when it has the message; nil: the message has no
 	// cursor.
-	Positions *Positions
+	Offsets *Offsets
 	// Backlog is how many bytes were read for this watch alone, up to this message: of the contents, or of
 	// changes that it has missed. More means that there are more.
 	Backlog int

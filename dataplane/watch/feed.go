@@ -16,8 +16,8 @@ type Batch struct {
 	Partition partition.ID
 	Lineage   uint32
 	Last      uint64         // the last entry that the replica has applied
-	Entries   []*entry.Entry // after the position that was asked for
-	IsMissing bool           // the replica no longer has the entries after that position
+	Entries   []*entry.Entry // after the offset that was asked for
+	IsMissing bool           // the replica no longer has the entries after that offset
 	IsServing bool           // the replica may answer reads now, so Last is not old
 }
 
@@ -39,8 +39,8 @@ func (b *Batch) IsNews(f *Followed) bool {
 	return !f.IsKnown || f.At.Lineage != b.Lineage || b.Last > f.At.Sequence
 }
 
-// ReadBatch returns what a replica's history has after a position.
-func ReadBatch(id partition.ID, lineage uint32, h *history.History, after Position) Batch {
+// ReadBatch returns what a replica's history has after an offset.
+func ReadBatch(id partition.ID, lineage uint32, h *history.History, after Offset) Batch {
 	b := Batch{Partition: id, Lineage: lineage, Last: h.Last()}
 	if after.Lineage != lineage || after.Sequence >= b.Last {
 		return b
@@ -56,7 +56,7 @@ func ReadBatch(id partition.ID, lineage uint32, h *history.History, after Positi
 func (h *Hub) Take(f Followed, b *Batch) (isMissing bool) {
 	switch {
 	case !f.IsKnown || f.At.Lineage != b.Lineage:
-		h.Begin(b.Partition, Position{b.Lineage, b.Last})
+		h.Begin(b.Partition, Offset{b.Lineage, b.Last})
 	case b.IsMissing:
 		return true
 	default:

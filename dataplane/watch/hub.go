@@ -9,8 +9,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// positionSize is roughly what a position takes in a message with its cursor, in bytes.
-const positionSize = 40
+// offsetSize is roughly what an offset takes in a message with its cursor, in bytes.
+const offsetSize = 40
 
 // cursorInterval is how often a watch of several partitions gets a cursor while there are changes. The
 // cursor is long, so not every message has one.
@@ -32,11 +32,11 @@ type Hub struct {
 
 	mu     sync.Mutex
 	feeds  []feed // by partition
-	groups map[Target]*Group
+	groups map[Target]*group
 	index  index
-	dirty  []*Group // have events that are in no message yet
-	all    *Positions
-	// unknown is the partition whose position was missing last. Watches that wait ask for it again and again.
+	dirty  []*group // have events that are in no message yet
+	all    *Offsets
+	// unknown is the partition whose offset was missing last. Watches that wait ask for it again and again.
 	unknown int
 	bytes   int64
 	queue   []*message // whose content counts for bytes, the oldest first
@@ -47,11 +47,11 @@ type Hub struct {
 type feed struct {
 	groups  int // that need it
 	isKnown bool
-	at      Position
+	at      Offset
 }
 
-// Group has the watches with the same target.
-type Group struct {
+// group has the watches with the same target.
+type group struct {
 	hub      *Hub
 	target   Target
 	first    partition.ID
@@ -67,16 +67,16 @@ type Group struct {
 // NewHub returns a hub for a cluster with that many partitions. limit is the size of all messages that
 // wait for slow watches, in bytes.
 func NewHub(partitions int, limit int64) *Hub {
-	return &Hub{limit: limit, wake: make(chan struct{}, 1), feeds: make([]feed, partitions), groups: map[Target]*Group{}, index: newIndex()}
+	return &Hub{limit: limit, wake: make(chan struct{}, 1), feeds: make([]feed, partitions), groups: map[Target]*group{}, index: newIndex()}
 }
 
-// Join adds a watch to the group of its target. The watch must call Leave at the end.
-func (h *Hub) Join(t Target) *Group {
+// join adds a watch to the group of its target. The watch must call leave at the end.
+func (h *Hub) join(t Target) *group {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	g := h.groups[t]
 	if g == nil {
-		g = &Group{hub: h, target: t, tail: newMessage(nil)}
+		g = &group{hub: h, target: t, tail: newMessage(nil)}
 		g.first, g.count = t.Range(len(h.feeds))
 		h.groups[t] = g
 		h.index.add(g)
@@ -89,8 +89,8 @@ func (h *Hub) Join(t Target) *Group {
 	return g
 }
 
-// Leave removes a watch from its group.
-func (g *Group) Leave() {
+// leave removes a watch from its group.
+func (g *group) leave() {
 	h := g.hub
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -125,8 +125,8 @@ func (h *Hub) Wake() <-chan struct{} { return h.wake }
 // Followed is a partition whose entries the hub needs.
 type Followed struct {
 	Partition partition.ID
-	IsKnown   bool // At is set. Otherwise the hub needs any position to begin with.
-	At        Position
+	IsKnown   bool // At is set. Otherwise the hub needs any offset to begin with.
+	At        Offset
 }
 
 // Followed appends the partitions that watches need, in order.
@@ -151,9 +151,9 @@ func (h *Hub) Watches() (n int) {
 	return n
 }
 
-// Begin sets the position from which a partition is followed: that of any replica. It has no effect if the
-// hub has a position. If the partition has a new lineage, all its watches begin again.
-func (h *Hub) Begin(id partition.ID, at Position) {
+// Begin sets the offset from which a partition is followed: that of any replica. It has no effect if the
+// hub has an offset. If the partition has a new lineage, all its watches begin again.
+func (h *Hub) Begin(id partition.ID, at Offset) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	f := &h.feeds[id]
@@ -166,7 +166,7 @@ func (h *Hub) Begin(id partition.ID, at Position) {
 	f.isKnown, f.at, h.all = true, at, nil
 }
 
-// Restart forgets the position of a partition whose next entries no replica has any more. All its watches
+// Restart forgets the offset of a partition whose next entries no replica has any more. All its watches
 // begin again.
 func (h *Hub) Restart(id partition.ID) {
 	h.mu.Lock()
@@ -188,7 +188,7 @@ func (h *Hub) breakWatches(id partition.ID) {
 	}
 }
 
-// Advance passes on committed entries of a partition. They must have the lineage of the hub's position.
+// Advance passes on committed entries of a partition. They must have the lineage of the hub's offset.
 // Entries that the hub has had are ignored, and so are entries after a gap.
 func (h *Hub) Advance(id partition.ID, lineage uint32, entries []*entry.Entry) {
 	h.mu.Lock()
@@ -209,7 +209,7 @@ func (h *Hub) Advance(id partition.ID, lineage uint32, entries []*entry.Entry) {
 func (h *Hub) dispatch(id partition.ID, lineage uint32, e *entry.Entry) {
 	for i := range e.WriteCount() {
 		w, isCopy := e.Write(i), false
-		h.index.match(w.Key, func(g *Group) {
+		h.index.match(w.Key, func(g *group) {
 			if !g.target.matches(w) {
 				return
 			}
@@ -245,7 +245,7 @@ func (h *Hub) Flush(now time.Time) (hadChanges bool) {
 			g.isDirty = true
 			h.dirty = append(h.dirty, g)
 			if now.Sub(g.cursorAt) >= cursorInterval {
-				h.append(g, &Content{Events: []Event{{Kind: Bookmark, Behind: h.behind(g)}}, Positions: h.positionsOf(g)})
+				h.append(g, &Content{Events: []Event{{Kind: Bookmark, Behind: h.behind(g)}}, Offsets: h.offsetsOf(g)})
 				g.cursorAt, g.owes = now, false
 			}
 		}
@@ -253,7 +253,7 @@ func (h *Hub) Flush(now time.Time) (hadChanges bool) {
 	return hadChanges
 }
 
-func (h *Hub) behind(g *Group) []partition.ID {
+func (h *Hub) behind(g *group) []partition.ID {
 	if h.Behind == nil {
 		return nil
 	}
@@ -261,15 +261,15 @@ func (h *Hub) behind(g *Group) []partition.ID {
 }
 
 // flush makes messages of a group's changes. The caller holds mu.
-func (h *Hub) flush(g *Group, now time.Time) {
+func (h *Hub) flush(g *group, now time.Time) {
 	parts := split(g.pending)
 	g.pending = nil
 	for i, events := range parts {
 		c := &Content{Events: events}
 		if i == len(parts)-1 && (g.count == 1 || now.Sub(g.cursorAt) >= cursorInterval) {
-			c.Positions = h.positionsOf(g)
+			c.Offsets = h.offsetsOf(g)
 		}
-		if g.owes = c.Positions == nil; !g.owes {
+		if g.owes = c.Offsets == nil; !g.owes {
 			g.cursorAt = now
 		}
 		h.append(g, c)
@@ -278,13 +278,13 @@ func (h *Hub) flush(g *Group, now time.Time) {
 
 // append adds a message to a group. If all messages together are too large, it drops the oldest ones: the
 // watches that still need them, or are still sending them, are too slow. The caller holds mu.
-func (h *Hub) append(g *Group, c *Content) {
+func (h *Hub) append(g *group, c *Content) {
 	m := newMessage(c)
 	for i := range c.Events {
 		m.size += int64(c.Events[i].size())
 	}
-	if c.Positions != nil {
-		m.size += int64(positionSize * len(c.Positions.List))
+	if c.Offsets != nil {
+		m.size += int64(offsetSize * len(c.Offsets.List))
 	}
 	if m.size >= largeMessage {
 		c.dropped, c.drop = context.WithCancel(context.Background())
@@ -306,21 +306,21 @@ func (h *Hub) append(g *Group, c *Content) {
 	h.queue = h.queue[n:]
 }
 
-// positionsOf returns the present positions of a group's partitions; nil if one is not known. The caller
+// offsetsOf returns the present offsets of a group's partitions; nil if one is not known. The caller
 // holds mu.
-func (h *Hub) positionsOf(g *Group) *Positions {
+func (h *Hub) offsetsOf(g *group) *Offsets {
 	if g.count == 1 {
 		f := &h.feeds[g.first]
 		if !f.isKnown {
 			return nil
 		}
-		return &Positions{First: g.first, List: []Position{f.at}}
+		return &Offsets{First: g.first, List: []Offset{f.at}}
 	}
 	if h.all == nil {
 		if !h.feeds[h.unknown].isKnown {
 			return nil
 		}
-		list := make([]Position, len(h.feeds))
+		list := make([]Offset, len(h.feeds))
 		for i := range h.feeds {
 			if !h.feeds[i].isKnown {
 				h.unknown = i
@@ -328,19 +328,19 @@ func (h *Hub) positionsOf(g *Group) *Positions {
 			}
 			list[i] = h.feeds[i].at
 		}
-		h.all = &Positions{List: list}
+		h.all = &Offsets{List: list}
 	}
 	return h.all
 }
 
-// end returns the last message of the group, and the positions of a watch that has all messages up to it.
-// The positions are nil while one is not known.
-func (g *Group) end(now time.Time) (*message, *Positions) {
+// end returns the last message of the group, and the offsets of a watch that has all messages up to it.
+// The offsets are nil while one is not known.
+func (g *group) end(now time.Time) (*message, *Offsets) {
 	h := g.hub
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if len(g.pending) > 0 {
 		h.flush(g, now)
 	}
-	return g.tail, h.positionsOf(g)
+	return g.tail, h.offsetsOf(g)
 }

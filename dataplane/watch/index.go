@@ -4,8 +4,8 @@ import "slices"
 
 // index finds the groups that a key belongs to.
 type index struct {
-	keys     map[string][]*Group
-	prefixes map[string][]*Group
+	keys     map[string][]*group
+	prefixes map[string][]*group
 	lengths  []prefixLength // of the prefixes, in ascending order
 }
 
@@ -13,10 +13,10 @@ type index struct {
 type prefixLength struct{ length, groups int }
 
 func newIndex() index {
-	return index{keys: map[string][]*Group{}, prefixes: map[string][]*Group{}}
+	return index{keys: map[string][]*group{}, prefixes: map[string][]*group{}}
 }
 
-func (x *index) add(g *Group) {
+func (x *index) add(g *group) {
 	text := g.target.Text
 	if g.target.IsKey {
 		x.keys[text] = append(x.keys[text], g)
@@ -30,12 +30,12 @@ func (x *index) add(g *Group) {
 	x.lengths[at].groups++
 }
 
-func (x *index) remove(g *Group) {
+func (x *index) remove(g *group) {
 	text, in := g.target.Text, x.prefixes
 	if g.target.IsKey {
 		in = x.keys
 	}
-	if in[text] = slices.DeleteFunc(in[text], func(other *Group) bool { return other == g }); len(in[text]) == 0 {
+	if in[text] = slices.DeleteFunc(in[text], func(other *group) bool { return other == g }); len(in[text]) == 0 {
 		delete(in, text)
 	}
 	if g.target.IsKey {
@@ -49,7 +49,7 @@ func (x *index) remove(g *Group) {
 
 // match calls f with the groups of a key. It looks once for each length that prefixes have, however many
 // prefixes there are.
-func (x *index) match(key []byte, f func(*Group)) {
+func (x *index) match(key []byte, f func(*group)) {
 	for _, g := range x.keys[string(key)] {
 		f(g)
 	}

@@ -13,7 +13,7 @@ import (
 
 // Reader does for a watch what takes time. All methods block, and return an error when the watch must end.
 type Reader interface {
-	// Page returns the next keys after one; nil: the first ones. The page has the positions of its
+	// Page returns the next keys after one; nil: the first ones. The page has the offsets of its
 	// partitions, and is linearizable. With one, it has at most one key.
 	Page(after []byte, one bool) (listing.Page, error)
 	// Changes returns the entries of a partition after a sequence, in order: all up to another one, or the
@@ -48,8 +48,8 @@ type Request struct {
 
 // Run runs a watch until send or the reader returns an error, and returns that error, or ErrSlow.
 func (h *Hub) Run(q Request, r Reader, send func(*Content) error) error {
-	w := watch{hub: h, reader: r, request: q, send: send, group: h.Join(q.Target)}
-	defer w.group.Leave()
+	w := watch{hub: h, reader: r, request: q, send: send, group: h.join(q.Target)}
+	defer w.group.leave()
 	resync := q.Resync
 	if q.Cursor != nil {
 		var err error
@@ -73,8 +73,8 @@ type watch struct {
 	reader  Reader
 	request Request
 	send    func(*Content) error
-	group   *Group
-	at      *Positions // the client has seen everything up to there; nil: it has seen nothing
+	group   *group
+	at      *Offsets // the client has seen everything up to there; nil: it has seen nothing
 
 	queued     []Event // of the next message
 	queuedSize int     // in bytes
@@ -93,7 +93,7 @@ func (w *watch) resume() (resync bool, err error) {
 		return true, nil
 	}
 	// A browser forgets the cursor of its last connection when the first event has none.
-	return false, w.send(&Content{Events: []Event{{Kind: Bookmark}}, Positions: w.at})
+	return false, w.send(&Content{Events: []Event{{Kind: Bookmark}}, Offsets: w.at})
 }
 
 // run sends what the client lacks, and then follows the group. It returns ErrNoHistory if the watch must
@@ -115,7 +115,7 @@ func (w *watch) run(resync bool) error {
 		return err
 	}
 	if isNew {
-		if err := w.send(&Content{Events: []Event{{Kind: Synced}}, Positions: w.at}); err != nil {
+		if err := w.send(&Content{Events: []Event{{Kind: Synced}}, Offsets: w.at}); err != nil {
 			return err
 		}
 	}
@@ -124,9 +124,9 @@ func (w *watch) run(resync bool) error {
 
 // readInitial sends the keys page by page. Before each page it sends the changes since the page before of
 // the keys that were sent already. So after each page the client has these keys as they were at one
-// position of each partition. Without Initial, it only learns the present positions.
+// offset of each partition. Without Initial, it only learns the present offsets.
 func (w *watch) readInitial() error {
-	at := &Positions{First: w.group.first, List: make([]Position, w.group.count)}
+	at := &Offsets{First: w.group.first, List: make([]Offset, w.group.count)}
 	known := make([]bool, w.group.count)
 	var last []byte
 	for {
@@ -134,11 +134,11 @@ func (w *watch) readInitial() error {
 		if err != nil {
 			return err
 		}
-		for _, p := range page.Positions {
+		for _, p := range page.Offsets {
 			i := int(p.Partition - at.First)
-			next := Position{p.Lineage, p.Sequence}
+			next := Offset{p.Lineage, p.Sequence}
 			if known[i] && next.Sequence > at.List[i].Sequence {
-				err := w.eachChange(p.Partition, at.List[i], next, func(_ Position, changes []Event) error {
+				err := w.eachChange(p.Partition, at.List[i], next, func(_ Offset, changes []Event) error {
 					return w.queue(slices.DeleteFunc(changes, func(e Event) bool { return bytes.Compare(e.Write.Key, last) > 0 }))
 				})
 				if err != nil {
@@ -182,7 +182,7 @@ func (w *watch) follow(last *message) error {
 			if end != last || now == nil {
 				continue
 			}
-			if err := w.send(&Content{Events: []Event{{Kind: Bookmark, Behind: w.hub.behind(w.group)}}, Positions: now}); err != nil {
+			if err := w.send(&Content{Events: []Event{{Kind: Bookmark, Behind: w.hub.behind(w.group)}}, Offsets: now}); err != nil {
 				return err
 			}
 			continue

@@ -66,7 +66,7 @@ func (w *world) feed() {
 		b := ReadBatch(f.Partition, w.lineage, w.histories[f.Partition], f.At)
 		if w.hub.Take(f, &b) {
 			w.hub.Restart(f.Partition)
-			w.hub.Begin(f.Partition, Position{w.lineage, b.Last})
+			w.hub.Begin(f.Partition, Offset{w.lineage, b.Last})
 		}
 	}
 	w.hub.Flush(time.Now())
@@ -90,7 +90,7 @@ func (w reader) Page(after []byte, one bool) (listing.Page, error) {
 	first, count := w.target.Range(partitions)
 	for i := range count {
 		id := first + partition.ID(i)
-		page.Positions = append(page.Positions, listing.Position{Partition: id, Lineage: w.lineage, Sequence: w.histories[id].Last()})
+		page.Offsets = append(page.Offsets, listing.PartitionOffset{Partition: id, Lineage: w.lineage, Sequence: w.histories[id].Last()})
 	}
 	if w.onPage != nil {
 		w.onPage()
@@ -182,8 +182,8 @@ func (w *world) collect(messages chan *Content) (all []string, cursor string) {
 		select {
 		case c := <-messages:
 			all = append(all, text(c))
-			if c.Positions != nil {
-				cursor = c.Positions.Cursor()
+			if c.Offsets != nil {
+				cursor = c.Offsets.Cursor()
 			}
 		default:
 			return all, cursor
@@ -258,7 +258,7 @@ func TestChangesBetweenPages(t *testing.T) {
 func TestResumeRepeatsNothing(t *testing.T) {
 	run(t, func(t *testing.T, w *world) {
 		messages, _ := w.watch(Request{Target: Target{Text: "{t}"}})
-		first := w.want(messages, "synced") // at sequence 0, which is an ordinary position
+		first := w.want(messages, "synced") // at sequence 0, which is an ordinary offset
 		w.put("{t}a", "1")
 		w.put("{t}b", "1")
 		second := w.want(messages, "{t}a=1,{t}b=1")
@@ -304,7 +304,7 @@ func TestCursorAheadOfHub(t *testing.T) {
 		messages, _ := w.watch(Request{Target: Target{Text: "{t}"}})
 		w.want(messages, "synced")
 		id := partition.Of([]byte("{t}"), partitions)
-		ahead := &Positions{First: id, List: []Position{{w.lineage, 2}}}
+		ahead := &Offsets{First: id, List: []Offset{{w.lineage, 2}}}
 		c, err := ParseCursor(ahead.Cursor(), 1)
 		if err != nil {
 			t.Fatal(err)
@@ -314,7 +314,7 @@ func TestCursorAheadOfHub(t *testing.T) {
 		w.put("{t}b", "1")
 		w.put("{t}c", "1")
 		w.want(resumed, "bookmark | {t}c=1")
-		ahead = &Positions{First: id, List: []Position{{w.lineage, 99}}}
+		ahead = &Offsets{First: id, List: []Offset{{w.lineage, 99}}}
 		if c, err = ParseCursor(ahead.Cursor(), 1); err != nil {
 			t.Fatal(err)
 		}
@@ -325,7 +325,7 @@ func TestCursorAheadOfHub(t *testing.T) {
 	})
 }
 
-// While a partition has no replica, thousands of watches may wait for its position. They must not use up the processors.
+// While a partition has no replica, thousands of watches may wait for its offset. They must not use up the processors.
 func TestWatchWaitsForUnknownPartition(t *testing.T) {
 	run(t, func(t *testing.T, w *world) {
 		r := &countingReader{reader: reader{w, Target{}}}
@@ -389,7 +389,7 @@ func TestWatchCatchesUpWhileKeysChange(t *testing.T) {
 					got++
 				}
 			}
-			if c.Positions != nil {
+			if c.Offsets != nil {
 				cursors++
 			}
 			if got == missed+late {
@@ -476,13 +476,13 @@ func TestSplitKeepsEntriesWhole(t *testing.T) {
 }
 
 func FuzzParseCursor(f *testing.F) {
-	f.Add((&Positions{List: []Position{{7, 0}, {7, 300}}}).Cursor(), 2)
+	f.Add((&Offsets{List: []Offset{{7, 0}, {7, 300}}}).Cursor(), 2)
 	f.Add("", 1)
 	f.Fuzz(func(t *testing.T, text string, partitions int) {
 		partitions = min(max(partitions, 0), 1<<14) // as in a map
 		c, err := ParseCursor(text, partitions)
 		if err == nil && len(c.sequences) != partitions {
-			t.Fatalf("got %d positions, want %d", len(c.sequences), partitions)
+			t.Fatalf("got %d offsets, want %d", len(c.sequences), partitions)
 		}
 	})
 }

@@ -175,7 +175,7 @@ func drawOperation(t *rapid.T) replica.Operation {
 		key := append(drawBytes(t, 5), 'k')
 		encoded := (&transaction.Transaction{
 			Checks: []transaction.Check{{Key: key, Condition: transaction.HasValue, Value: drawBytes(t, 20)}},
-			Then:   []transaction.Operation{{Action: transaction.Put, Key: key, Value: drawBytes(t, 300)}},
+			Then:   []transaction.Op{{Action: transaction.Put, Key: key, Value: drawBytes(t, 300)}},
 		}).Encode()
 		decoded, err := transaction.Decode(encoded)
 		if err != nil {

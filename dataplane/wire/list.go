@@ -38,7 +38,7 @@ func walkListRequest(w *codec.Walker, q *listing.Query, partitions *[]partition.
 	codec.Bool(w, &q.IsKey, "is key")
 	codec.Bool(w, &q.Values, "values")
 	codec.Bool(w, &q.Stale, "stale")
-	codec.Bool(w, &q.Positions, "positions")
+	codec.Bool(w, &q.Offsets, "offsets")
 	codec.Size(w, &q.Limit, "limit")
 	codec.Size(w, &q.MaxBytes, "max bytes")
 	w.Check(q.Limit > 0 && q.MaxBytes > 0, "limits")
@@ -66,7 +66,7 @@ func walkPage(w *codec.Walker, p *listing.Page, others *[]partition.ID) {
 	for i := range codec.List(w, &p.Items, "items") {
 		walkItem(w, i)
 	}
-	for at := range codec.List(w, &p.Positions, "positions") {
+	for at := range codec.List(w, &p.Offsets, "offsets") {
 		codec.Uint(w, &at.Partition, "partition")
 		codec.Fixed32(w, &at.Lineage, "lineage")
 		codec.Uint(w, &at.Sequence, "sequence")

@@ -306,7 +306,7 @@ func TestMalformedInputIsRefused(t *testing.T) {
 func drawListRequest(t *rapid.T) (*listing.Query, []partition.ID) {
 	q := &listing.Query{Prefix: drawBytes(t, 9), Delimiter: drawBytes(t, 3), Limit: 1 + drawSize(t), MaxBytes: 1 + drawSize(t),
 		Values: rapid.Bool().Draw(t, "values"), Stale: rapid.Bool().Draw(t, "stale"),
-		IsKey: rapid.Bool().Draw(t, "is key"), Positions: rapid.Bool().Draw(t, "positions")}
+		IsKey: rapid.Bool().Draw(t, "is key"), Offsets: rapid.Bool().Draw(t, "positions")}
 	if rapid.Bool().Draw(t, "after") {
 		q.After = append([]byte{}, drawBytes(t, 9)...)
 	}
@@ -339,9 +339,9 @@ func TestListRoundTrip(t *testing.T) {
 			t.Fatalf("got  %+v %v, %v\nwant %+v %v", got, gotPartitions, err, sent, partitions)
 		}
 		page, others := listing.Page{Items: drawList(t, 4, drawItem), More: rapid.Bool().Draw(t, "more")}, drawList(t, 5, drawPartition)
-		page.Positions = drawList(t, 3, func(t *rapid.T) listing.Position {
+		page.Offsets = drawList(t, 3, func(t *rapid.T) listing.PartitionOffset {
 			at := drawETag(t)
-			return listing.Position{Partition: drawPartition(t), Lineage: at.Lineage, Sequence: at.Sequence}
+			return listing.PartitionOffset{Partition: drawPartition(t), Lineage: at.Lineage, Sequence: at.Sequence}
 		})
 		gotPage, gotOthers, err := DecodePage(AppendPage(nil, &page, others))
 		if err != nil || !reflect.DeepEqual(gotPage, page) || !reflect.DeepEqual(gotOthers, others) {
@@ -355,7 +355,7 @@ func TestPollRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		poll := &watch.Poll{Wait: drawDuration(t), Partitions: drawList(t, 4, func(t *rapid.T) watch.Followed {
 			if rapid.Bool().Draw(t, "known") {
-				return watch.Followed{Partition: drawPartition(t), IsKnown: true, At: watch.Position(drawETag(t))}
+				return watch.Followed{Partition: drawPartition(t), IsKnown: true, At: watch.Offset(drawETag(t))}
 			}
 			return watch.Followed{Partition: drawPartition(t)}
 		})}

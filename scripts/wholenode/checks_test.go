@@ -76,7 +76,7 @@ func TestUnexpectedExitIsReported(t *testing.T) {
 func TestMetricsExist(t *testing.T) {
 	t.Parallel()
 	registry := prometheus.NewRegistry()
-	metrics.NewNode(metrics.NewRegistry(registry), nil)
+	metrics.NewCounters(metrics.NewRegistry(registry), nil)
 	families, err := registry.Gather()
 	if err != nil {
 		t.Fatal(err)

@@ -34,9 +34,9 @@ type node struct {
 
 	mu             sync.Mutex
 	dir            string
-	directoryCount int             // directories so far
-	running        *dataplane.Node // nil: it does not run
-	disk           *disk           // of the last start
+	directoryCount int                 // directories so far
+	running        *dataplane.DataNode // nil: it does not run
+	disk           *disk               // of the last start
 	metrics        *prometheus.Registry
 	isExitExpected bool        // the rig is ending the node
 	earlierHashes  hashResults // of earlier starts
@@ -91,7 +91,7 @@ func (n *node) failed(err error) {
 
 // expectExit records that the rig ends the node, and returns what is running. It ends a
 // pause, because a paused node cannot be closed.
-func (n *node) expectExit() (*dataplane.Node, *disk) {
+func (n *node) expectExit() (*dataplane.DataNode, *disk) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.isExitExpected = true
@@ -109,7 +109,7 @@ func (n *node) stop() error {
 }
 
 // close closes the running node.
-func (n *node) close(running *dataplane.Node) error {
+func (n *node) close(running *dataplane.DataNode) error {
 	n.saveHashes()
 	err := running.Close()
 	n.mu.Lock()
@@ -160,7 +160,7 @@ func (n *node) isRunning() bool {
 }
 
 // current returns the running node and its disk, or nil.
-func (n *node) current() (*dataplane.Node, *disk) {
+func (n *node) current() (*dataplane.DataNode, *disk) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.running, n.disk

@@ -95,7 +95,7 @@ func (c coordinatorCloser) Close() error {
 // startNodes starts all nodes at the same time, because each waits for the others.
 func (c *Cluster) startNodes(ctx context.Context, memoryLimit int64) error {
 	all := c.cfg.Layout.Nodes
-	nodes, errs := make([]*dataplane.Node, len(all)), make([]error, len(all))
+	nodes, errs := make([]*dataplane.DataNode, len(all)), make([]error, len(all))
 	var starting sync.WaitGroup
 	for i, a := range all {
 		config := c.nodeConfig(a, memoryLimit)

@@ -263,10 +263,10 @@ func TestPositionsOfRealCursor(t *testing.T) {
 	t.Parallel()
 	l := New(4, nil, nil)
 	for prefix, want := range map[string]map[int]uint64{"x": {0: 7, 1: 0, 2: 300, 3: 1 << 40}, "{a}x": {PartitionOf("a", 4): 9}} {
-		real := &watch.Positions{}
+		real := &watch.Offsets{}
 		for id := range len(l.partitions) {
 			if sequence, ok := want[id]; ok {
-				real.List = append(real.List, watch.Position{Lineage: 5, Sequence: sequence})
+				real.List = append(real.List, watch.Offset{Lineage: 5, Sequence: sequence})
 			}
 		}
 		if got, err := l.positions(&Stream{Prefix: prefix}, real.Cursor()); err != nil || !reflect.DeepEqual(got, want) {

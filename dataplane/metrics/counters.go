@@ -2,8 +2,8 @@ package metrics
 
 import "github.com/prometheus/client_golang/prometheus"
 
-// Node has the counters of a data node. Counters with fixed labels are looked up once, by NewNode.
-type Node struct {
+// Counters has the counters of a data node. NewCounters looks up those with fixed labels once.
+type Counters struct {
 	MessagesSent     []prometheus.Counter // by replica.MessageKind; nil for kinds that do not exist
 	MessagesReceived []prometheus.Counter
 	MessagesDropped  prometheus.Counter
@@ -54,10 +54,10 @@ const (
 
 var readNames = [reads]string{"forwarded", "dirty", "ttl", "local"}
 
-// NewNode registers the counters of a data node. messageKinds has the names of the replication
+// NewCounters registers the counters of a data node. messageKinds has the names of the replication
 // messages, by kind.
-func NewNode(r *Registry, messageKinds []string) *Node {
-	n := &Node{
+func NewCounters(r *Registry, messageKinds []string) *Counters {
+	n := &Counters{
 		MessagesDropped:     r.Counter("replication_messages_dropped_total", "Replication messages dropped because an executor's inbox was full."),
 		FramesUnsent:        r.Counter("replication_frames_unsent_total", "Frames of replication messages lost because there was no connection, or too many bytes waited for it."),
 		EntriesRefused:      r.Counter("replication_entries_refused_total", "Replication messages refused because their entries had a gap or were out of order. None of the entries was written."),

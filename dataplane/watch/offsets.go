@@ -11,22 +11,22 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Position is how far a watch has seen a partition: all entries up to Sequence.
-type Position struct {
+// Offset is how far a watch has seen a partition: all entries up to Sequence.
+type Offset struct {
 	Lineage  uint32
 	Sequence uint64
 }
 
-// Positions has the positions of consecutive partitions, from First on. It is immutable.
-type Positions struct {
+// Offsets has the offsets of consecutive partitions, from First on. It is immutable.
+type Offsets struct {
 	First partition.ID
-	List  []Position
+	List  []Offset
 
 	once   sync.Once
 	cursor string
 }
 
-// Cursor is the text form of positions, without the lineages themselves.
+// Cursor is the text form of offsets, without the lineages themselves.
 type Cursor struct {
 	lineages  uint64 // hash
 	sequences []uint64
@@ -40,7 +40,7 @@ const cursorVersion = 1
 
 // Cursor returns the text form: base64 (RFC 4648, URL alphabet, no padding) of a version (1 byte), the hash
 // of the lineages (8 bytes), and the sequences as varints.
-func (p *Positions) Cursor() string {
+func (p *Offsets) Cursor() string {
 	p.once.Do(func() {
 		b := binary.LittleEndian.AppendUint64(append(make([]byte, 0, 16+4*len(p.List)), cursorVersion), p.lineages())
 		for _, at := range p.List {
@@ -52,7 +52,7 @@ func (p *Positions) Cursor() string {
 }
 
 // lineages returns a hash of the lineages and their partitions.
-func (p *Positions) lineages() uint64 {
+func (p *Offsets) lineages() uint64 {
 	h := xxhash.New()
 	var b [8]byte
 	for i, at := range p.List {
@@ -63,7 +63,7 @@ func (p *Positions) lineages() uint64 {
 	return h.Sum64()
 }
 
-// ParseCursor parses the text form of positions of that many partitions.
+// ParseCursor parses the text form of offsets of that many partitions.
 func ParseCursor(text string, partitions int) (*Cursor, error) {
 	b, err := base64.RawURLEncoding.Strict().DecodeString(text)
 	if err != nil || len(b) < 9 || b[0] != cursorVersion {
@@ -83,21 +83,21 @@ func ParseCursor(text string, partitions int) (*Cursor, error) {
 	return c, nil
 }
 
-// resolve returns the positions of a cursor, or false if a partition has another lineage now: its history
+// resolve returns the offsets of a cursor, or false if a partition has another lineage now: its history
 // is not the one that the watch has seen.
-func (c *Cursor) resolve(now *Positions) (*Positions, bool) {
+func (c *Cursor) resolve(now *Offsets) (*Offsets, bool) {
 	if c.lineages != now.lineages() {
 		return nil, false
 	}
-	p := &Positions{First: now.First, List: make([]Position, len(now.List))}
+	p := &Offsets{First: now.First, List: make([]Offset, len(now.List))}
 	for i := range p.List {
-		p.List[i] = Position{now.List[i].Lineage, c.sequences[i]}
+		p.List[i] = Offset{now.List[i].Lineage, c.sequences[i]}
 	}
 	return p, true
 }
 
 // covers reports whether p is at least as far as q in every partition.
-func (p *Positions) covers(q *Positions) bool {
+func (p *Offsets) covers(q *Offsets) bool {
 	for i := range p.List {
 		if p.List[i].Sequence < q.List[i].Sequence {
 			return false
@@ -107,7 +107,7 @@ func (p *Positions) covers(q *Positions) bool {
 }
 
 // sameLineages reports whether all partitions have the same lineages in both.
-func (p *Positions) sameLineages(q *Positions) bool {
+func (p *Offsets) sameLineages(q *Offsets) bool {
 	for i := range p.List {
 		if p.List[i].Lineage != q.List[i].Lineage {
 			return false
