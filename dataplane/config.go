@@ -15,7 +15,6 @@ import (
 	"net"
 	"runtime"
 
-	"github.com/hashicorp/raft-wal/types"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
@@ -23,6 +22,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/gateway"
 	"github.com/holdfast-io/holdfast/dataplane/peer"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
+	"github.com/holdfast-io/holdfast/dataplane/storage/sharedlog"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/certs"
@@ -107,7 +107,7 @@ type Config struct {
 	FreeSpace func(dir string) (int64, error)
 	// LogFiles is the file system of the shared log. Default: the operating system's. Tests use one
 	// with faults.
-	LogFiles types.VFS
+	LogFiles sharedlog.FS
 	// Clock reads the steady clock for leases, promises, grants, logged time and deadlines. It never
 	// goes back, and never returns 0. Default: clock.Now. Tests use clocks that run fast or slow, or
 	// stop.

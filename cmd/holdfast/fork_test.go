@@ -15,7 +15,7 @@ import (
 
 // bindDirectory does to a data directory what a node does when it joins a cluster.
 func bindDirectory(dir, cluster string) error {
-	e, err := storage.Open(storage.Options{Dir: dir, NodeID: "n1", SegmentSize: 4 << 10, DiskReserve: 4 << 10})
+	e, err := storage.Open(storage.Options{Dir: dir, NodeID: "n1", LogRetention: 128 << 10, DiskReserve: 4 << 10})
 	if err != nil {
 		return err
 	}

@@ -8,7 +8,7 @@ import (
 
 const (
 	// baseMemory is what a node needs besides its budgets: code, stacks, connections and their
-	// buffers, the caches of raft-wal and bbolt.
+	// buffers, the caches of bbolt.
 	baseMemory = 256 << 20
 	// minLearnerMemory is what the log needs in memory with the smallest budgets and without a
 	// learner. It has room for a burst of large values.

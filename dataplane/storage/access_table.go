@@ -6,6 +6,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+
+	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
 )
 
 // accessFile has the cluster's users, tokens and roles, as the node last received them.
@@ -13,8 +15,8 @@ const accessFile = "access.json"
 
 // SaveAccessTable replaces the stored access table durably. Storage does not interpret it.
 func (e *Engine) SaveAccessTable(encoded []byte) error {
-	content := appendChecksum(append(make([]byte, 0, len(encoded)+4), encoded...), 0)
-	if err := writeFileAtomic(filepath.Join(e.options.Dir, accessFile), content); err != nil {
+	content := disk.AppendChecksum(append(make([]byte, 0, len(encoded)+4), encoded...), 0)
+	if err := disk.WriteFileAtomic(filepath.Join(e.options.Dir, accessFile), content); err != nil {
 		return fmt.Errorf("write the access table: %w", err)
 	}
 	return nil
@@ -31,5 +33,5 @@ func (e *Engine) AccessTable() ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the access table: %w", err)
 	}
-	return verifyChecksum(content, path)
+	return disk.VerifyChecksum(content, path)
 }

@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"path/filepath"
@@ -29,7 +30,7 @@ func TestBitFlipsInPartitionFile(t *testing.T) {
 	flips, refused, right, corrupt, hidden := 0, 0, 0, 0, 0
 	for at := 0; at < len(whole); at += fullOrShort(31, 499) {
 		page := at / pageSize * pageSize
-		if allZero(whole[page : page+pageSize]) {
+		if bytes.Count(whole[page:page+pageSize], []byte{0}) == pageSize {
 			continue // an unused page
 		}
 		flips++

@@ -7,6 +7,8 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 	"go.etcd.io/bbolt"
+
+	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
 )
 
 // The buckets of a partition's file. The last three are created for the first value that expires,
@@ -79,11 +81,11 @@ func checkItem(kind bucketKind, key, stored []byte) (err error) {
 // indexValue returns the value of an item in an index, where all information is in the key: the
 // key's checksum, 4 bytes.
 func indexValue(key []byte) []byte {
-	return binary.LittleEndian.AppendUint32(make([]byte, 0, 4), checksum(key))
+	return binary.LittleEndian.AppendUint32(make([]byte, 0, 4), disk.Checksum(key))
 }
 
 func checkIndexValue(key, stored []byte, what string) error {
-	if len(stored) != 4 || binary.LittleEndian.Uint32(stored) != checksum(key) {
+	if len(stored) != 4 || binary.LittleEndian.Uint32(stored) != disk.Checksum(key) {
 		return fmt.Errorf("%s %x: %w: wrong checksum", what, key, ErrCorrupt)
 	}
 	return nil

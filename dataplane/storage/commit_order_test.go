@@ -88,7 +88,7 @@ func TestPowerLossWhileAppendsOvertake(t *testing.T) {
 	const partitions, size = 4, 3000
 	p := newPowerLoss(t)
 	o := p.options()
-	o.SegmentSize, o.MemtableSize, o.LogRetention = 4<<20, 1<<30, 1<<30
+	o.logFileBytes, o.MemtableSize, o.LogRetention = 4<<20, 1<<30, 1<<30
 	f := open(t, o)
 	f.writer.largeBytes = size
 	var acked [partitions + 1]atomic.Uint64
@@ -99,7 +99,7 @@ func TestPowerLossWhileAppendsOvertake(t *testing.T) {
 	overtaken := false
 	p.everyOperation(func(dir, when string) {
 		o := smallOptions(dir)
-		o.ScrubRate, o.SegmentSize = -1, 4<<20
+		o.ScrubRate, o.logFileBytes = -1, 4<<20
 		e, err := Open(o)
 		if err != nil {
 			t.Errorf("%s: %v", when, err)

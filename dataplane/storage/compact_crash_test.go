@@ -8,6 +8,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+
+	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
 )
 
 // TestPowerLossDuringCompaction loses the power before every log operation, and before names are
@@ -134,7 +136,7 @@ func TestUnsyncedCompactionStopsEngine(t *testing.T) {
 		if broken.Load() {
 			return syscall.EIO
 		}
-		return syncDir(dir)
+		return disk.SyncDir(dir)
 	}
 	e, err := Open(o)
 	if err != nil {

@@ -134,7 +134,7 @@ func (c *compactor) freeSpace() int64 {
 }
 
 // chooseKeepFree sets keepFree to a quarter of the disk reserve. If the disk is full and need
-// bytes do not fit, it is a sixteenth, which is one log segment by default. Flushes of accepted
+// bytes do not fit, it is a sixteenth, which is four files of the log by default. Flushes of accepted
 // writes may have used the rest, and only a compaction can free space then.
 func (c *compactor) chooseKeepFree(need int64) {
 	c.keepFree = c.engine.options.DiskReserve / 4

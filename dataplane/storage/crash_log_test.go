@@ -6,7 +6,6 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"os"
-	"sync"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -16,7 +15,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/storage/faultfiles"
 )
 
-// crashWorkload appends batches of 1 to 3 entries until the log has several segments. acked is
+// crashWorkload appends batches of 1 to 3 entries until the log has several files. acked is
 // the last acknowledged sequence.
 func crashWorkload(e *Engine, batches int, acked *atomic.Uint64) {
 	e.CreatePartition(1, lineage)
@@ -96,11 +95,8 @@ func crashEveryNth(t *testing.T, batches, n int) {
 	files := faultfiles.New()
 	dir := t.TempDir()
 	var acked atomic.Uint64
-	var mu sync.Mutex // raft-wal rotates segments on a goroutine of its own
 	operations, images := 0, 0
 	files.At = func(operation string) error {
-		mu.Lock()
-		defer mu.Unlock()
 		operations++
 		if operations%n != 0 {
 			return nil
@@ -137,8 +133,8 @@ func crashEveryNth(t *testing.T, batches, n int) {
 		t.Fatal(err)
 	}
 	crashWorkload(e, batches, &acked)
-	if n := len(segments(t, dir)); n < 3 {
-		t.Errorf("%d segments, want at least 3", n)
+	if n := len(logFiles(t, dir)); n < 3 {
+		t.Errorf("%d log files, want at least 3", n)
 	}
 	if err := e.Close(); err != nil {
 		t.Error(err)
@@ -230,6 +226,8 @@ func failFrom(t *testing.T, failing int, fault error) bool {
 	switch {
 	case failure == nil && acked.Load() < 31, waited.Load() && !failedSync.Load() && failure != nil:
 		t.Errorf("operation %d: %d entries acknowledged, engine failed: %t", failing, acked.Load(), failure != nil)
+	case failedSync.Load() && failure == nil:
+		t.Errorf("operation %d: the engine continues after a failed sync", failing)
 	case failure != nil && !errors.Is(*failure, fault):
 		t.Errorf("operation %d: engine failed with %v, want %v", failing, *failure, fault)
 	}

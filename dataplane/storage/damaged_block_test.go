@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -14,9 +15,9 @@ import (
 
 // These tests know only that the log is in files. They destroy one block of a file at a time.
 
-// logWithTruncatedPart returns the directory of a crashed engine. The start of its log is not needed any more.
-// Partition 1 has the acknowledged entries up to last, and the value of the last flushed one is marker.
-func logWithTruncatedPart(t *testing.T, o Options) (dir string, last uint64, marker []byte) {
+// logWithTruncatedPart returns the directory of a crashed engine. Partition 1 has the acknowledged entries
+// up to last. The log's first files are truncated, but the crash has undone their removal.
+func logWithTruncatedPart(t *testing.T, o Options) (dir string, last uint64, truncated int) {
 	t.Helper()
 	f := open(t, o)
 	p := f.CreatePartition(1, lineage)
@@ -27,15 +28,23 @@ func logWithTruncatedPart(t *testing.T, o Options) (dir string, last uint64, mar
 		}
 	}
 	write(40)
+	before := crashImage(t, f.dir)
 	if err := f.flush(1, false); err != nil {
 		t.Fatal(err)
 	}
-	synctest.Wait()                                    // the flusher truncates the log
-	marker = fmt.Appendf(nil, "value-%0500d", last-12) // more than a log interval before the end
+	synctest.Wait() // the flusher truncates the log
 	write(20)
 	<-time.After(2 * idleAfter)
 	synctest.Wait()
-	return crashImage(t, f.dir), last, marker
+	dir = crashImage(t, f.dir)
+	first := filepath.Base(logFiles(t, dir)[0])
+	for _, path := range logFiles(t, before) {
+		if name := filepath.Base(path); name < first {
+			copyFile(t, path, filepath.Join(dir, "log", name))
+			truncated++
+		}
+	}
+	return dir, last, truncated
 }
 
 // recoverTwice starts an engine, writes, crashes and starts again. It returns the last entry of partition 1.
@@ -65,24 +74,24 @@ func recoverTwice(t *testing.T, o Options) (last uint64, err error) {
 // acknowledged entry.
 func TestDamagedBlockOfLog(t *testing.T) {
 	t.Parallel()
-	for name, segmentSize := range map[string]int{"in the last file": 1 << 20, "in an earlier file": 28 << 10} {
+	for name, fileBytes := range map[string]int64{"in the last file": 20 << 10, "in an earlier file": 6 << 10} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				o := smallOptions(t.TempDir())
-				o.SegmentSize, o.ScrubRate, o.LogRetention = segmentSize, -1, 128<<10 // log intervals of 4 KiB
-				dir, want, marker := logWithTruncatedPart(t, o)
+				o.logFileBytes, o.ScrubRate = fileBytes, -1
+				dir, want, truncated := logWithTruncatedPart(t, o)
 				ignored, noticed := 0, 0
-				for n, path := range segments(t, dir) {
+				for n, path := range logFiles(t, dir) {
 					content := readFile(t, path)
 					for at := 0; at < len(bytes.TrimRight(content, "\x00")); at += diskBlockSize {
 						o.Dir = crashImage(t, dir)
 						damaged := bytes.Clone(content)
 						copy(damaged[at:], bytes.Repeat([]byte{byte(at / diskBlockSize % 2 * 0x5a)}, diskBlockSize))
-						if err := os.WriteFile(segments(t, o.Dir)[n], damaged, 0o600); err != nil {
+						if err := os.WriteFile(logFiles(t, o.Dir)[n], damaged, 0o600); err != nil {
 							t.Fatal(err)
 						}
-						isNeeded := at+diskBlockSize > bytes.Index(content, marker)
+						isNeeded := n >= truncated
 						switch last, err := recoverTwice(t, o); {
 						case errors.Is(err, ErrCorrupt) && isNeeded:
 							noticed++
@@ -106,14 +115,14 @@ func TestRepairedLogSurvivesRestarts(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := smallOptions(t.TempDir())
-		o.SegmentSize, o.ScrubRate = 1<<20, -1
+		o.logFileBytes, o.ScrubRate = 1<<20, -1
 		f := open(t, o)
 		p := f.CreatePartition(1, lineage)
 		for _, e := range puts(1, 10, 500) {
 			f.write(1, p, e)
 		}
 		for at := range 512 {
-			writeByte(t, segments(t, f.dir)[0], at, 0)
+			writeByte(t, logFiles(t, f.dir)[0], at, 0)
 		}
 		f.scrubber().scrubLog()
 		<-time.After(idleAfter / 2) // for the repair

@@ -8,6 +8,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/codec"
 	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -139,7 +140,7 @@ func (s *session) encode(origin partition.StoreID) []byte {
 		b = appendResult(b, &r.result)
 		previous = r.counter
 	}
-	return appendChecksum(b, 0)[8:]
+	return disk.AppendChecksum(b, 0)[8:]
 }
 
 // decodeSessionItem decodes an item of the requests bucket.
@@ -154,7 +155,7 @@ func decodeSessionItem(key, b []byte) (partition.StoreID, *session, error) {
 
 func decodeSession(origin partition.StoreID, b []byte) (*session, error) {
 	what := fmt.Sprintf("request results of store %s", origin)
-	body, err := verifyChecksum(append(binary.LittleEndian.AppendUint64(nil, uint64(origin)), b...), what)
+	body, err := disk.VerifyChecksum(append(binary.LittleEndian.AppendUint64(nil, uint64(origin)), b...), what)
 	if err != nil {
 		return nil, err
 	}

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
 )
 
 const (
@@ -151,7 +153,7 @@ func (e *Engine) checkWatchedPaths() error {
 // onLogBlocked handles a log write that failed for lack of space or another resource. The log
 // writer retries it after wait. On a full disk the reserve makes room for it.
 func (e *Engine) onLogBlocked(wait time.Duration, err error) {
-	if isDiskFull(err) {
+	if disk.IsFull(err) {
 		e.noteDiskFull()
 		e.releaseReserve()
 	}

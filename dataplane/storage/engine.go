@@ -15,6 +15,7 @@ import (
 	"github.com/gofrs/flock"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/dataplane/storage/sharedlog"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -23,7 +24,7 @@ type Engine struct {
 	options       Options
 	lock          *flock.Flock
 	identity      *identityFile
-	log           *sharedLog
+	log           *sharedlog.Log
 	manifest      *manifest
 	retention     *retention
 	writer        *logWriter
@@ -218,11 +219,11 @@ func (e *Engine) Close() error {
 	e.tasks.Wait()
 	errs := []error{e.closeFiles()}
 	errs = append(errs, e.identity.update(func(s *storeState) error {
-		s.LogEnd = e.writer.durable.Load()
+		s.LogEnd = e.log.LastIndex()
 		return nil
 	}))
 	e.metrics.registry.Close()
-	return errors.Join(append(errs, e.log.close(), e.lock.Unlock())...)
+	return errors.Join(append(errs, e.log.Close(), e.lock.Unlock())...)
 }
 
 func (e *Engine) closeFiles() error {

@@ -162,8 +162,8 @@ func wantFormatRefused(t *testing.T, version string) {
 
 func TestOptionsErrors(t *testing.T) {
 	t.Parallel()
-	_, err := Open(Options{MemtableSize: -1, SegmentSize: 5})
-	for _, want := range []string{"data directory", "node ID", "memtable size", "segment size"} {
+	_, err := Open(Options{MemtableSize: -1, DiskResume: 5})
+	for _, want := range []string{"data directory", "node ID", "memtable size", "disk resume"} {
 		if err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("error %v, want it to name the %s", err, want)
 		}
@@ -264,7 +264,7 @@ func TestIdentityAfterClose(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if s := id.get(); s.HeldPromise != 5*time.Second || s.LogEnd != f.writer.durable.Load() {
-		t.Errorf("identity %+v, want promise 5s and log end %d", s, f.writer.durable.Load())
+	if s := id.get(); s.HeldPromise != 5*time.Second || s.LogEnd != f.log.LastIndex() {
+		t.Errorf("identity %+v, want promise 5s and log end %d", s, f.log.LastIndex())
 	}
 }

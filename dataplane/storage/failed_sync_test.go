@@ -19,12 +19,12 @@ func TestLastWritesAreWrittenAgain(t *testing.T) {
 		t.Fatal("not flushed:", err)
 	}
 	image := crashImage(t, o.Dir)
-	files, err := filepath.Glob(filepath.Join(image, "log", "*.wal"))
-	if err != nil || len(files) != 1 {
-		t.Fatalf("got segments %q, %v, want one", files, err)
+	files := logFiles(t, image)
+	if len(files) != 1 {
+		t.Fatalf("got log files %q, want one", files)
 	}
 	// Without its last record, the log does not say that the flush was synced.
-	batches := batchOffsets(t, image, files[0])
+	batches := batchOffsets(t, files[0])
 	last := batches[len(batches)-1]
 	editFile(t, files[0], zeroRange(last[0], last[1]))
 	files = append(files, partitionPath(filepath.Join(image, "partitions"), 1))

@@ -11,6 +11,7 @@ import (
 	"go.etcd.io/bbolt"
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -64,7 +65,7 @@ func openFile(path string, mapSize int64) (*partitionFile, error) {
 func openExistingFile(path string, mapSize int64) (f *partitionFile, m fileMeta, err error) {
 	info, err := os.Stat(path)
 	if err != nil {
-		return nil, m, fmt.Errorf("%w: %w", errTransient, err)
+		return nil, m, fmt.Errorf("%w: %w", disk.ErrTransient, err)
 	}
 	if info.Size() == 0 { // bbolt would initialize it, which takes disk space
 		return nil, m, fmt.Errorf("%s: %w: it is empty", path, ErrCorrupt)
@@ -85,7 +86,7 @@ func openExistingFile(path string, mapSize int64) (f *partitionFile, m fileMeta,
 		return err
 	})
 	if err != nil {
-		return nil, m, joinClose(err, f)
+		return nil, m, disk.JoinClose(err, f)
 	}
 	f.setMeta(&m)
 	return f, m, nil

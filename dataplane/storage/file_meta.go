@@ -8,6 +8,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/codec"
 	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -58,12 +59,12 @@ func (m *fileMeta) encode() []byte {
 	}
 	b = binary.AppendUvarint(b, uint64(m.stats.keys))
 	b = binary.AppendUvarint(b, uint64(m.stats.bytes))
-	return appendChecksum(b, 0)
+	return disk.AppendChecksum(b, 0)
 }
 
 func decodeFileMeta(b []byte) (fileMeta, error) {
 	const what = "partition file's meta record"
-	body, err := verifyChecksum(b, what)
+	body, err := disk.VerifyChecksum(b, what)
 	if err != nil {
 		return fileMeta{}, err
 	}

@@ -10,6 +10,8 @@ import (
 
 	"go.etcd.io/bbolt"
 	bboltErrors "go.etcd.io/bbolt/errors"
+
+	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
 )
 
 // TestLockedFileIsNotLost opens a directory with a partition file that cannot be opened for a
@@ -75,7 +77,7 @@ func TestClassifyOpenError(t *testing.T) {
 		{bboltErrors.ErrChecksum, true},
 		{errors.New("file size too small 12"), true},
 	} {
-		if err := classifyOpenError(c.err); isCorruption(err) != c.corrupt || errors.Is(err, errTransient) == c.corrupt || !errors.Is(err, c.err) && c.err != bboltErrors.ErrTimeout {
+		if err := classifyOpenError(c.err); isCorruption(err) != c.corrupt || errors.Is(err, disk.ErrTransient) == c.corrupt || !errors.Is(err, c.err) && c.err != bboltErrors.ErrTimeout {
 			t.Errorf("%v is classified as %v, want corruption: %v", c.err, err, c.corrupt)
 		}
 	}

@@ -12,10 +12,11 @@ import (
 	bboltErrors "go.etcd.io/bbolt/errors"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// writeStep writes a step in one synced transaction. After an error that wraps errTransient, the
+// writeStep writes a step in one synced transaction. After an error that wraps disk.ErrTransient, the
 // file is unchanged. After any other error, the file may have the step or not.
 func (f *partitionFile) writeStep(step *flushStep) error {
 	f.limitGrowth()
@@ -122,7 +123,7 @@ func (f *partitionFile) endTx(end func() error) error {
 }
 
 // classifyCommitError marks a commit that failed before its sync, for lack of a resource, with
-// errTransient. The file is unchanged then, and the commit can be retried.
+// disk.ErrTransient. The file is unchanged then, and the commit can be retried.
 //
 // After a failed sync it must not be retried: the system may have dropped the data, and the next
 // sync would succeed all the same. bbolt returns a failed sync as a bare errno, a failed write as
@@ -132,16 +133,16 @@ func classifyCommitError(err error) error {
 	switch {
 	case err == nil:
 	case errors.Is(err, bboltErrors.ErrMaxSizeReached):
-		return fmt.Errorf("%w: the file needs a larger memory map, and gets it when its open snapshots have ended", errTransient)
-	case errors.As(err, &write) && write.Op == "write" && isExhausted(err):
-		return fmt.Errorf("%w: %w", errTransient, err)
+		return fmt.Errorf("%w: the file needs a larger memory map, and gets it when its open snapshots have ended", disk.ErrTransient)
+	case errors.As(err, &write) && write.Op == "write" && disk.IsExhausted(err):
+		return fmt.Errorf("%w: %w", disk.ErrTransient, err)
 	case strings.HasPrefix(err.Error(), "file resize error"):
 		for _, full := range []error{syscall.ENOSPC, syscall.EDQUOT} {
 			if strings.HasSuffix(err.Error(), full.Error()) {
-				return fmt.Errorf("%w: grow file: %w", errTransient, full)
+				return fmt.Errorf("%w: grow file: %w", disk.ErrTransient, full)
 			}
 		}
-		return fmt.Errorf("%w: %w", errTransient, err)
+		return fmt.Errorf("%w: %w", disk.ErrTransient, err)
 	}
 	return err
 }

@@ -7,11 +7,12 @@ import (
 	"path/filepath"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
 // flush writes a partition's memtable to its file, in synced transactions. force creates the
-// file even if nothing was applied. After an error that wraps errTransient the same flush must be
+// file even if nothing was applied. After an error that wraps disk.ErrTransient the same flush must be
 // retried. Corruption and ErrNoReplica concern this replica only. After any other error the engine
 // is closed or has failed.
 func (e *Engine) flush(id partition.ID, force bool) error {
@@ -47,14 +48,14 @@ func (e *Engine) writeFlush(h *partitionHandle, p *Partition, b *flushBatch) (er
 		}
 	}
 	meta, _ := e.manifest.get(p.id)
-	b.meta.store, b.meta.lineage, b.meta.logEnd = e.identity.get().StoreID, meta.lineage, e.writer.durable.Load()
+	b.meta.store, b.meta.lineage, b.meta.logEnd = e.identity.get().StoreID, meta.lineage, e.log.LastIndex()
 	err = f.write(b, e.options.flushStepBytes)
 	if err == nil && created {
 		err = e.syncPartitions()
 	}
 	if err != nil {
 		if created {
-			err = markTransient(joinClose(err, f)) // the retry creates another file
+			err = disk.MarkTransient(disk.JoinClose(err, f)) // the retry creates another file
 		}
 		return err
 	}
@@ -84,8 +85,8 @@ func (e *Engine) flushFailed(p *Partition, b *flushBatch, err error) error {
 		return err
 	}
 	err = fmt.Errorf("flush %s: %w", p.id, err)
-	if errors.Is(err, errTransient) {
-		if isDiskFull(err) {
+	if errors.Is(err, disk.ErrTransient) {
+		if disk.IsFull(err) {
 			e.noteDiskFull()
 		}
 		b.retry = true

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -38,7 +39,7 @@ type flushStep struct {
 const maxLargeItemsPerPage = 4
 
 // write writes the entries of a batch that the file lacks, in synced transactions that each change
-// about stepBytes of pages. After an error that wraps errTransient, the caller may write the same
+// about stepBytes of pages. After an error that wraps disk.ErrTransient, the caller may write the same
 // batch again. After any other error, the file may have the failed step or not.
 func (f *partitionFile) write(b *flushBatch, stepBytes int64) error {
 	for {
@@ -61,7 +62,7 @@ func (f *partitionFile) write(b *flushBatch, stepBytes int64) error {
 func (f *partitionFile) nextStep(b *flushBatch, stepBytes int64) (*flushStep, error) {
 	fileSize, err := f.size()
 	if err != nil {
-		return nil, markTransient(err)
+		return nil, disk.MarkTransient(err)
 	}
 	pageBytes := max(int64(f.pageSize), maxLargeItemsPerPage*f.meta.stats.bytes/max(1, f.meta.stats.keys))
 	log := b.log[len(b.log)-int(b.meta.applied.Sequence-f.meta.applied.Sequence):]

@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -176,7 +177,7 @@ func TestFirstFlushIsRetriedFromItsStart(t *testing.T) {
 	f := open(t, o)
 	p, entries := f.CreatePartition(1, lineage), puts(1, 50, 500)
 	f.write(1, p, entries...)
-	if err := f.flush(1, false); !errors.Is(err, errTransient) {
+	if err := f.flush(1, false); !errors.Is(err, disk.ErrTransient) {
 		t.Fatalf("flush on a full disk: %v, want an error that is retried", err)
 	}
 	fault = nil

@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
 
@@ -14,6 +15,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/dataplane/storage/faultfiles"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/waittest"
 )
@@ -24,7 +26,7 @@ func TestFlusherKeepsLimits(t *testing.T) {
 	t.Parallel()
 	for name, limit := range map[string]func(*Options){
 		"memory": func(o *Options) { o.MemtableSize = 64 << 10 },
-		"log":    func(o *Options) { o.LogRetention = 128 << 10 },
+		"log":    func(o *Options) { o.LogRetention, o.logFileBytes = 128<<10, 4<<10 },
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -86,7 +88,7 @@ func TestFlusherKeepsLimits(t *testing.T) {
 func TestUncommittedEntriesAreRewritten(t *testing.T) {
 	t.Parallel()
 	o := smallOptions(t.TempDir())
-	o.LogRetention = 128 << 10
+	o.LogRetention, o.logFileBytes = 128<<10, 4<<10
 	f := open(t, o)
 	stuck := f.CreatePartition(1, lineage)
 	f.write(1, stuck, puts(1, 5, 10)...)
@@ -99,8 +101,7 @@ func TestUncommittedEntriesAreRewritten(t *testing.T) {
 			n++
 			f.write(2, busy, put(n, "key", fmt.Sprintf("%02000d", n)))
 		}
-		first, err := f.log.wal.FirstIndex()
-		return err == nil && first > 10
+		return f.log.FirstIndex() > 10
 	})
 	f.flusher.stop() // files must not change while they are copied
 	f.sync()
@@ -126,7 +127,7 @@ func TestLogOfUncommittedEntriesIsBounded(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := smallOptions(t.TempDir())
-		o.LogRetention, o.ScrubRate = 64<<10, -1
+		o.LogRetention, o.logFileBytes, o.ScrubRate = 64<<10, 4<<10, -1
 		f := open(t, o)
 		const stuck, each = 8, 20 << 10
 		for id := partition.ID(1); id <= stuck; id++ {
@@ -161,15 +162,15 @@ func TestIdleRecordProtectsLastBatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := open(t, smallOptions(t.TempDir()))
 		f.write(1, f.CreatePartition(1, lineage), puts(1, 1, 10)...)
-		before := f.writer.durable.Load()
+		before := f.log.LastIndex()
 		waittest.Eventually(t, "an idle record is written", func() bool { return f.writer.lastIdle.Load() > before })
-		if got := f.writer.durable.Load(); got != before+2 {
+		if got := f.log.LastIndex(); got != before+2 {
 			t.Errorf("%d batches written while idle, want 2", got-before)
 		}
 		dir := crashImage(t, f.dir)
-		path := segments(t, dir)[0]
-		all := batchOffsets(t, dir, path)
-		editFile(t, path, flipBit(all[len(all)-3][1]-20))
+		path := logFiles(t, dir)[0]
+		all := batchOffsets(t, path)
+		editFile(t, path, flipBit(all[len(all)-3][1]-1))
 		wantOpenRefused(t, dir, filepath.Base(path))
 	})
 }
@@ -243,6 +244,15 @@ func TestApplyPanicsOnGap(t *testing.T) {
 func TestFailedLogWriteStopsEngine(t *testing.T) {
 	t.Parallel()
 	o := smallOptions(t.TempDir())
+	var isBroken atomic.Bool
+	files := faultfiles.New()
+	files.At = func(string) error {
+		if isBroken.Load() {
+			return syscall.EIO
+		}
+		return nil
+	}
+	o.LogFiles = files
 	failed := make(chan error, 10)
 	o.OnFailure = func(err error) { failed <- err }
 	e, err := Open(o)
@@ -254,9 +264,7 @@ func TestFailedLogWriteStopsEngine(t *testing.T) {
 	e.Append(records(1, puts(1, 1, 1)...), func() { close(synced) })
 	<-synced
 	p.Apply(puts(1, 1, 1))
-	if err := e.log.wal.Close(); err != nil { // makes the next write fail
-		t.Fatal(err)
-	}
+	isBroken.Store(true)
 	for n := uint64(2); n < 5; n++ {
 		e.Append(records(1, puts(n, n, 1)...), func() { t.Error("acknowledged after a failure") })
 	}

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -156,7 +157,7 @@ func (f *flusher) flushNext() (flushed bool, err error) {
 func (f *flusher) flush(id partition.ID) (flushed bool, err error) {
 	err = f.engine.flush(id, false)
 	switch {
-	case errors.Is(err, errTransient):
+	case errors.Is(err, disk.ErrTransient):
 		if _, known := f.retryAt[id]; !known {
 			f.engine.options.Logger.Warn("flush failed; retrying until it succeeds", "partition", id.String(), "err", err)
 		}
@@ -238,10 +239,12 @@ func (f *flusher) handleFlushDone(n flushDone) {
 }
 
 // truncateLog removes the log intervals that are not needed. The checkpoint at the start of the
-// first remaining interval stands for them, so it must be synced before.
+// first remaining interval stands for the removed ones, so the checkpoint must be synced before.
 func (f *flusher) truncateLog() {
-	if at := f.engine.retention.firstNeeded(); at <= f.engine.writer.durable.Load() && f.engine.retention.dropBefore(at) {
-		if err := f.engine.log.truncateBefore(at); err != nil {
+	if at := f.engine.retention.firstNeeded(); at <= f.engine.log.LastIndex() && f.engine.retention.dropBefore(at) {
+		if err := f.engine.log.TruncateBefore(at); errors.Is(err, disk.ErrTransient) {
+			f.engine.options.Logger.Warn("log not truncated; the next truncation also removes these batches", "batch", at, "err", err)
+		} else if err != nil {
 			f.engine.fail(err)
 		}
 	}

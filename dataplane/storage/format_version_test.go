@@ -4,6 +4,8 @@ import (
 	"errors"
 	"strings"
 	"testing"
+
+	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
 )
 
 // TestUnsupportedFormatErrorsNameVersions checks that each error for another version's data names
@@ -13,10 +15,10 @@ func TestUnsupportedFormatErrorsNameVersions(t *testing.T) {
 	withVersion99 := func(encoded []byte) []byte {
 		body := append([]byte(nil), encoded[:len(encoded)-4]...)
 		body[0] = 99
-		return appendChecksum(body, 0)
+		return disk.AppendChecksum(body, 0)
 	}
 	_, meta := decodeFileMeta(withVersion99((&fileMeta{}).encode()))
-	chunk := decodeChunk(withVersion99(appendChecksum(beginChunk(1, 0), 0)), 1, func(*chunkItem) error { return nil })
+	chunk := decodeChunk(withVersion99(disk.AppendChecksum(beginChunk(1, 0), 0)), 1, func(*chunkItem) error { return nil })
 	_, store := decodeStoreState([]byte(`{"format_version": 99}`))
 	for what, err := range map[string]error{"partition file": meta, "snapshot": chunk, "store.json": store} {
 		if !errors.Is(err, ErrUnsupportedFormat) || !strings.Contains(err.Error(), "version 99, this program knows ") {

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 
+	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -61,7 +62,7 @@ func (f *foundFiles) read(path string, mapSize int64) error {
 	switch {
 	case errors.Is(err, ErrUnsupportedFormat):
 		return err
-	case errors.Is(err, errTransient):
+	case errors.Is(err, disk.ErrTransient):
 		return fmt.Errorf("%w; the file is not corrupt and its replica is not lost: remove the cause and start again", err)
 	case err != nil && receiving:
 		// An unfinished snapshot: removeUnclaimed removes it.
@@ -155,7 +156,7 @@ func (f *foundFiles) install(dir string, id partition.ID, found *foundFile) erro
 	if err := os.Rename(found.path, path); err != nil {
 		return err
 	}
-	if err := syncDir(dir); err != nil {
+	if err := disk.SyncDir(dir); err != nil {
 		return err
 	}
 	found.path, found.file.path = path, path
@@ -214,7 +215,7 @@ func (f *foundFiles) removeUnclaimed(dir string, handles map[partition.ID]*parti
 			return err
 		}
 	}
-	return syncDir(dir)
+	return disk.SyncDir(dir)
 }
 
 // close closes the files that were not claimed.

@@ -4,9 +4,9 @@ import (
 	"bytes"
 	"testing"
 
-	"github.com/hashicorp/raft-wal/types"
-
 	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/dataplane/storage/sharedlog"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -46,27 +46,6 @@ func FuzzDecodeRecord(f *testing.F) {
 	})
 }
 
-// FuzzDecodeRecordBody gives each input a valid checksum.
-func FuzzDecodeRecordBody(f *testing.F) {
-	for _, r := range exampleRecords() {
-		f.Add(appendRecord(nil, &r)[recordHeaderSize:])
-	}
-	f.Fuzz(func(t *testing.T, body []byte) {
-		b := appendChecksum(nil, 0)[:0]
-		b = append(b, byte(len(body)), byte(len(body)>>8), byte(len(body)>>16), byte(len(body)>>24))
-		sum := checksum(body)
-		b = append(b, byte(sum), byte(sum>>8), byte(sum>>16), byte(sum>>24))
-		b = append(b, body...)
-		r, _, err := decodeRecord(b)
-		if err != nil {
-			return
-		}
-		if again := appendRecord(nil, &r); !bytes.Equal(again, b) {
-			t.Fatalf("decoded %x, encoded %x", b, again)
-		}
-	})
-}
-
 func FuzzReplay(f *testing.F) {
 	var all []byte
 	all = appendRecord(all, &record{kind: checkpointRecord})
@@ -78,7 +57,7 @@ func FuzzReplay(f *testing.F) {
 	f.Fuzz(func(_ *testing.T, b []byte) {
 		r := &replay{manifest: newManifest(), retention: newRetention(), logs: map[partition.ID]*recoveredLog{},
 			applied: func(partition.ID, uint64) uint64 { return 1 }}
-		_ = r.batch(1, b)
+		_ = r.batch(sharedlog.Batch{Index: 1, BeginsFile: true, Payload: b})
 	})
 }
 
@@ -111,7 +90,7 @@ func FuzzDecodeChunk(f *testing.F) {
 	f.Add(b)
 	f.Fuzz(func(t *testing.T, body []byte) {
 		again := beginChunk(0, len(body))
-		if err := decodeChunk(appendChecksum(bytes.Clone(body), 0), 0, func(i *chunkItem) error {
+		if err := decodeChunk(disk.AppendChecksum(bytes.Clone(body), 0), 0, func(i *chunkItem) error {
 			again = appendItem(again, i)
 			return nil
 		}); err != nil {
@@ -176,20 +155,5 @@ func FuzzDecodeFileMeta(f *testing.F) {
 		if again := m.encode(); !bytes.Equal(again, b) {
 			t.Fatalf("decoded %x, encoded %x", b, again)
 		}
-	})
-}
-
-func FuzzScanSegment(f *testing.F) {
-	info := types.SegmentInfo{BaseIndex: 1, ID: 1, Codec: 1}
-	f.Add([]byte{}, uint64(1))
-	header := append([]byte{0x0d, 0x6b, 0xeb, 0x58, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0, 0},
-		frameEntry, 0, 0, 0, 3, 0, 0, 0, 1, 2, 3, 0, 0, 0, 0, 0, frameCommit, 0, 0, 0, 1, 2, 3, 4)
-	f.Add(header, uint64(1))
-	f.Fuzz(func(t *testing.T, file []byte, salt uint64) {
-		s, err := scanSegment(file, info, salt, 1, 0, func(uint64, []byte) error { return nil })
-		if err != nil || s.end > len(file) {
-			t.Fatal(s, err)
-		}
-		findLaterBatch(file, s.end, salt, s.lastIndex+1)
 	})
 }

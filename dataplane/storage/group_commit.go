@@ -2,14 +2,14 @@ package storage
 
 import (
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
 )
 
 // The delay before the log writer retries a write that failed for lack of space doubles from the
-// minimum to the maximum. Each retry reopens the log, which takes a tenth of a second.
+// minimum to the maximum.
 const (
 	minLogRetryDelay = 50 * time.Millisecond
 	maxLogRetryDelay = time.Second
@@ -20,9 +20,8 @@ const (
 func (w *logWriter) add(r record) {
 	if len(w.buf) == 0 {
 		w.buf = beginBatch(w.buf)
-		if !w.intervalStarted || w.intervalBytes >= w.intervalSize {
-			w.intervalStarted = true
-			w.retention.beginInterval(w.log.next)
+		if w.beginsInterval = w.beginsInterval || w.log.IsFileFull(); w.beginsInterval {
+			w.retention.beginInterval(w.log.LastIndex() + 1)
 			w.buf = appendRecord(w.buf, &record{kind: checkpointRecord, replicas: w.manifest.sorted()})
 		}
 	}
@@ -46,7 +45,7 @@ func (w *logWriter) addInternal(r *appendRequest) error {
 		if err := w.commit(); err != nil {
 			return err
 		}
-		w.intervalStarted = w.intervalStarted && !r.newInterval
+		w.beginsInterval = r.newInterval
 	}
 	if r.rewrite != nil {
 		w.addCopies(r.rewrite)
@@ -74,43 +73,37 @@ func (w *logWriter) commit() error {
 	w.mu.Lock()
 	w.commitStart = start
 	w.mu.Unlock()
-	w.buf = append(w.buf, raftLogSuffix...)
-	index, err := w.log.write(w.buf)
-	for wait := minLogRetryDelay; errors.Is(err, errTransient); wait = min(2*wait, maxLogRetryDelay) {
-		index, err = w.retry(wait, err)
-	}
-	if err != nil {
+	if err := w.writeBatch(); err != nil {
 		return err
 	}
-	w.durable.Store(index)
 	if !w.hasContent {
-		w.lastIdle.Store(index)
+		w.lastIdle.Store(w.log.LastIndex())
 	}
 	w.hasContent = false
 	w.metrics.logCommitted(w.recordCount, len(w.buf), time.Since(start))
-	w.intervalBytes = w.retention.addBytes(len(w.buf))
+	w.retention.addBytes(len(w.buf))
 	w.metrics.logBytes.Set(float64(w.retention.bytes()))
-	w.buf, w.recordCount = w.buf[:0], 0
+	w.buf, w.recordCount, w.beginsInterval = w.buf[:0], 0, false
 	return nil
 }
 
-// retry waits, reopens the log and writes the batch again. fault is the error of the last
-// attempt.
-func (w *logWriter) retry(wait time.Duration, fault error) (index uint64, err error) {
-	w.onBlocked(wait, fault)
-	timer := time.NewTimer(wait)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-w.stopped:
-		return 0, fmt.Errorf("%w: %w", errStopped, errors.New(fault.Error())) // without errTransient
+// writeBatch writes and syncs the batch. It retries as long as the system lacks a resource.
+func (w *logWriter) writeBatch() error {
+	for wait := minLogRetryDelay; ; wait = min(2*wait, maxLogRetryDelay) {
+		var err error
+		if w.beginsInterval {
+			err = w.log.BeginFile(w.buf)
+		} else {
+			err = w.log.Append(w.buf)
+		}
+		if !errors.Is(err, disk.ErrTransient) {
+			return err
+		}
+		w.onBlocked(wait, err)
+		select {
+		case <-time.After(wait):
+		case <-w.stopped:
+			return errStopped
+		}
 	}
-	before := w.log.next
-	if err := w.log.reopen(); err != nil {
-		return 0, err
-	}
-	if w.log.next > before { // the whole batch was there, and is synced now
-		return before, nil
-	}
-	return w.log.write(w.buf)
 }

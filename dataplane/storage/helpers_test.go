@@ -7,12 +7,10 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"testing"
 	"time"
 
-	"github.com/hashicorp/raft-wal/metadb"
-	"github.com/hashicorp/raft-wal/segment"
-	"github.com/hashicorp/raft-wal/types"
 	"go.uber.org/goleak"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
@@ -35,7 +33,7 @@ const lineage = 0xabcd1234
 // smallOptions returns options with small limits, so that a test soon rotates, flushes and
 // truncates. Files are compacted only where a test does it.
 func smallOptions(dir string) Options {
-	return Options{Dir: dir, NodeID: "n1", SegmentSize: 16 << 10, DiskReserve: 1, CompactRate: -1, AddressSpace: 1 << 30}
+	return Options{Dir: dir, NodeID: "n1", logFileBytes: 16 << 10, reserveFileBytes: 16 << 10, DiskReserve: 1, CompactRate: -1, AddressSpace: 1 << 30}
 }
 
 // fixture is an engine in a test.
@@ -172,45 +170,33 @@ func wantAbsent(t *testing.T, p *Partition, key string) {
 // crashImage copies a data directory in the state in which a crash could leave it.
 func crashImage(t *testing.T, from string) string {
 	t.Helper()
+	logNames := func(dir string) []string {
+		names, _ := fs.Glob(os.DirFS(dir), "log/*") // the pattern is valid
+		return names
+	}
 	for {
 		to := t.TempDir()
 		err := copyDirectory(from, to)
-		if err == nil {
-			dropUnlisted(t, to)
+		if err == nil && slices.Equal(logNames(from), logNames(to)) {
 			return to
 		}
-		if !errors.Is(err, fs.ErrNotExist) {
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
 			t.Fatal(err)
 		}
-		// A file was removed while others were copied: no crash could leave that state.
+		// A name changed while the files were copied: no crash could leave that state.
 	}
 }
 
-// copyDirectory copies a data directory. It copies raft-wal's meta file first, so that the copy
-// has every segment that the meta file lists.
+// copyDirectory copies a data directory without its reserve.
 func copyDirectory(from, to string) error {
-	if err := os.Mkdir(filepath.Join(to, "log"), 0o755); err != nil {
-		return err
-	}
-	first := filepath.Join("log", metadb.FileName)
-	if err := copyBytes(filepath.Join(from, first), filepath.Join(to, first)); err != nil {
-		return err
-	}
-	return filepath.WalkDir(from, func(path string, d fs.DirEntry, err error) error {
-		if err != nil {
-			return err
-		}
-		rel, err := filepath.Rel(from, path)
-		if err != nil {
-			return err
-		}
+	return fs.WalkDir(os.DirFS(from), ".", func(path string, d fs.DirEntry, err error) error {
 		switch {
+		case err != nil || path == reserveFile:
+			return err
 		case d.IsDir():
-			return os.MkdirAll(filepath.Join(to, rel), 0o755)
-		case rel != first && rel != reserveFile:
-			return copyBytes(path, filepath.Join(to, rel))
+			return os.MkdirAll(filepath.Join(to, path), 0o755)
 		}
-		return nil
+		return copyBytes(filepath.Join(from, path), filepath.Join(to, path))
 	})
 }
 
@@ -220,36 +206,6 @@ func copyBytes(from, to string) error {
 		return err
 	}
 	return os.WriteFile(to, b, 0o644)
-}
-
-// dropUnlisted removes segments that were created after the meta file was copied. raft-wal lists
-// a segment before it creates the file, so a crash cannot leave them.
-func dropUnlisted(t *testing.T, dir string) {
-	t.Helper()
-	listed := map[string]bool{}
-	for _, s := range logState(t, dir).Segments {
-		listed[segment.FileName(s)] = true
-	}
-	files, err := filepath.Glob(filepath.Join(dir, "log", "*.wal"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	for _, path := range files {
-		if !listed[filepath.Base(path)] {
-			removeFile(t, dir, path)
-		}
-	}
-}
-
-// logState returns the content of raft-wal's meta file.
-func logState(t *testing.T, dir string) types.PersistentState {
-	t.Helper()
-	var meta metadb.BoltMetaDB
-	state, err := meta.Load(filepath.Join(dir, "log"))
-	if err := errors.Join(err, meta.Close()); err != nil {
-		t.Fatal(err)
-	}
-	return state
 }
 
 func copyFile(t *testing.T, from, to string) {

@@ -30,8 +30,8 @@ func (w *logWriter) queueAge() time.Duration {
 const (
 	// idleAfter is how long the log must be idle before idle records are written.
 	idleAfter = time.Second
-	// diskBlockSize is how many bytes a disk may lose at once. minRecordSize is the least that a record takes.
-	diskBlockSize, minRecordSize = 4096, 8
+	// diskBlockSize is how many bytes a disk may lose at once. idleRecordSize is the encoded size of an idle record.
+	diskBlockSize, idleRecordSize = 4096, recordHeaderSize + 1
 )
 
 // idleTimer measures how long the last batch has been the last one.
@@ -44,17 +44,17 @@ type idleTimer struct {
 // writeIdleRecord appends idle records if nothing was written for idleAfter. The flusher's
 // goroutine calls it regularly.
 func (w *logWriter) writeIdleRecord(now time.Time) {
-	last := w.durable.Load()
+	last := w.log.LastIndex()
 	if last != w.idle.last {
 		w.idle.last, w.idle.since = last, now
 	}
-	if last == 0 || last == w.lastIdle.Load() || last == w.idle.requested || now.Sub(w.idle.since) < idleAfter {
+	if last == w.lastIdle.Load() || last == w.idle.requested || now.Sub(w.idle.since) < idleAfter {
 		return
 	}
 	w.idle.requested = last
 	// The second batch begins in another block of the disk than the last write ends in. So one damaged block
 	// cannot hide both.
-	for range diskBlockSize / minRecordSize {
+	for range diskBlockSize/idleRecordSize + 1 {
 		w.append(appendRequest{internal: &record{kind: idleRecord}})
 	}
 	w.append(appendRequest{internal: &record{kind: idleRecord}, newBatch: true})

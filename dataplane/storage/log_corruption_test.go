@@ -2,6 +2,7 @@ package storage
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"os"
@@ -10,32 +11,30 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/hashicorp/raft-wal/metadb"
-	"github.com/hashicorp/raft-wal/types"
+	"github.com/holdfast-io/holdfast/dataplane/storage/sharedlog"
 )
 
-// multiSegmentDir returns a crashed data directory whose log has several segments. Each batch has
-// one entry of partition 1. The last segment is about half full: raft-wal seals a full one at
-// once, and a corrupt last batch in a sealed segment is never an unfinished write.
-func multiSegmentDir(t *testing.T) string {
+// multiFileDir returns a crashed data directory whose log has several files. Each batch has one entry
+// of partition 1. The last file has several batches.
+func multiFileDir(t *testing.T) string {
 	t.Helper()
 	f := open(t, smallOptions(t.TempDir()))
 	p := f.CreatePartition(1, lineage)
-	for _, e := range puts(1, 60, 500) {
+	for _, e := range puts(1, 60, 550) {
 		f.write(1, p, e)
 	}
 	dir := crashImage(t, f.dir)
-	files := segments(t, dir)
-	if b := batchOffsets(t, dir, files[len(files)-1]); len(files) < 3 || len(b) < 5 || b[len(b)-1][1] > 3*smallOptions("").SegmentSize/4 {
-		t.Fatalf("%d segments, the last with batches at %v; want at least 3, the last half full", len(files), b)
+	files := logFiles(t, dir)
+	if b := batchOffsets(t, files[len(files)-1]); len(files) < 3 || len(b) < 5 {
+		t.Fatalf("%d log files, the last with batches at %v; want at least 3, the last with 5 batches", len(files), b)
 	}
 	return dir
 }
 
-// segments returns the paths of the log's segments, oldest first.
-func segments(t *testing.T, dir string) []string {
+// logFiles returns the paths of the log's files, oldest first.
+func logFiles(t *testing.T, dir string) []string {
 	t.Helper()
-	names, err := filepath.Glob(filepath.Join(dir, "log", "*.wal"))
+	names, err := filepath.Glob(filepath.Join(dir, "log", "*.log"))
 	if err != nil || len(names) == 0 {
 		t.Fatal(names, err)
 	}
@@ -43,36 +42,20 @@ func segments(t *testing.T, dir string) []string {
 	return names
 }
 
-// batchOffsets returns the start and end of each batch in a segment file.
-func batchOffsets(t *testing.T, dir, path string) [][2]int {
+// batchOffsets returns the start and end of each batch in a file of the log. The file and each batch
+// begin with the log's salt, and the length of a batch is at its byte 16.
+func batchOffsets(t *testing.T, path string) (out [][2]int) {
 	t.Helper()
-	meta := &metadb.BoltMetaDB{}
-	state, err := meta.Load(filepath.Join(dir, "log"))
-	if err != nil {
-		t.Fatal(err)
-	}
-	salt, err := stableUint64(meta, saltKey)
-	if err = errors.Join(err, meta.Close()); err != nil {
-		t.Fatal(err)
-	}
-	content, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	i := slices.IndexFunc(state.Segments, func(s types.SegmentInfo) bool {
-		return strings.HasPrefix(filepath.Base(path), fmt.Sprintf("%020d-", s.BaseIndex))
-	})
-	if i < 0 {
-		return nil // created, but not listed yet
-	}
-	s := &segmentScan{file: content, info: state.Segments[i], salt: salt, lastIndex: state.Segments[i].BaseIndex - 1}
-	var out [][2]int
-	for start := segmentHeaderSize; ; start = s.end {
-		if _, ok := s.next(); !ok {
-			return out
+	b := readFile(t, path)
+	salt := b[:8]
+	for at := 8 + bytes.Index(b[8:], salt); bytes.HasPrefix(b[at:], salt); {
+		end := at + sharedlog.HeaderSize + int(binary.LittleEndian.Uint32(b[at+16:]))
+		if end > len(b) {
+			break // this is the end mark
 		}
-		out = append(out, [2]int{start, s.end})
+		out, at = append(out, [2]int{at, end}), end
 	}
+	return out
 }
 
 func editFile(t *testing.T, path string, change func([]byte) []byte) {
@@ -115,13 +98,13 @@ func wantOpenRefused(t *testing.T, dir, file string) {
 // log and not truncate it.
 func TestCorruptLogIsRefused(t *testing.T) {
 	t.Parallel()
-	origin := multiSegmentDir(t)
-	files := segments(t, origin)
+	origin := multiFileDir(t)
+	files := logFiles(t, origin)
 	if len(files) < 3 {
-		t.Fatalf("%d segments, want at least 3", len(files))
+		t.Fatalf("%d log files, want at least 3", len(files))
 	}
 	for n, path := range files {
-		all := batchOffsets(t, origin, path)
+		all := batchOffsets(t, path)
 		name := filepath.Base(path)
 		tail := n == len(files)-1
 		for i, b := range all {
@@ -129,15 +112,16 @@ func TestCorruptLogIsRefused(t *testing.T) {
 				continue
 			}
 			for what, change := range map[string]func([]byte) []byte{
-				"frame type":      flipBit(b[0]),
-				"frame length":    flipBit(b[0] + 5),
-				"header":          flipBit(b[0] + frameHeaderSize + 14),
-				"content":         flipBit((b[0] + b[1]) / 2),
-				"commit":          flipBit(b[1] - frameHeaderSize),
-				"commit checksum": flipBit(b[1] - 1),
-				"whole batch":     zeroRange(b[0], b[1]),
+				"salt":             flipBit(b[0]),
+				"index":            flipBit(b[0] + 8),
+				"length":           flipBit(b[0] + 17),
+				"payload checksum": flipBit(b[0] + 20),
+				"header checksum":  flipBit(b[0] + sharedlog.HeaderSize - 1),
+				"content":          flipBit((b[0] + b[1]) / 2),
+				"last byte":        flipBit(b[1] - 1),
+				"whole batch":      zeroRange(b[0], b[1]),
 			} {
-				t.Run(fmt.Sprintf("segment %d batch %d %s", n, i, what), func(t *testing.T) {
+				t.Run(fmt.Sprintf("file %d batch %d %s", n, i, what), func(t *testing.T) {
 					t.Parallel()
 					dir := crashImage(t, origin)
 					editFile(t, filepath.Join(dir, "log", name), change)
@@ -150,32 +134,28 @@ func TestCorruptLogIsRefused(t *testing.T) {
 
 func TestIncompleteLogIsRefused(t *testing.T) {
 	t.Parallel()
-	origin := multiSegmentDir(t)
-	files := segments(t, origin)
+	origin := multiFileDir(t)
+	files := logFiles(t, origin)
 	for what, harm := range map[string]struct {
 		file string
 		do   func(t *testing.T, dir, path string)
 	}{
-		"first segment missing":    {filepath.Base(files[0]), removeFile},
-		"last segment missing":     {filepath.Base(files[len(files)-1]), removeFile},
-		"last segment empty":       {filepath.Base(files[len(files)-1]), truncateTo(0)},
-		"last segment truncated":   {filepath.Base(files[len(files)-1]), truncateTo(900)},
-		"sealed segment truncated": {filepath.Base(files[1]), truncateTo(900)},
-		"meta file missing":        {metadb.FileName, removeFile},
-		"meta file zeroed":         {metadb.FileName, func(t *testing.T, _, path string) { editFile(t, path, zeroRange(0, 8192)) }},
-		"log directory missing":    {metadb.FileName, func(t *testing.T, dir, _ string) { removeAll(t, filepath.Join(dir, "log")) }},
-		"store.json missing":       {storeFile, func(t *testing.T, dir, _ string) { removeFile(t, dir, filepath.Join(dir, storeFile)) }},
+		"first file missing":     {filepath.Base(files[0]), removeFile},
+		"second file missing":    {filepath.Base(files[1]), removeFile},
+		"last file missing":      {filepath.Base(files[len(files)-1]), removeFile},
+		"last file empty":        {filepath.Base(files[len(files)-1]), truncateTo(0)},
+		"last file truncated":    {filepath.Base(files[len(files)-1]), truncateTo(900)},
+		"earlier file truncated": {filepath.Base(files[1]), truncateTo(900)},
+		"start marker missing": {".start", func(t *testing.T, dir, _ string) {
+			removeFile(t, dir, filepath.Join(dir, "log", "00000000000000000001.start"))
+		}},
+		"log directory missing": {".start", func(t *testing.T, dir, _ string) { removeAll(t, filepath.Join(dir, "log")) }},
+		"store.json missing":    {storeFile, func(t *testing.T, dir, _ string) { removeFile(t, dir, filepath.Join(dir, storeFile)) }},
 	} {
 		t.Run(what, func(t *testing.T) {
 			t.Parallel()
 			dir := crashImage(t, origin)
 			harm.do(t, dir, filepath.Join(dir, "log", harm.file))
-			if what == "meta file zeroed" {
-				if _, err := Open(smallOptions(dir)); err == nil || !strings.Contains(err.Error(), harm.file) {
-					t.Errorf("open returns %v, want an error with %s", err, harm.file)
-				}
-				return
-			}
 			wantOpenRefused(t, dir, harm.file)
 		})
 	}
@@ -208,19 +188,19 @@ func truncateTo(size int64) func(t *testing.T, _, path string) {
 // write does. The log must drop it and accept new appends in its place, also after another crash.
 func TestUnfinishedLastBatchIsDropped(t *testing.T) {
 	t.Parallel()
-	origin := multiSegmentDir(t)
-	files := segments(t, origin)
+	origin := multiFileDir(t)
+	files := logFiles(t, origin)
 	path := files[len(files)-1]
-	all := batchOffsets(t, origin, path)
+	all := batchOffsets(t, path)
 	last := all[len(all)-1]
 	for what, change := range map[string]func([]byte) []byte{
-		"missing":        zeroRange(last[0], last[1]),
-		"first half":     zeroRange((last[0]+last[1])/2, last[1]),
-		"second half":    zeroRange(last[0], (last[0]+last[1])/2),
-		"without start":  zeroRange(last[0], last[0]+frameHeaderSize),
-		"with a hole":    zeroRange(last[0]+200, last[0]+300),
-		"without commit": zeroRange(last[1]-frameHeaderSize, last[1]),
-		"garbage":        func(b []byte) []byte { copy(b[last[0]:last[1]], bytes.Repeat([]byte{1, 0xff, 3}, 500)); return b },
+		"missing":       zeroRange(last[0], last[1]),
+		"first half":    zeroRange((last[0]+last[1])/2, last[1]),
+		"second half":   zeroRange(last[0], (last[0]+last[1])/2),
+		"without start": zeroRange(last[0], last[0]+8),
+		"with a hole":   zeroRange(last[0]+200, last[0]+300),
+		"without end":   zeroRange(last[1]-8, last[1]),
+		"garbage":       func(b []byte) []byte { copy(b[last[0]:last[1]], bytes.Repeat([]byte{1, 0xff, 3}, 500)); return b },
 	} {
 		t.Run(what, func(t *testing.T) {
 			t.Parallel()
@@ -268,50 +248,6 @@ func TestShortenedLogIsRefused(t *testing.T) {
 			wantOpenRefused(t, dir, "log")
 		})
 	}
-}
-
-// TestCrashBetweenSealAndRotation crashes after raft-wal has sealed a segment and before its meta
-// file says so. The log must accept new appends.
-func TestCrashBetweenSealAndRotation(t *testing.T) {
-	t.Parallel()
-	f := open(t, smallOptions(t.TempDir()))
-	p := f.CreatePartition(1, lineage)
-	before := crashImage(t, f.dir)
-	n := uint64(0)
-	for len(segments(t, f.dir)) == 1 {
-		n++
-		f.write(1, p, puts(n, n, 700)...)
-		// raft-wal rotates in the background and lists the next segment before it creates the
-		// file, so the meta file of the copy decides.
-		if now := crashImage(t, f.dir); listedSegments(t, now) == 1 {
-			before = now
-		}
-	}
-	dir := crashImage(t, f.dir)
-	for _, path := range segments(t, dir)[1:] {
-		removeFile(t, dir, path)
-	}
-	b, err := os.ReadFile(filepath.Join(before, "log", metadb.FileName))
-	if err != nil {
-		t.Fatal(err)
-	}
-	editFile(t, filepath.Join(dir, "log", metadb.FileName), func([]byte) []byte { return b })
-	g := open(t, smallOptions(dir))
-	if got := len(g.recovered(1).Log); got != int(n) && got != int(n)-1 {
-		t.Fatalf("recovered %d entries, want %d or one less", got, n)
-	}
-	next := uint64(len(g.recovered(1).Log)) + 1
-	g.sync(records(1, puts(next, next, 10)...)...)
-	h := open(t, smallOptions(crashImage(t, dir)))
-	if got := uint64(len(h.recovered(1).Log)); got != next {
-		t.Errorf("%d entries after another append, want %d", got, next)
-	}
-}
-
-// listedSegments returns how many segments raft-wal's meta file lists.
-func listedSegments(t *testing.T, dir string) int {
-	t.Helper()
-	return len(logState(t, dir).Segments)
 }
 
 // TestCrashDuringFirstStart opens a directory whose first start crashed before it wrote

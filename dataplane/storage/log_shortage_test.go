@@ -1,88 +1,67 @@
 package storage
 
 import (
+	"errors"
 	"io/fs"
+	"os"
 	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
-	logfs "github.com/hashicorp/raft-wal/fs"
-	"github.com/hashicorp/raft-wal/types"
+	"github.com/holdfast-io/holdfast/dataplane/storage/faultfiles"
 )
 
-// shortageFiles is a file system on which writes or opens can fail for a while.
+// shortageFiles is a file system on which writes or creations can fail for a while.
 type shortageFiles struct {
-	types.VFS
-	failWrite, failOpen atomic.Bool
+	*faultfiles.Files
+	failWrite, failCreate atomic.Bool
 }
 
-type shortageFile struct {
-	types.WritableFile
-	files *shortageFiles
-}
-
-func (s *shortageFiles) Create(dir, name string, size uint64) (types.WritableFile, error) {
-	f, err := s.VFS.Create(dir, name, size)
-	return &shortageFile{f, s}, err
-}
-
-func (s *shortageFiles) OpenWriter(dir, name string) (types.WritableFile, error) {
-	if s.failOpen.Load() {
-		return nil, &fs.PathError{Op: "open", Path: name, Err: syscall.EMFILE}
+func newShortageFiles() *shortageFiles {
+	s := &shortageFiles{Files: faultfiles.New()}
+	s.At = func(operation string) error {
+		switch {
+		case operation == "write" && s.failWrite.Load():
+			return &fs.PathError{Op: operation, Err: syscall.ENOSPC}
+		case operation == "create" && s.failCreate.Load():
+			return &fs.PathError{Op: "open", Err: syscall.EMFILE}
+		}
+		return nil
 	}
-	f, err := s.VFS.OpenWriter(dir, name)
-	return &shortageFile{f, s}, err
+	return s
 }
 
-func (f *shortageFile) WriteAt(p []byte, at int64) (int, error) {
-	if f.files.failWrite.Load() {
-		return 0, &fs.PathError{Op: "write", Err: syscall.ENOSPC}
-	}
-	return f.WritableFile.WriteAt(p, at)
-}
-
-// TestLogReopensAfterRepeatedFailures lets a write fail on a full disk. Then reopening the log
-// fails twice, at different places. The write must succeed in the end, and be in the log.
-func TestLogReopensAfterRepeatedFailures(t *testing.T) {
+// TestLogContinuesAfterRepeatedFailures lets the first batch of a file fail three times, for different
+// reasons. The full disk must free the reserve. The write must succeed in the end, and be in the log.
+func TestLogContinuesAfterRepeatedFailures(t *testing.T) {
 	t.Parallel()
-	o := smallOptions(t.TempDir())
-	o.ScrubRate = -1
-	s := &shortageFiles{VFS: logfs.New()}
-	o.LogFiles = s
+	o, s := smallOptions(t.TempDir()), newShortageFiles()
+	o.ScrubRate, o.LogFiles = -1, s
 	f := open(t, o)
 	p := f.CreatePartition(1, lineage)
-	f.write(1, p, puts(1, 10, 40)...)
-	f.write(1, p, puts(11, 20, 40)...)
-	try, read := 0, f.log.readFile
-	f.writer.onBlocked = func(time.Duration, error) {
-		switch try++; try {
-		case 1:
-			s.failWrite.Store(false)
-			s.failOpen.Store(true)
-		case 2:
-			s.failOpen.Store(false)
-			f.log.readFile = func(buf []byte, path string) ([]byte, error) {
-				return buf, &fs.PathError{Op: "open", Path: path, Err: syscall.EMFILE}
-			}
-		case 3:
-			f.log.readFile = read
+	f.write(1, p, puts(1, 20, 1000)...) // fills the file
+	if err := f.ensureReserve(); err != nil {
+		t.Fatal(err)
+	}
+	try := 0
+	f.writer.onBlocked = func(wait time.Duration, err error) {
+		f.onLogBlocked(wait, err)
+		try++
+		if _, err := os.Stat(o.reservePath()); try == 1 && !errors.Is(err, fs.ErrNotExist) {
+			t.Errorf("stat of the reserve on a full disk: %v, want ErrNotExist", err)
 		}
+		s.failCreate.Store(try == 1)
+		s.failWrite.Store(try == 2)
 	}
 	s.failWrite.Store(true)
 	f.write(1, p, puts(21, 30, 40)...)
-	if try < 3 {
-		t.Errorf("write succeeded at attempt %d, want 3 or later", try)
+	if try != 3 {
+		t.Errorf("the write failed %d times, want 3", try)
 	}
 	f.close()
-	g := open(t, smallOptions(o.Dir))
-	r := g.recovered(1)
-	last := r.Applied.Sequence
-	if n := len(r.Log); n > 0 {
-		last = r.Log[n-1].Sequence
-	}
-	if last != 30 {
-		t.Errorf("recovered entries up to %d, want 30, which was acknowledged", last)
+	if got := len(open(t, smallOptions(o.Dir)).recovered(1).Log); got != 30 {
+		t.Errorf("recovered %d entries, want 30, which were acknowledged", got)
 	}
 }
 
@@ -92,7 +71,7 @@ func TestCloseWhileLogWaitsForSpace(t *testing.T) {
 	t.Parallel()
 	o := smallOptions(t.TempDir())
 	o.ScrubRate, o.MemtableSize = -1, 64<<10
-	s := &shortageFiles{VFS: logfs.New()}
+	s := newShortageFiles()
 	o.LogFiles = s
 	f := open(t, o)
 	p := f.CreatePartition(1, lineage)

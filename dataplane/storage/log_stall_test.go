@@ -7,29 +7,28 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/hashicorp/raft-wal/fs"
-	"github.com/hashicorp/raft-wal/types"
+	"github.com/holdfast-io/holdfast/dataplane/storage/sharedlog"
 )
 
 // slowFiles is a file system whose syncs take a given time.
 type slowFiles struct {
-	types.VFS
+	sharedlog.OS
 	sync atomic.Int64 // duration of a sync, in nanoseconds
 }
 
 type slowFile struct {
-	types.WritableFile
+	sharedlog.File
 	files *slowFiles
 }
 
-func (f *slowFiles) Create(dir, name string, size uint64) (types.WritableFile, error) {
-	file, err := f.VFS.Create(dir, name, size)
+func (f *slowFiles) Open(path string) (sharedlog.File, error) {
+	file, err := f.OS.Open(path)
 	return slowFile{file, f}, err
 }
 
 func (f slowFile) Sync() error {
 	<-time.After(time.Duration(f.files.sync.Load()))
-	return f.WritableFile.Sync()
+	return f.File.Sync()
 }
 
 // TestLogStallIgnoresShortQueue appends more than the disk writes in a second, as a replica does
@@ -38,9 +37,9 @@ func (f slowFile) Sync() error {
 func TestLogStallIgnoresShortQueue(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		files := &slowFiles{VFS: fs.New()}
+		files := &slowFiles{}
 		o := smallOptions(t.TempDir())
-		o.LogFiles, o.SegmentSize, o.MemtableSize, o.LogRetention = files, 0, 1<<30, 1<<30
+		o.LogFiles, o.logFileBytes, o.MemtableSize, o.LogRetention = files, 128<<20, 1<<30, 1<<30 // one file, so one sync for each batch
 		f := open(t, o)
 		f.CreatePartition(1, lineage)
 		f.sync(records(1, puts(1, 1, 10)...)...)
@@ -48,7 +47,7 @@ func TestLogStallIgnoresShortQueue(t *testing.T) {
 		longest := func(every time.Duration, entries, size int) (longest, took time.Duration) {
 			began := time.Now()
 			var all sync.WaitGroup
-			at := f.log.next // any unused sequence will do
+			at := f.log.LastIndex() + 1 // any unused sequence will do
 			for i := range entries {
 				all.Add(1)
 				f.Append(records(1, puts(at+uint64(i), at+uint64(i), size)...), all.Done)

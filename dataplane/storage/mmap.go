@@ -12,6 +12,7 @@ import (
 	bboltErrors "go.etcd.io/bbolt/errors"
 	"golang.org/x/sys/unix"
 
+	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -66,14 +67,14 @@ func openBolt(path string, mapSize int) (db *bbolt.DB, handle *os.File, err erro
 }
 
 // classifyOpenError marks an error of opening a file with ErrCorrupt if the file's content is the
-// cause, and with errTransient otherwise.
+// cause, and with disk.ErrTransient otherwise.
 func classifyOpenError(err error) error {
 	var errno syscall.Errno
 	switch {
 	case errors.Is(err, bboltErrors.ErrTimeout):
-		return fmt.Errorf("%w: another process has locked it", errTransient)
+		return fmt.Errorf("%w: another process has locked it", disk.ErrTransient)
 	case errors.As(err, &errno) && errno != syscall.EIO && errno != syscall.EBADMSG:
-		return fmt.Errorf("%w: %w", errTransient, err)
+		return fmt.Errorf("%w: %w", disk.ErrTransient, err)
 	}
 	return fmt.Errorf("%w: %w", ErrCorrupt, err)
 }

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -38,8 +39,8 @@ func TestFileOutgrowsMemoryMap(t *testing.T) {
 		for i := 0; i < 4 && err == nil; i++ {
 			err = grow()
 		}
-		if !errors.Is(err, errTransient) {
-			t.Fatalf("flush beyond the map: %v, want errTransient", err)
+		if !errors.Is(err, disk.ErrTransient) {
+			t.Fatalf("flush beyond the map: %v, want disk.ErrTransient", err)
 		}
 		wantValue(t, p, fmt.Sprintf("key-%06d", next-1), string(puts(next-1, next-1, 1_000_000)[0].Value), next-1)
 		for err = nil; err == nil; {

@@ -34,7 +34,7 @@ func TestModel(t *testing.T) {
 			rt.Fatal(err)
 		}
 		m := &machine{t: t, o: smallOptions(dir), models: map[partition.ID]*model{}}
-		m.o.LogRetention = 32 << 10 // truncates the log often
+		m.o.LogRetention, m.o.logFileBytes = 32<<10, 4<<10 // truncates the log often
 		m.o.MemtableSize, m.o.flushStepBytes = 1<<40, 16<<10
 		m.open(rt)
 		defer func() {

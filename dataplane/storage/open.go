@@ -3,10 +3,10 @@ package storage
 import (
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
-	"strings"
 
+	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/dataplane/storage/sharedlog"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -21,7 +21,7 @@ func Open(o Options) (*Engine, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := makeDirDurable(o.Dir); err != nil {
+	if err := disk.MakeDir(o.Dir); err != nil {
 		return nil, fmt.Errorf("open data directory: %w", err)
 	}
 	if fitted := fitAddressSpace(o.AddressSpace); fitted < o.AddressSpace {
@@ -55,15 +55,15 @@ func (e *Engine) load() (err error) {
 	}
 	e.identity.releaseReserve = e.releaseReserve
 	if !found {
-		if err := e.checkEmpty(); err != nil {
+		if err := e.createLog(); err != nil {
 			return err
 		}
 	}
-	if err := e.recoverReplicas(found); err != nil {
+	if err := e.recoverReplicas(); err != nil {
 		return err
 	}
 	e.metrics = newMetrics(o.Registerer)
-	e.writer = newLogWriter(e.log, e.manifest, e.retention, e.metrics, max(o.LogRetention/32, 4096), e.fail)
+	e.writer = newLogWriter(e.log, e.manifest, e.retention, e.metrics, e.fail)
 	e.writer.onBlocked = e.onLogBlocked
 	e.flusher = newFlusher(e)
 	e.compactor = newCompactor(e)
@@ -76,7 +76,7 @@ func (e *Engine) load() (err error) {
 	e.measureDisk()
 	if err := e.identity.update(func(s *storeState) error {
 		s.nextIncarnation()
-		s.LogEnd = e.log.next - 1
+		s.LogEnd = e.log.LastIndex()
 		return nil
 	}); err != nil {
 		return err
@@ -92,9 +92,9 @@ func (e *Engine) closeAfterFailedLoad(err error) (retry bool, _ error) {
 		e.metrics.registry.Close()
 	}
 	if e.log != nil {
-		errs = append(errs, e.log.close())
+		errs = append(errs, e.log.Close())
 	}
-	retry = errors.Is(err, errTransient) && isDiskFull(err) && e.releaseReserve()
+	retry = errors.Is(err, disk.ErrTransient) && disk.IsFull(err) && e.releaseReserve()
 	return retry, errors.Join(append(errs, e.lock.Unlock())...)
 }
 
@@ -110,27 +110,17 @@ func (e *Engine) start() {
 	}
 }
 
-// checkEmpty refuses a directory that has data but no store.json: the identity of the data is
-// lost.
-func (e *Engine) checkEmpty() error {
-	for _, pattern := range []string{"log/*.wal", "partitions/*.db"} {
-		names, err := filepath.Glob(filepath.Join(e.options.Dir, pattern))
-		if err != nil {
-			return err
-		}
-		for _, name := range names {
-			if info, err := os.Stat(name); err == nil && strings.HasSuffix(name, ".wal") && info.Size() > 0 {
-				if empty, err := emptyFile(name); err != nil || empty {
-					continue // left by a crash during the first start
-				}
-			}
-			return fmt.Errorf("data directory %s is %w: it has %s, but no %s; %s", e.options.Dir, ErrCorrupt, name, storeFile, corruptLogHelp)
-		}
+// createLog creates the log of a new store. It refuses a directory that has data but no store.json:
+// the identity of the data is lost.
+func (e *Engine) createLog() error {
+	files, err := filepath.Glob(filepath.Join(e.partitionsDir(), "*.db"))
+	if err != nil {
+		return err
 	}
-	return os.RemoveAll(filepath.Join(e.options.Dir, "log"))
-}
-
-func emptyFile(path string) (bool, error) {
-	b, err := readFileInto(nil, path)
-	return allZero(b), err
+	if len(files) > 0 {
+		err = fmt.Errorf("it has %s", files[0])
+	} else if err = sharedlog.Create(e.options.logOptions(), appendRecord(beginBatch(nil), &record{kind: checkpointRecord})); !errors.Is(err, sharedlog.ErrNotEmpty) {
+		return err
+	}
+	return fmt.Errorf("data directory %s is %w: %w, but %s is missing; %s", e.options.Dir, ErrCorrupt, err, storeFile, corruptLogHelp)
 }

@@ -4,12 +4,13 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"path/filepath"
 
-	"github.com/hashicorp/raft-wal/fs"
-	"github.com/hashicorp/raft-wal/types"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/holdfast-io/holdfast/dataplane/history"
+	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/dataplane/storage/sharedlog"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -27,8 +28,6 @@ type Options struct {
 	// LogRetention limits the size of the shared log in the same way, because the log can be
 	// truncated after flushes. Default 256 MiB.
 	LogRetention int64
-	// SegmentSize is the size of one log file, 4 KiB to 1 GiB. Default 32 MiB.
-	SegmentSize int
 	// DiskReserve is the free disk space below which DiskFull returns true. Default 512 MiB.
 	DiskReserve int64
 	// DiskResume is the free disk space from which DiskFull returns false again. Default 5/4 of
@@ -68,23 +67,31 @@ type Options struct {
 
 	// LogFiles is the file system of the shared log. Default: the operating system's. Tests
 	// inject faults with faultfiles.Files.
-	LogFiles types.VFS
-	// syncPartitionsDir makes the names in partitions/ durable. Default: syncDir.
+	LogFiles sharedlog.FS
+	// syncPartitionsDir makes the names in partitions/ durable. Default: disk.SyncDir.
 	syncPartitionsDir func(dir string) error
 	// flushStepBytes limits the pages that one transaction of a flush changes. Default 32 MiB.
 	flushStepBytes int64
+	// logFileBytes is the size of a file of the log. Default: LogRetention/32, from 4 KiB to 32 MiB.
+	logFileBytes int64
+	// reserveFileBytes is the size of the reserve file. Default: the largest file of the log, and 256 KiB
+	// for the other files that a start writes.
+	reserveFileBytes int64
 }
 
 const (
-	defaultMemtableSize    = 256 << 20
-	defaultLogRetention    = 256 << 20
-	defaultSegmentSize     = 32 << 20
-	defaultDiskReserve     = 512 << 20
-	defaultScrubRate       = 2 << 20
-	defaultCompactRate     = 16 << 20
-	defaultQuarantineLimit = 1 << 30
-	defaultAddressSpace    = 16 << 40
-	defaultFlushStepBytes  = 32 << 20
+	defaultMemtableSize     = 256 << 20
+	defaultLogRetention     = 256 << 20
+	defaultDiskReserve      = 512 << 20
+	defaultScrubRate        = 2 << 20
+	defaultCompactRate      = 16 << 20
+	defaultQuarantineLimit  = 1 << 30
+	defaultAddressSpace     = 16 << 40
+	defaultFlushStepBytes   = 32 << 20
+	defaultReserveFileBytes = maxLogFileBytes + 256<<10
+
+	minLogFileBytes = 4 << 10
+	maxLogFileBytes = 32 << 20
 )
 
 // withDefaults fills in the defaults. Its error lists everything that is wrong.
@@ -104,6 +111,7 @@ func (o Options) withDefaults() (Options, error) {
 		{"memtable size", &o.MemtableSize, defaultMemtableSize},
 		{"log retention", &o.LogRetention, defaultLogRetention},
 		{"size of a flush step", &o.flushStepBytes, defaultFlushStepBytes},
+		{"size of the reserve file", &o.reserveFileBytes, defaultReserveFileBytes},
 		{"disk reserve", &o.DiskReserve, defaultDiskReserve},
 		{"quarantine limit", &o.QuarantineLimit, defaultQuarantineLimit},
 		{"address space", &o.AddressSpace, defaultAddressSpace},
@@ -121,11 +129,8 @@ func (o Options) withDefaults() (Options, error) {
 	if o.DiskResume < o.DiskReserve {
 		faults = append(faults, fmt.Errorf("disk resume is %d bytes, must be at least the disk reserve, %d bytes", o.DiskResume, o.DiskReserve))
 	}
-	if o.SegmentSize == 0 {
-		o.SegmentSize = defaultSegmentSize
-	}
-	if o.SegmentSize < 4096 || o.SegmentSize > 1<<30 {
-		faults = append(faults, fmt.Errorf("segment size is %d bytes, must be 4 KiB to 1 GiB", o.SegmentSize))
+	if o.logFileBytes == 0 {
+		o.logFileBytes = min(max(o.LogRetention/32, minLogFileBytes), maxLogFileBytes)
 	}
 	if o.ScrubRate == 0 {
 		o.ScrubRate = defaultScrubRate
@@ -144,10 +149,10 @@ func (o Options) withDefaultHooks() Options {
 		o.FreeSpace = FreeSpace
 	}
 	if o.LogFiles == nil {
-		o.LogFiles = fs.New()
+		o.LogFiles = sharedlog.OS{}
 	}
 	if o.syncPartitionsDir == nil {
-		o.syncPartitionsDir = syncDir
+		o.syncPartitionsDir = disk.SyncDir
 	}
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
@@ -162,4 +167,8 @@ func (o Options) withDefaultHooks() Options {
 		o.OnCorruption = func(partition.ID, error) {}
 	}
 	return o
+}
+
+func (o *Options) logOptions() sharedlog.Options {
+	return sharedlog.Options{Dir: filepath.Join(o.Dir, "log"), FileSize: o.logFileBytes, FS: o.LogFiles, Logger: o.Logger}
 }

@@ -29,7 +29,7 @@ func exampleConfiguration(id partition.ID, epoch partition.Epoch) *partition.Con
 func truncatedLogDir(t *testing.T) string {
 	t.Helper()
 	o := smallOptions(t.TempDir())
-	o.LogRetention = 128 << 10 // log intervals of 4 KiB
+	o.LogRetention, o.logFileBytes = 128<<10, 4<<10 // log intervals of 4 KiB
 	f := open(t, o)
 	for _, id := range []partition.ID{1, 2} {
 		p := f.CreatePartition(id, lineage)
@@ -42,8 +42,7 @@ func truncatedLogDir(t *testing.T) string {
 		}
 	}
 	waittest.Eventually(t, "the log is truncated", func() bool {
-		first, err := f.log.wal.FirstIndex()
-		return err == nil && first > 10
+		return f.log.FirstIndex() > 10
 	})
 	f.sync(records(2, puts(101, 105, 10)...)...)
 	f.close()

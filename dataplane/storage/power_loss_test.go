@@ -12,6 +12,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/dataplane/storage/faultfiles"
+	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
@@ -225,7 +226,7 @@ func (f *unsyncedFile) forget(image, name string) error {
 	}
 	for i := len(f.unsynced) - 1; i >= 0; i-- {
 		if _, err := file.WriteAt(f.unsynced[i].before, f.unsynced[i].offset); err != nil {
-			return joinClose(err, file)
+			return disk.JoinClose(err, file)
 		}
 	}
 	return file.Close()
@@ -334,7 +335,7 @@ func TestPowerLossDuringLogTruncation(t *testing.T) {
 	t.Parallel()
 	p := newPowerLoss(t)
 	o := p.options()
-	o.LogRetention = 128 << 10 // log intervals of 4 KiB
+	o.LogRetention, o.logFileBytes = 128<<10, 4<<10 // log intervals of 4 KiB
 	f := open(t, o)
 	state := f.CreatePartition(1, lineage)
 	f.write(1, state, puts(1, 20, 300)...)
@@ -350,7 +351,7 @@ func TestPowerLossDuringLogTruncation(t *testing.T) {
 	f.manifest.mu.Lock() // blocks the checkpoint
 	done := make(chan struct{})
 	f.Append([]entry.Record{adopted}, func() { close(done) })
-	begun := func() bool { return f.retention.lastInterval() > f.writer.durable.Load() }
+	begun := func() bool { return f.retention.lastInterval() > f.log.LastIndex() }
 	tick := time.NewTicker(time.Millisecond)
 	defer tick.Stop()
 	for deadline := time.Now().Add(10 * time.Second); !begun() && time.Now().Before(deadline); {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -29,7 +30,7 @@ func (e *Engine) Quarantine(id partition.ID) error {
 		return nil
 	}
 	dir := filepath.Join(e.options.Dir, QuarantineDir)
-	if err := makeDirDurable(dir); err != nil {
+	if err := disk.MakeDir(dir); err != nil {
 		return err
 	}
 	to := partitionPath(dir, id)
@@ -40,7 +41,7 @@ func (e *Engine) Quarantine(id partition.ID) error {
 		return err
 	}
 	e.enforceQuarantineLimit()
-	return syncDir(dir)
+	return disk.SyncDir(dir)
 }
 
 // QuarantinedFile is a file in the quarantine.

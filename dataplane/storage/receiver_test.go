@@ -13,6 +13,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
 )
 
 // TestReceiverRemovesOldFile receives a snapshot while the file of an earlier one has its name.
@@ -96,7 +97,7 @@ func TestMixedSnapshotChunksAreRefused(t *testing.T) {
 		}
 		for n := range items {
 			items[3].totals.add(&items[n])
-			chunks = append(chunks, appendChecksum(appendItem(beginChunk(uint64(n), 0), &items[n]), 0))
+			chunks = append(chunks, disk.AppendChecksum(appendItem(beginChunk(uint64(n), 0), &items[n]), 0))
 		}
 		return chunks
 	}
@@ -140,7 +141,7 @@ func TestSnapshotValuesMustBeInOrder(t *testing.T) {
 		}
 		write := func(i *chunkItem) {
 			end.totals.add(i)
-			err = errors.Join(err, r.Write(appendChecksum(appendItem(beginChunk(r.nextChunk, 0), i), 0)))
+			err = errors.Join(err, r.Write(disk.AppendChecksum(appendItem(beginChunk(r.nextChunk, 0), i), 0)))
 		}
 		write(&chunkItem{kind: itemHeader, header: snapshotHeader{partition: 1, lineage: lineage, applied: at}})
 		for _, k := range keys {
@@ -322,8 +323,8 @@ func TestLockedReceivedFileIsKept(t *testing.T) {
 	if locked, err := lock.TryLock(); err != nil || !locked {
 		t.Fatal(locked, err)
 	}
-	if e, err := Open(smallOptions(dir)); !errors.Is(err, errTransient) {
-		t.Errorf("open with a locked file: %v, want errTransient", err)
+	if e, err := Open(smallOptions(dir)); !errors.Is(err, disk.ErrTransient) {
+		t.Errorf("open with a locked file: %v, want disk.ErrTransient", err)
 		if err == nil {
 			_ = e.Close()
 		}

@@ -6,23 +6,14 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/codec"
 	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/dataplane/storage/sharedlog"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// The shared log is a sequence of batches; a batch is what one group commit writes. Its format:
-//
-//	salt      8  random number of this log, so that no value of a client can look like a batch
-//	index     8  index of the batch; the batches of a log have no gaps
-//	length    4  of the records, in bytes
-//	checksum  4  of the 20 bytes before it
-//	records      each: length of the body 4, checksum of the body 4, body
-//
-// The body of a record is its kind (1 byte), the partition (uvarint) for kinds below
-// checkpointRecord, and the fields listed at each kind.
-const (
-	batchHeaderSize  = 8 + 8 + 4 + 4
-	recordHeaderSize = 4 + 4
-)
+// The payload of a batch of the shared log is a sequence of records; a batch is what one group commit
+// writes. A record is the length of its body (4 bytes) and the body. The body is the kind (1 byte),
+// the partition (uvarint) for kinds below checkpointRecord, and the fields listed at each kind.
+const recordHeaderSize = 4
 
 type recordKind uint8
 
@@ -71,40 +62,15 @@ type record struct {
 	replicas      []replicaMeta
 }
 
-// beginBatch appends space for raft-wal's prefix and the batch header.
-func beginBatch(dst []byte) []byte {
-	return append(dst, make([]byte, raftLogPrefixSize+batchHeaderSize)...)
-}
-
-// finishBatch writes the header of the batch in b. b starts with the space of beginBatch and ends
-// with raftLogSuffix.
-func finishBatch(b []byte, salt, index uint64) {
-	length := len(b) - raftLogPrefixSize - batchHeaderSize - len(raftLogSuffix)
-	b = b[raftLogPrefixSize:]
-	binary.LittleEndian.PutUint64(b, salt)
-	binary.LittleEndian.PutUint64(b[8:], index)
-	binary.LittleEndian.PutUint32(b[16:], uint32(length))
-	binary.LittleEndian.PutUint32(b[20:], checksum(b[:20]))
-}
-
-// batchHeader decodes the batch header at the start of b. length is that of the records, which b
-// need not have.
-func batchHeader(b []byte, salt uint64) (index uint64, length int, ok bool) {
-	if len(b) < batchHeaderSize || binary.LittleEndian.Uint64(b) != salt ||
-		binary.LittleEndian.Uint32(b[20:]) != checksum(b[:20]) {
-		return 0, 0, false
-	}
-	return binary.LittleEndian.Uint64(b[8:]), int(binary.LittleEndian.Uint32(b[16:])), true
-}
+// beginBatch appends space for the header of a batch.
+func beginBatch(dst []byte) []byte { return append(dst, make([]byte, sharedlog.HeaderSize)...) }
 
 // appendRecord appends a record with its header.
 func appendRecord(dst []byte, r *record) []byte {
 	start := len(dst)
 	dst = append(dst, make([]byte, recordHeaderSize)...)
 	dst = r.appendBody(dst)
-	body := dst[start+recordHeaderSize:]
-	binary.LittleEndian.PutUint32(dst[start:], uint32(len(body)))
-	binary.LittleEndian.PutUint32(dst[start+4:], checksum(body))
+	binary.LittleEndian.PutUint32(dst[start:], uint32(len(dst)-start-recordHeaderSize))
 	return dst
 }
 
@@ -148,10 +114,10 @@ func decodeRecord(b []byte) (rec record, rest []byte, err error) {
 	if len(b) < recordHeaderSize {
 		return rec, nil, fmt.Errorf("log record: %w: truncated to %d bytes", ErrCorrupt, len(b))
 	}
-	length, sum := binary.LittleEndian.Uint32(b), binary.LittleEndian.Uint32(b[4:])
+	length := binary.LittleEndian.Uint32(b)
 	b = b[recordHeaderSize:]
-	if uint64(length) > uint64(len(b)) || checksum(b[:length]) != sum {
-		return rec, nil, fmt.Errorf("log record: %w: wrong checksum", ErrCorrupt)
+	if uint64(length) > uint64(len(b)) {
+		return rec, nil, fmt.Errorf("log record: %w: it exceeds its batch", ErrCorrupt)
 	}
 	if err := rec.decodeBody(b[:length]); err != nil {
 		return rec, nil, err

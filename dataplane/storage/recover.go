@@ -3,15 +3,19 @@ package storage
 import (
 	"errors"
 	"fmt"
-	"path/filepath"
 
+	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/dataplane/storage/sharedlog"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// recoverReplicas reads the partition files and replays the log. exists says whether the
-// directory was in use before.
-func (e *Engine) recoverReplicas(exists bool) (err error) {
-	if err := makeDirDurable(e.partitionsDir()); err != nil {
+// corruptLogHelp ends the errors about a corrupt log. It tells the operator what to do.
+const corruptLogHelp = "acknowledged records may be lost, so this data directory must not be used: " +
+	"move it away and start the node with an empty one, and its replicas are rebuilt from the other nodes"
+
+// recoverReplicas reads the partition files and replays the log.
+func (e *Engine) recoverReplicas() (err error) {
+	if err := disk.MakeDir(e.partitionsDir()); err != nil {
 		return fmt.Errorf("open data directory: %w", err)
 	}
 	files, err := readFiles(e.partitionsDir(), e.mapSize())
@@ -21,8 +25,10 @@ func (e *Engine) recoverReplicas(exists bool) (err error) {
 	defer func() { err = errors.Join(err, files.close()) }()
 	r := &replay{manifest: e.manifest, retention: e.retention, applied: files.applied, logs: map[partition.ID]*recoveredLog{}}
 	logEnd := max(e.identity.get().LogEnd, files.logEnd(e.identity.get().StoreID))
-	if e.log, err = openLog(filepath.Join(e.options.Dir, "log"), &e.options, exists, logEnd, e.releaseReserve, r.batch); err != nil {
-		return err
+	if e.log, err = sharedlog.Open(e.options.logOptions(), logEnd, r.batch); isCorruption(err) {
+		return fmt.Errorf("open log: %w; %s", err, corruptLogHelp)
+	} else if err != nil {
+		return fmt.Errorf("open log: %w", err)
 	}
 	if err := e.recoverPartitions(r, files); err != nil {
 		return fmt.Errorf("open data directory %s: %w", e.options.Dir, err)

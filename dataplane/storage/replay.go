@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/dataplane/storage/sharedlog"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -15,7 +16,6 @@ type replay struct {
 	// applied returns the last sequence in a replica's file. Entries up to it are not collected.
 	applied func(id partition.ID, generation uint64) uint64
 	logs    map[partition.ID]*recoveredLog
-	started bool // the first checkpoint was read
 }
 
 // recoveredLog is the part of a replica's log that its file does not have.
@@ -24,21 +24,22 @@ type recoveredLog struct {
 	gap     uint64         // not 0: the log has this sequence, but lacks an earlier one
 }
 
-// batch applies the next batch. It keeps no reference to b.
-func (r *replay) batch(index uint64, b []byte) error {
-	size := len(b)
-	for first := true; len(b) > 0; first = false {
+// batch applies the next batch. It keeps no reference to the payload.
+func (r *replay) batch(batch sharedlog.Batch) error {
+	if len(batch.Payload) == 0 {
+		return fmt.Errorf("%w: the batch has no records", ErrCorrupt)
+	}
+	if batch.BeginsFile {
+		r.retention.beginInterval(batch.Index)
+	}
+	for b, wantCheckpoint := batch.Payload, batch.BeginsFile; len(b) > 0; wantCheckpoint = false {
 		rec, rest, err := decodeRecord(b)
 		if err != nil {
 			return err
 		}
 		b = rest
-		checkpoint := rec.kind == checkpointRecord
-		if checkpoint && first {
-			r.started = true
-			r.retention.beginInterval(index)
-		} else if checkpoint || !r.started {
-			return fmt.Errorf("log record: %w: a checkpoint is missing, or is not the first record of its batch", ErrCorrupt)
+		if (rec.kind == checkpointRecord) != wantCheckpoint {
+			return fmt.Errorf("log record: %w: a checkpoint is missing, or is not the first record of its file", ErrCorrupt)
 		}
 		switch r.manifest.apply(&rec) {
 		case noEffect:
@@ -49,10 +50,7 @@ func (r *replay) batch(index uint64, b []byte) error {
 			delete(r.logs, rec.partition)
 		}
 	}
-	if !r.started {
-		return fmt.Errorf("log batch: %w: it has no records", ErrCorrupt)
-	}
-	r.retention.addBytes(size)
+	r.retention.addBytes(sharedlog.HeaderSize + len(batch.Payload))
 	return nil
 }
 

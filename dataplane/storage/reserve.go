@@ -1,19 +1,15 @@
 package storage
 
 import (
-	"errors"
 	"os"
 	"path/filepath"
 
-	"github.com/hashicorp/raft-wal/fs"
+	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
 )
 
-// reserveFile takes disk space that is freed when the disk is full: enough for one log segment and
+// reserveFile takes disk space that is freed when the disk is full: enough for one file of the log and
 // the other files that a start writes. So a node can start on a full disk, and deletes still work.
 const reserveFile = "reserve"
-
-// reserveExtra is the size of the reserve beyond one log segment, in bytes.
-const reserveExtra = 256 << 10
 
 func (o *Options) reservePath() string { return filepath.Join(o.Dir, reserveFile) }
 
@@ -25,9 +21,9 @@ func (e *Engine) ensureReserve() error {
 	if _, err := os.Stat(path); err == nil {
 		return nil
 	}
-	f, err := fs.New().Create(e.options.Dir, reserveFile, uint64(e.options.SegmentSize+reserveExtra)) // allocates the blocks
+	f, err := disk.Create(path, e.options.reserveFileBytes)
 	if err != nil {
-		return errors.Join(err, os.Remove(path))
+		return err
 	}
 	return f.Close()
 }
@@ -39,7 +35,7 @@ func (e *Engine) releaseReserve() bool {
 	if err := os.Remove(e.options.reservePath()); err != nil {
 		return false
 	}
-	_ = syncDir(e.options.Dir) // some file systems free the blocks only then
+	_ = disk.SyncDir(e.options.Dir) // some file systems free the blocks only then
 	e.options.Logger.Warn("disk full: reserve file removed to make room for the log", "file", e.options.reservePath())
 	return true
 }

@@ -28,8 +28,7 @@ type unflushedLog struct {
 	entries []*entry.Entry // the entries of all spans
 }
 
-// logInterval is a range of batches. The first one starts with a checkpoint. The log is truncated
-// only between intervals.
+// logInterval is a file of the log. Its first batch starts with a checkpoint.
 type logInterval struct {
 	first uint64 // index of its first batch; identifies the interval
 	bytes int64
@@ -52,13 +51,11 @@ func (r *retention) beginInterval(index uint64) {
 	r.intervals = append(r.intervals, logInterval{first: index})
 }
 
-// addBytes adds the size of a batch to the last interval, and returns the interval's size.
-func (r *retention) addBytes(bytes int) int64 {
+// addBytes adds the size of a batch to the last interval.
+func (r *retention) addBytes(bytes int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	last := &r.intervals[len(r.intervals)-1]
-	last.bytes += int64(bytes)
-	return last.bytes
+	r.intervals[len(r.intervals)-1].bytes += int64(bytes)
 }
 
 // add records an entry in the last interval. It replaces the partition's entries from its

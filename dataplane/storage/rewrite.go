@@ -51,7 +51,7 @@ func (f *flusher) rewriteOldest() {
 	if oldest >= f.repairBefore && total > max(f.engine.options.LogRetention, f.engine.retention.bytes())/2 {
 		return
 	}
-	if total+2*int64(f.engine.options.SegmentSize) > f.engine.DiskFree() {
+	if total+2*f.engine.options.reserveFileBytes > f.engine.DiskFree() {
 		return
 	}
 	for id := range holders {

@@ -35,7 +35,7 @@ func TestCorruptPartitionDoesNotKeepLog(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := smallOptions(t.TempDir())
-		o.SegmentSize, o.LogRetention, o.MemtableSize, o.ScrubRate = 4<<20, 8<<20, 1<<20, -1
+		o.logFileBytes, o.LogRetention, o.MemtableSize, o.ScrubRate = 256<<10, 8<<20, 1<<20, -1
 		f := open(t, o)
 		corrupt, busy := f.CreatePartition(1, lineage), f.CreatePartition(2, lineage)
 		failFlushes(f, corrupt)
@@ -45,13 +45,12 @@ func TestCorruptPartitionDoesNotKeepLog(t *testing.T) {
 			entries = append(entries, put(s+1, fmt.Sprint(s), value))
 		}
 		f.write(1, corrupt, entries...)
-		written := f.writer.durable.Load()
+		written := f.log.LastIndex()
 		for s := range uint64(len(entries) + 2) {
 			f.write(2, busy, put(s+1, "key", value))
 		}
 		waittest.Eventually(t, "the log is truncated", func() bool {
-			first, err := f.log.wal.FirstIndex()
-			return err == nil && first > written
+			return f.log.FirstIndex() > written
 		})
 		f.close()
 		wantLog(t, "restart", f.dir, entries)
@@ -63,16 +62,15 @@ func TestLogRepairRewritesCorruptPartition(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o := smallOptions(t.TempDir())
-		o.LogRetention, o.ScrubRate = 64<<10, -1
+		o.LogRetention, o.logFileBytes, o.ScrubRate = 64<<10, 4<<10, -1
 		f := open(t, o)
 		p, entries := f.CreatePartition(1, lineage), puts(1, 100, 1000)
 		failFlushes(f, p)
 		f.write(1, p, entries...)
-		written := f.writer.durable.Load()
+		written := f.log.LastIndex()
 		f.flusher.requestLogRepair()
 		waittest.Eventually(t, "the log is repaired", func() bool {
-			first, err := f.log.wal.FirstIndex()
-			return err == nil && first > written
+			return f.log.FirstIndex() > written
 		})
 		f.close()
 		wantLog(t, "restart", f.dir, entries)
@@ -115,8 +113,8 @@ func TestCrashDuringRewrite(t *testing.T) {
 			}
 			wantLog(t, "crash before the truncation", crashImage(t, f.dir), want)
 			f.flusher.truncateLog()
-			if got, err := f.log.wal.FirstIndex(); got != first || err != nil {
-				t.Fatalf("the log begins with batch %d, %v; want %d", got, err, first)
+			if got := f.log.FirstIndex(); got != first {
+				t.Fatalf("the log begins with batch %d, want %d", got, first)
 			}
 			wantLog(t, "crash after the truncation", crashImage(t, f.dir), want)
 		})
@@ -152,9 +150,9 @@ func TestNeedlessRewriteIsLeftOut(t *testing.T) {
 				f.flusher.retryAt[1] = later
 				f.disk.lastNoSpace.Store(&later)
 			}
-			before := f.writer.durable.Load()
+			before := f.log.LastIndex()
 			f.flusher.rewriteOldest()
-			if got := f.writer.durable.Load() > before; got != test.want {
+			if got := f.log.LastIndex() > before; got != test.want {
 				t.Errorf("the log has grown: got %t, want %t", got, test.want)
 			}
 		})

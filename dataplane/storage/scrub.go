@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -175,4 +176,36 @@ func (s *scrubber) reportCorruption(p *Partition, err error) {
 	}
 	s.engine.metrics.scrubFaults.Inc()
 	_ = p.reportError("scrub", err) // goes to Options.OnCorruption
+}
+
+// scrubLog verifies the log. Open refuses a directory with a corrupt log, so the flusher repairs the
+// log at once: the entries that the log must keep are all in memory.
+func (s *scrubber) scrubLog() bool {
+	began := time.Now()
+	err := s.engine.log.Verify(func(bytes int64) error {
+		if !s.throttle(bytes, time.Since(began)) {
+			return ErrClosed
+		}
+		began = time.Now()
+		return nil
+	})
+	switch {
+	case isCorruption(err):
+		s.engine.metrics.scrubFaults.Inc()
+		s.engine.options.Logger.Error("log is corrupt; repairing it from memory", "err", err)
+		s.engine.flusher.requestLogRepair()
+	case errors.Is(err, disk.ErrTransient):
+		s.engine.options.Logger.Warn("log not scrubbed in this pass; the next pass reads it", "err", err)
+	}
+	return !errors.Is(err, ErrClosed)
+}
+
+// scrubIdentity verifies store.json, and rewrites the file from memory if it is corrupt.
+func (s *scrubber) scrubIdentity() bool {
+	read, err := s.engine.identity.repair()
+	if err != nil {
+		s.engine.metrics.scrubFaults.Inc()
+		s.engine.options.Logger.Error("store identity is corrupt; rewriting it from memory", "err", err)
+	}
+	return s.throttle(read, 0)
 }

@@ -9,6 +9,7 @@ import (
 
 	"go.etcd.io/bbolt"
 
+	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -30,7 +31,7 @@ type fileScrub struct {
 
 // beginScrub begins to verify the file. The caller holds the handle's fileMu.
 func (f *partitionFile) beginScrub(id partition.ID, generation uint64) (*fileScrub, error) {
-	s := &fileScrub{file: f, expected: fileMeta{partition: id, generation: generation}, direct: openDirect(f.handle), batch: scrubBatchBytes}
+	s := &fileScrub{file: f, expected: fileMeta{partition: id, generation: generation}, direct: disk.OpenDirect(f.handle), batch: scrubBatchBytes}
 	s.pages = pageReader{file: cmp.Or(s.direct, f.handle), pageSize: f.pageSize}
 	err := s.checkMetaPages()
 	if isCorruption(err) && s.direct != nil {

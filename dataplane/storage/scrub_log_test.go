@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"errors"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -11,7 +10,6 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/hashicorp/raft-wal/metadb"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/holdfast-io/holdfast/partition"
@@ -23,16 +21,15 @@ import (
 func TestScrubRepairsCorruptLog(t *testing.T) {
 	t.Parallel()
 	for what, damage := range map[string]func(t *testing.T, dir string, files []string){
-		"in the first segment":  func(t *testing.T, dir string, files []string) { corruptBatch(t, dir, files[0], 1) },
-		"in the second segment": func(t *testing.T, dir string, files []string) { corruptBatch(t, dir, files[1], 0) },
-		"in the last segment with batches": func(t *testing.T, dir string, files []string) {
-			for len(batchOffsets(t, crashImage(t, dir), files[len(files)-1])) == 0 {
-				files = files[:len(files)-1] // created, but not written to yet
-			}
-			corruptBatch(t, dir, files[len(files)-1], 0)
+		"in the first file":  func(t *testing.T, _ string, files []string) { corruptBatch(t, files[0], 1) },
+		"in the second file": func(t *testing.T, _ string, files []string) { corruptBatch(t, files[1], 0) },
+		"in the last file":   func(t *testing.T, _ string, files []string) { corruptBatch(t, files[len(files)-1], 0) },
+		"start marker missing": func(t *testing.T, dir string, files []string) {
+			removeFile(t, dir, strings.TrimSuffix(files[0], ".log")+".start")
 		},
-		"segment missing":   func(t *testing.T, dir string, files []string) { removeFile(t, dir, files[1]) },
-		"segment truncated": func(t *testing.T, dir string, files []string) { truncateTo(900)(t, dir, files[1]) },
+		"last file missing": func(t *testing.T, dir string, files []string) { removeFile(t, dir, files[len(files)-1]) },
+		"file missing":      func(t *testing.T, dir string, files []string) { removeFile(t, dir, files[1]) },
+		"file truncated":    func(t *testing.T, dir string, files []string) { truncateTo(900)(t, dir, files[1]) },
 	} {
 		t.Run(what, func(t *testing.T) {
 			t.Parallel()
@@ -56,18 +53,15 @@ func TestScrubRepairsCorruptLog(t *testing.T) {
 				if !s.scrubLog() || counterValue(t, registry, "holdfast_storage_scrub_faults_total") != 0 {
 					t.Fatal("scrub of a valid log reports corruption")
 				}
-				files := segments(t, f.dir)
+				files := logFiles(t, f.dir)
 				if len(files) < 4 {
-					t.Fatalf("%d segments, want at least 4", len(files))
+					t.Fatalf("%d files, want at least 4", len(files))
 				}
 				damage(t, f.dir, files)
 				if !s.scrubLog() || counterValue(t, registry, "holdfast_storage_scrub_faults_total") != 1 {
 					t.Fatal("scrub of the corrupt log does not report one fault")
 				}
-				waittest.Eventually(t, "the log is repaired", func() bool {
-					state, err := f.log.loadSegments()
-					return err == nil && logged.has("log repaired") && len(state.Segments) == len(segments(t, f.dir))
-				})
+				waittest.Eventually(t, "the log is repaired", func() bool { return logged.has("log repaired") })
 				if !s.scrubLog() || counterValue(t, registry, "holdfast_storage_scrub_faults_total") != 1 {
 					t.Error("scrub of the repaired log reports corruption")
 				}
@@ -126,10 +120,10 @@ func (l *logBuffer) has(text string) bool {
 	return strings.Contains(l.text.String(), text)
 }
 
-// corruptBatch changes a byte in the middle of the n-th batch of a segment.
-func corruptBatch(t *testing.T, dir, path string, n int) {
+// corruptBatch changes a byte in the middle of the n-th batch of a file.
+func corruptBatch(t *testing.T, path string, n int) {
 	t.Helper()
-	all := batchOffsets(t, crashImage(t, dir), path)
+	all := batchOffsets(t, path)
 	at := (all[n][0] + all[n][1]) / 2
 	writeByte(t, path, at, readFile(t, path)[at]^0x10)
 }
@@ -159,21 +153,5 @@ func TestScrubRepairsStoreFile(t *testing.T) {
 		if now, err := os.ReadFile(path); err != nil || string(now) != string(whole) {
 			t.Errorf("store.json is %q, %v; want the original", now, err)
 		}
-	}
-}
-
-// TestScrubVerifiesLogMetaFile corrupts the log's salt in raft-wal's meta file.
-func TestScrubVerifiesLogMetaFile(t *testing.T) {
-	t.Parallel()
-	o := smallOptions(t.TempDir())
-	o.ScrubRate = -1
-	f := open(t, o)
-	f.write(1, f.CreatePartition(1, lineage), puts(1, 5, 10)...)
-	if _, err := f.log.loadSegments(); err != nil {
-		t.Fatal(err)
-	}
-	flipByteOf(t, filepath.Join(f.dir, "log", metadb.FileName), string(saltKey))
-	if _, err := f.log.loadSegments(); !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), metadb.FileName) {
-		t.Errorf("load without a salt: %v, want ErrCorrupt with the file", err)
 	}
 }

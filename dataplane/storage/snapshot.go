@@ -8,6 +8,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -120,7 +121,7 @@ func (s *Snapshot) Next() (chunk []byte, err error) {
 	}
 	s.nextChunk++
 	s.chunkBytes += int64(len(b))
-	return appendChecksum(b, 0), nil
+	return disk.AppendChecksum(b, 0), nil
 }
 
 // Close ends the snapshot. It may be called more than once.

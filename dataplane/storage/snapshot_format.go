@@ -6,6 +6,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/codec"
 	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -112,7 +113,7 @@ func appendItem(b []byte, i *chunkItem) []byte {
 // the given number.
 func decodeChunk(b []byte, number uint64, visit func(*chunkItem) error) error {
 	what := fmt.Sprintf("snapshot chunk %d", number)
-	body, err := verifyChecksum(b, what)
+	body, err := disk.VerifyChecksum(b, what)
 	if err != nil {
 		return err
 	}

@@ -12,12 +12,13 @@ import (
 	"sync"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
 // formatVersion is the version of all formats in the data directory. A change that an earlier
 // program could not read, or would misread, increments it.
-const formatVersion = 10
+const formatVersion = 11
 
 const storeFile = "store.json"
 
@@ -71,7 +72,7 @@ func (s storeState) encode() ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	s.Checksum = checksum(b)
+	s.Checksum = disk.Checksum(b)
 	b, err = json.MarshalIndent(s, "", "  ")
 	return append(b, '\n'), err
 }
@@ -161,9 +162,9 @@ func (f *identityFile) update(change func(*storeState) error) error {
 	if err != nil {
 		return fmt.Errorf("write store identity: %w", err)
 	}
-	err = markTransient(writeFileAtomic(f.path, b))
-	for errors.Is(err, errTransient) && isDiskFull(err) && f.releaseReserve() {
-		err = markTransient(writeFileAtomic(f.path, b))
+	err = disk.MarkTransient(disk.WriteFileAtomic(f.path, b))
+	for errors.Is(err, disk.ErrTransient) && disk.IsFull(err) && f.releaseReserve() {
+		err = disk.MarkTransient(disk.WriteFileAtomic(f.path, b))
 	}
 	if err != nil {
 		return fmt.Errorf("write store identity: %w", err)
@@ -190,5 +191,5 @@ func (f *identityFile) repair() (read int64, corruption error) {
 	default:
 		return int64(len(b)), nil
 	}
-	return int64(len(b)), errors.Join(corruption, writeFileAtomic(f.path, want))
+	return int64(len(b)), errors.Join(corruption, disk.WriteFileAtomic(f.path, want))
 }

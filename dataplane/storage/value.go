@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
 )
 
 // A stored value, the value of a key in the data bucket:
@@ -77,8 +78,8 @@ func headSize(stored []byte) (int, bool) {
 }
 
 func valueChecksums(key, version, value []byte) (head, whole uint32) {
-	head = extendChecksum(checksum(key), version)
-	return head, extendChecksum(head, value)
+	head = disk.ExtendChecksum(disk.Checksum(key), version)
+	return head, disk.ExtendChecksum(head, value)
 }
 
 // decodeVersion verifies the header of a stored value and returns its version.
@@ -93,7 +94,7 @@ func decodeValueHeader(key, stored []byte) (v entry.Version, size int, err error
 		return entry.Version{}, 0, fmt.Errorf("version of key %q: %w: wrong checksum", key, ErrCorrupt)
 	}
 	size, ok := headSize(stored)
-	if !ok || extendChecksum(checksum(key), stored[:size]) != binary.LittleEndian.Uint32(stored[size:]) {
+	if !ok || disk.ExtendChecksum(disk.Checksum(key), stored[:size]) != binary.LittleEndian.Uint32(stored[size:]) {
 		return corrupt()
 	}
 	first, rest := binary.LittleEndian.Uint64(stored), stored[8:size]

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/dataplane/storage/sharedlog"
 )
 
 // groupCommitBytes is the size at which a group commit is synced. Larger ones are no faster for
@@ -20,16 +21,14 @@ var errStopped = errors.New("closed while the log waited for free space")
 // logWriter is the only writer of the shared log. It writes everything that was appended since
 // its last group commit as one batch with one fsync. Appends never wait for the disk.
 type logWriter struct {
-	log          *sharedLog
-	manifest     *manifest
-	retention    *retention
-	metrics      *storageMetrics
-	onFailure    func(error)
-	onBlocked    func(wait time.Duration, fault error) // called before each wait for disk space
-	intervalSize int64                                 // bytes after which a new log interval begins
-	largeBytes   int                                   // size of an append that small ones may overtake
+	log        *sharedlog.Log
+	manifest   *manifest
+	retention  *retention
+	metrics    *storageMetrics
+	onFailure  func(error)
+	onBlocked  func(wait time.Duration, fault error) // called before each wait for disk space
+	largeBytes int                                   // size of an append that small ones may overtake
 
-	durable  atomic.Uint64 // index of the last synced batch
 	lastIdle atomic.Uint64 // index of the last batch that has only idle records
 	idle     idleTimer     // used by writeIdleRecord
 
@@ -40,13 +39,11 @@ type logWriter struct {
 	oldestAppend time.Time // when the oldest append that is not synced was queued
 	closing      bool
 
-	// The writer's goroutine uses these fields: the batch that is being gathered, and its
-	// interval.
-	buf             []byte
-	recordCount     int
-	hasContent      bool // the batch has more than idle records
-	intervalBytes   int64
-	intervalStarted bool // false makes the next batch begin an interval
+	// The writer's goroutine uses these fields: the batch that is being gathered.
+	buf            []byte
+	recordCount    int
+	hasContent     bool // the batch has more than idle records
+	beginsInterval bool // the batch begins a log interval
 
 	stopped chan struct{} // closed first in Engine.Close: the writer stops waiting for disk space
 	done    chan struct{} // closed when the writer has ended
@@ -65,13 +62,12 @@ type appendRequest struct {
 	queuedAt    time.Time
 }
 
-func newLogWriter(log *sharedLog, c *manifest, r *retention, m *storageMetrics, intervalSize int64, onFailure func(error)) *logWriter {
+func newLogWriter(log *sharedlog.Log, c *manifest, r *retention, m *storageMetrics, onFailure func(error)) *logWriter {
 	w := &logWriter{
-		log: log, manifest: c, retention: r, metrics: m, intervalSize: intervalSize, largeBytes: largeAppendBytes,
+		log: log, manifest: c, retention: r, metrics: m, largeBytes: largeAppendBytes,
 		onFailure: onFailure, onBlocked: func(time.Duration, error) {}, stopped: make(chan struct{}), done: make(chan struct{}),
 	}
 	w.wake = sync.NewCond(&w.mu)
-	w.durable.Store(log.next - 1)
 	return w
 }
 

@@ -17,7 +17,7 @@ func TestAppendLargerThanGroupCommit(t *testing.T) {
 	for failing := range int64(3) {
 		files := faultfiles.New()
 		o := smallOptions(t.TempDir())
-		o.SegmentSize, o.ScrubRate, o.LogFiles = 64<<20, -1, files
+		o.logFileBytes, o.ScrubRate, o.LogFiles = 64<<20, -1, files
 		o.OnFailure = func(error) {}
 		e, err := Open(o)
 		if err != nil {

@@ -184,7 +184,7 @@ func printDiskUsage(c *cluster.Cluster) error {
 			}
 			info, err := d.Info()
 			if errors.Is(err, fs.ErrNotExist) {
-				return nil // a log segment that was removed meanwhile
+				return nil // a file of the log that was removed meanwhile
 			}
 			if err != nil {
 				return err

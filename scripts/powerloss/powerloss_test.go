@@ -13,9 +13,9 @@ import (
 
 func TestSabotagesMatchTheirFiles(t *testing.T) {
 	t.Parallel()
-	files := []string{"n1/log/0001-0000.wal", "n1/log/wal-meta.db", "n1/log/", "n1/partitions/00042.db", "c1/raft.db", "n1/store.json.tmp", "n1/store.json", "n1/", "/"}
+	files := []string{"n1/log/0001.log", "n1/log/0001.start", "n1/log/", "n1/partitions/00042.db", "c1/raft.db", "n1/store.json.tmp", "n1/store.json", "n1/", "/"}
 	want := map[string]string{
-		"log": "n1/log/0001-0000.wal", "directories": "n1/log/ n1/ /", "partitions": "n1/partitions/00042.db",
+		"log": "n1/log/0001.log", "directories": "n1/log/ n1/ /", "partitions": "n1/partitions/00042.db",
 		"raft": "c1/raft.db", "store": "n1/store.json.tmp n1/store.json",
 	}
 	for _, s := range sabotages {

@@ -51,7 +51,7 @@ func (p *program) test(ctx context.Context, dir string, s *sabotage) (r *results
 	}()
 	t.cluster, err = cluster.New(cluster.Options{
 		Binary: p.Binary, Dir: dir, Data: t.disks.Dir(), Nodes: p.Nodes, Partitions: p.Partitions,
-		// Small limits: memtables are flushed and log segments removed all the time.
+		// Small limits: memtables are flushed and log files removed all the time.
 		NodeFlags:        []string{"--hash-check-interval", "500ms", "--memtable-size", "1MiB", "--log-retention", "4MiB", "--shutdown-timeout", "1s"},
 		CoordinatorFlags: []string{"--replace-after", "3s"},
 	})

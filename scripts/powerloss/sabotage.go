@@ -20,7 +20,7 @@ type sabotage struct {
 }
 
 var sabotages = []sabotage{
-	{name: "log", lie: matches("log/*.wal")},
+	{name: "log", lie: matches("log/*.log")},
 	{name: "directories", lie: func(path string) bool { return strings.HasSuffix(path, "/") }},
 	// Records of adopted epochs are in the same log as entries, so the program must omit them.
 	{name: "epochs", restore: 2, edits: []overlay.Edit{{

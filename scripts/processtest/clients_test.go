@@ -316,7 +316,7 @@ func TestIdleConnectionsDoNotExhaustDescriptors(t *testing.T) {
 	}
 	user := newClient(t, client.Config{}, c.Nodes[1])
 	value := bytes.Repeat([]byte("v"), 1<<20)
-	for i := range 100 { // three log segments
+	for i := range 100 { // twelve files of the log
 		if _, err := user.Put(t.Context(), fmt.Sprintf("large-%d", i), value); err != nil {
 			t.Fatalf("put %d: %v", i, err)
 		}

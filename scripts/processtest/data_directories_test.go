@@ -147,5 +147,5 @@ func TestNewDataDirectorySurvivesPowerLoss(t *testing.T) {
 	}
 	check("c1", "member.json", "raft.db", c.Coordinators)
 	must(t, os.RemoveAll(filepath.Join(disks.Dir(), "new")))
-	check("n1", "partitions", "log", c.Nodes)
+	check("n1", "log", "partitions", c.Nodes)
 }

@@ -1,29 +1,39 @@
 // Package faultfiles is a file system for the shared log in tests: any operation can fail, and a
-// simulated crash can lose unsynced writes. Tests pass it to storage in Options.LogFiles.
+// simulated crash can lose unsynced writes and names. Tests pass it to storage in Options.LogFiles.
 // Production code must not use it.
 package faultfiles
 
 import (
 	"errors"
+	"io"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"sync"
 
-	"github.com/hashicorp/raft-wal/fs"
-	"github.com/hashicorp/raft-wal/types"
+	"github.com/holdfast-io/holdfast/dataplane/storage/sharedlog"
 )
 
-// Files implements types.VFS on the operating system's file system. It records unsynced writes for
-// Forget. Its methods are safe for concurrent use.
+// Files implements sharedlog.FS on the operating system's file system. It records unsynced writes and
+// unsynced changes of names for Forget. All its files are in one directory. Its methods are safe for
+// concurrent use.
 type Files struct {
-	*fs.FS
-	// At is called before each operation that changes a file: "create", "open" (for writing),
-	// "delete", "write" and "sync". If it returns an error, the operation fails with it. It must be
-	// set before the files are used.
+	os sharedlog.OS
+	// At is called before each operation that changes a file: "create", "open" (for writing), "rename",
+	// "delete", "write" and "sync" (also of the directory). If At returns an error, the operation fails
+	// with that error. At must be set before the files are used.
 	At func(operation string) error
 
 	mu       sync.Mutex
 	unsynced map[string][]unsyncedWrite // by path
+	names    []unsyncedName             // oldest first
+}
+
+// unsyncedName is a change of a name. A creation has no from, and a removal has no to.
+type unsyncedName struct {
+	from, to string
+	content  []byte // of a removed file
 }
 
 // unsyncedWrite is a write with the content before it.
@@ -34,56 +44,94 @@ type unsyncedWrite struct {
 
 // New returns a file system on which no operation fails.
 func New() *Files {
-	return &Files{FS: fs.New(), At: func(string) error { return nil }, unsynced: map[string][]unsyncedWrite{}}
+	return &Files{At: func(string) error { return nil }, unsynced: map[string][]unsyncedWrite{}}
 }
 
-// Create implements types.VFS.
-func (f *Files) Create(dir, name string, size uint64) (types.WritableFile, error) {
+// Create implements sharedlog.FS.
+func (f *Files) Create(path string, size int64) (sharedlog.File, error) {
 	if err := f.At("create"); err != nil {
 		return nil, err
 	}
-	file, err := f.FS.Create(dir, name, size)
-	return &writer{file, f, filepath.Join(dir, name)}, err
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if _, err := os.Stat(path); err != nil {
+		f.names = append(f.names, unsyncedName{to: path})
+	}
+	delete(f.unsynced, path)
+	file, err := f.os.Create(path, size)
+	return &writer{file, f, path}, err
 }
 
-// OpenWriter implements types.VFS.
-func (f *Files) OpenWriter(dir, name string) (types.WritableFile, error) {
+// Open implements sharedlog.FS.
+func (f *Files) Open(path string) (sharedlog.File, error) {
 	if err := f.At("open"); err != nil {
 		return nil, err
 	}
-	file, err := f.FS.OpenWriter(dir, name)
-	return &writer{file, f, filepath.Join(dir, name)}, err
+	file, err := f.os.Open(path)
+	return &writer{file, f, path}, err
 }
 
-// Delete implements types.VFS.
-func (f *Files) Delete(dir, name string) error {
+// Rename implements sharedlog.FS. The file must have no unsynced writes.
+func (f *Files) Rename(from, to string) error {
+	if err := f.At("rename"); err != nil {
+		return err
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if err := f.os.Rename(from, to); err != nil {
+		return err
+	}
+	f.names = append(f.names, unsyncedName{from: from, to: to})
+	return nil
+}
+
+// Remove implements sharedlog.FS.
+func (f *Files) Remove(path string) error {
 	if err := f.At("delete"); err != nil {
 		return err
 	}
-	return f.FS.Delete(dir, name)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	content, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	f.names = append(f.names, unsyncedName{from: path, content: content})
+	return f.os.Remove(path)
+}
+
+// SyncDir implements sharedlog.FS.
+func (f *Files) SyncDir(dir string) error {
+	if err := f.At("sync"); err != nil {
+		return err
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.names = nil
+	return f.os.SyncDir(dir)
 }
 
 // writer is a file that is open for writing.
 type writer struct {
-	types.WritableFile
+	sharedlog.File
 	f    *Files
 	path string
 }
 
-// WriteAt implements types.WritableFile.
+// WriteAt implements sharedlog.File.
 func (w *writer) WriteAt(b []byte, offset int64) (int, error) {
 	if err := w.f.At("write"); err != nil {
 		return 0, err
 	}
 	u := unsyncedWrite{offset: offset, before: make([]byte, len(b)), after: append([]byte(nil), b...)}
-	_, _ = w.ReadAt(u.before, offset) // bytes after the end of the file are zero
+	_, _ = w.File.(io.ReaderAt).ReadAt(u.before, offset) // bytes after the end of the file are zero
 	w.f.mu.Lock()
 	w.f.unsynced[w.path] = append(w.f.unsynced[w.path], u)
 	w.f.mu.Unlock()
-	return w.WritableFile.WriteAt(b, offset)
+	return w.File.WriteAt(b, offset)
 }
 
-// Sync implements types.WritableFile.
+// Sync implements sharedlog.File.
 func (w *writer) Sync() error {
 	if err := w.f.At("sync"); err != nil {
 		return err
@@ -91,7 +139,7 @@ func (w *writer) Sync() error {
 	w.f.mu.Lock()
 	before := len(w.f.unsynced[w.path])
 	w.f.mu.Unlock()
-	if err := w.WritableFile.Sync(); err != nil {
+	if err := w.File.Sync(); err != nil {
 		return err
 	}
 	w.f.mu.Lock()
@@ -106,24 +154,37 @@ const Sector = 512
 
 // Forget changes a copy of a data directory to a state that a crash could have left. original is the
 // directory that was written to; image may be the same, if nothing uses it. Forget calls keep for
-// each sector of each unsynced write, and undoes the write there if keep returns false.
+// each unsynced change of a name and for each sector of each unsynced write. If keep returns false,
+// Forget undoes that change.
 func (f *Files) Forget(image, original string, keep func() bool) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	inImage := func(path string) string { return filepath.Join(image, strings.TrimPrefix(path, original)) }
+	for _, n := range slices.Backward(f.names) {
+		var err error
+		switch {
+		case keep():
+		case n.from == "":
+			err = os.Remove(inImage(n.to))
+		case n.to == "":
+			err = os.WriteFile(inImage(n.from), n.content, 0o600)
+		default:
+			err = os.Rename(inImage(n.to), inImage(n.from))
+		}
+		if err != nil && !os.IsNotExist(err) {
+			return err
+		}
+	}
 	for path, writes := range f.unsynced {
-		relative, err := filepath.Rel(original, path)
-		if err != nil {
-			return err
-		}
-		file, err := os.OpenFile(filepath.Join(image, relative), os.O_RDWR, 0)
+		file, err := os.OpenFile(inImage(path), os.O_RDWR, 0)
 		if os.IsNotExist(err) {
-			continue // deleted since
+			continue // the file was deleted since
 		}
 		if err != nil {
 			return err
 		}
-		for i := len(writes) - 1; i >= 0; i-- {
-			if err := writes[i].undo(file, keep); err != nil {
+		for _, w := range slices.Backward(writes) {
+			if err := w.undo(file, keep); err != nil {
 				return errors.Join(err, file.Close())
 			}
 		}

@@ -1,6 +1,6 @@
 //go:build !(linux || darwin) || 386 || arm || mips || mipsle
 
-package storage
+package disk
 
 // Storage maps files of several GiB into memory and uses flock, so it needs a 64-bit Linux or
 // macOS. This line makes other builds fail. Clients do not import the package.

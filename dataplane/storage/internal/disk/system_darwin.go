@@ -1,0 +1,23 @@
+package disk
+
+import (
+	"errors"
+	"os"
+
+	"golang.org/x/sys/unix"
+)
+
+// OpenDirect returns nil: only Linux has O_DIRECT.
+func OpenDirect(*os.File) *os.File { return nil }
+
+// DropPageCache does nothing.
+func DropPageCache(*os.File) {}
+
+// reserveBlocks reserves disk space for the first size bytes of an empty file, if the file system can.
+func reserveBlocks(fd uintptr, size int64) error {
+	err := unix.FcntlFstore(fd, unix.F_PREALLOCATE, &unix.Fstore_t{Flags: unix.F_ALLOCATEALL, Posmode: unix.F_PEOFPOSMODE, Length: size})
+	if errors.Is(err, errors.ErrUnsupported) {
+		return nil
+	}
+	return err
+}

@@ -1,0 +1,47 @@
+package disk
+
+import (
+	"errors"
+	"fmt"
+	"os"
+
+	"golang.org/x/sys/unix"
+)
+
+// OpenDirect opens a file again with O_DIRECT. The page cache would hide corruption on the disk.
+// OpenDirect returns nil if the file system does not support O_DIRECT.
+func OpenDirect(f *os.File) *os.File {
+	raw, err := f.SyscallConn()
+	if err != nil {
+		return nil
+	}
+	var direct *os.File
+	err = raw.Control(func(fd uintptr) {
+		// The path under /proc always leads to this file. Another file may have taken its name.
+		direct, err = os.OpenFile(fmt.Sprintf("/proc/self/fd/%d", fd), os.O_RDONLY|unix.O_DIRECT, 0)
+	})
+	if err != nil || direct == nil {
+		return nil
+	}
+	return direct
+}
+
+// DropPageCache asks the system to drop a file's synced pages from the page cache.
+func DropPageCache(f *os.File) {
+	if raw, err := f.SyscallConn(); err == nil {
+		_ = raw.Control(func(fd uintptr) { _ = unix.Fadvise(int(fd), 0, 0, unix.FADV_DONTNEED) })
+	}
+}
+
+// reserveBlocks reserves disk space for the first size bytes of a file, if the file system can.
+func reserveBlocks(fd uintptr, size int64) error {
+	for {
+		switch err := unix.Fallocate(int(fd), 0, 0, size); {
+		case errors.Is(err, unix.EINTR):
+		case errors.Is(err, errors.ErrUnsupported):
+			return nil
+		default:
+			return err
+		}
+	}
+}
