@@ -47,7 +47,7 @@ bench: build ## throughput and latency, compared with etcd and a bare HTTP handl
 	@go run ./scripts/measure bench $(BENCH)
 
 etcd: build ## transactions, ranges of keys and watches, compared with etcd
-	@go run ./scripts/measure etcd $(ETCD)
+	@go run -C .ci/etcd . $(ETCD)
 
 batches: build ## PUTs in batches, compared with single ones
 	@go run ./scripts/measure batches $(BATCHES)

@@ -112,7 +112,7 @@ install_packages() {
 }
 
 # It only type-checks: go vet for two more systems would take three minutes on a fresh machine.
-other_systems() { (cd .ci && go run ./typecheck -dir .. darwin/arm64 linux/arm64); }
+other_systems() { (cd .ci && go run ./typecheck -dir .. darwin/arm64 linux/arm64 && go run ./typecheck -dir etcd linux/amd64); }
 
 whole_nodes() {
   if has "the race detector in whole nodes" "$cc"; then

@@ -1,13 +1,17 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"fmt"
-	"os"
-	"path/filepath"
-	"runtime"
+	"io"
+	"net/http"
 	"slices"
 	"time"
+
+	"github.com/go-chi/chi/v5"
+
+	"github.com/holdfast-io/holdfast/scripts/internal/bench"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/load"
 )
@@ -22,36 +26,25 @@ type benchCommand struct {
 	Duration    time.Duration `default:"3s" help:"Duration of a round."`
 	WarmUp      time.Duration `default:"1s" help:"Time of load before each round that is not measured."`
 	Keys        int           `default:"100000" help:"Number of different keys."`
+	ManyKeys    int           `default:"10000000" help:"Number of keys for random reads at the end, which only Holdfast without certificates gets. 0 leaves them out."`
 	ValueSize   int           `default:"100" help:"Bytes of a value."`
 	Nodes       int           `default:"3" help:"Nodes of Holdfast."`
-	clusterFlags
-}
-
-// figures are the measurements of one system, over all rounds.
-type figures struct {
-	rates     []float64 // requests a second of each round
-	latencies load.Latencies
-	cpu       time.Duration
-	memory    int64 // bytes, of all processes
-}
-
-func (f *figures) medianRate() float64 {
-	return slices.Sorted(slices.Values(f.rates))[len(f.rates)/2]
+	bench.ClusterFlags
 }
 
 // Run starts the systems, fills them, and prints a line for each measurement.
 func (b *benchCommand) Run(ctx context.Context) error {
-	return withSystems(ctx, b.Systems, b.options(b.Nodes), func(systems []*system) error { return b.run(ctx, systems) })
+	return bench.WithSystems(ctx, b.Systems, b.Options(b.Nodes), func(systems []*bench.System) error { return b.run(ctx, systems) })
 }
 
-func (b *benchCommand) run(ctx context.Context, systems []*system) error {
+func (b *benchCommand) run(ctx context.Context, systems []*bench.System) error {
 	fmt.Printf("%d keys, values of %d bytes, %d rounds of %v\n\n", b.Keys, b.ValueSize, b.Rounds, b.Duration)
 	fmt.Println("          connections  system      requests/s  spread       p50        p99   CPU µs/op     memory  against etcd")
 	for _, s := range systems {
 		fill := b.load(s, "put", min(64, max(1, 512<<10/max(1, b.ValueSize))))
 		fill.Count, fill.InOrder = b.Keys, true
-		if err := s.whileResumed(ctx, func() error { _, err := runLoad(ctx, fill); return err }); err != nil {
-			return fmt.Errorf("fill %s: %w", s.name, err)
+		if err := s.WhileResumed(ctx, func() error { _, err := bench.RunLoad(ctx, fill); return err }); err != nil {
+			return fmt.Errorf("fill %s: %w", s.Name, err)
 		}
 	}
 	for _, operation := range b.Operations {
@@ -61,47 +54,85 @@ func (b *benchCommand) run(ctx context.Context, systems []*system) error {
 			}
 		}
 	}
+	return b.readMany(ctx, systems)
+}
+
+// readMany fills Holdfast with many keys, and measures random reads of them from its files.
+func (b *benchCommand) readMany(ctx context.Context, systems []*bench.System) error {
+	systems = slices.DeleteFunc(slices.Clone(systems), func(s *bench.System) bool { return s.Cluster == nil || s.Dial != nil })
+	if b.ManyKeys == 0 || len(systems) == 0 {
+		return nil
+	}
+	fmt.Printf("\n%d more keys; writing them takes minutes\n\n", b.ManyKeys)
+	for _, s := range systems {
+		err := s.WhileResumed(ctx, func() error {
+			// The first digit makes the zero-padded numbers those that the load generator sends.
+			if err := bench.FillStore(ctx, s.Targets, bench.NewHoldfastStore, "many-1", b.ManyKeys, 1000, bytes.Repeat([]byte("v"), b.ValueSize)); err != nil {
+				return err
+			}
+			return bench.WaitFlushed(ctx, s.Cluster)
+		})
+		if err != nil {
+			return fmt.Errorf("fill %s: %w", s.Name, err)
+		}
+	}
+	for _, connections := range b.Connections {
+		if err := b.compare(ctx, systems, "get many", connections); err != nil {
+			return err
+		}
+	}
 	return nil
 }
 
-func (b *benchCommand) load(s *system, operation string, connections int) load.Config {
-	return load.Config{
-		Targets: s.targets, Etcd: s.name == "etcd", Connections: connections, Keys: b.Keys, KeyPrefix: "key-", ValueSize: b.ValueSize,
-		Reads: map[string]float64{"get": 1, "mix": 0.5, "connect": 1}[operation], Duration: b.Duration, Dial: s.dial, Reconnect: operation == "connect",
+func (b *benchCommand) load(s *bench.System, operation string, connections int) load.Config {
+	c := load.Config{
+		Targets: s.Targets, Etcd: s.Name == "etcd", Connections: connections, Keys: b.Keys, KeyPrefix: "key-", ValueSize: b.ValueSize,
+		Duration: b.Duration, Dial: s.Dial,
 	}
+	switch operation {
+	case "get":
+		c.Reads = 1
+	case "mix":
+		c.Reads = 0.5
+	case "connect":
+		c.Reads, c.Reconnect = 1, true
+	case "get many":
+		c.Reads, c.Keys, c.KeyPrefix, c.FirstKey = 1, b.ManyKeys, "many-", 1e9
+	}
+	return c
 }
 
 // compare measures all systems at one operation and number of connections.
-func (b *benchCommand) compare(ctx context.Context, systems []*system, operation string, connections int) error {
-	results := make([]figures, len(systems))
+func (b *benchCommand) compare(ctx context.Context, systems []*bench.System, operation string, connections int) error {
+	results := make([]bench.Figures, len(systems))
 	for range b.Rounds {
 		for i, s := range systems {
-			if err := s.whileResumed(ctx, func() error { return b.measure(ctx, s, b.load(s, operation, connections), &results[i]) }); err != nil {
-				return fmt.Errorf("%s, %s at %d connections: %w", s.name, operation, connections, err)
+			if err := s.WhileResumed(ctx, func() error { return b.measure(ctx, s, b.load(s, operation, connections), &results[i]) }); err != nil {
+				return fmt.Errorf("%s, %s at %d connections: %w", s.Name, operation, connections, err)
 			}
 		}
 	}
 	etcd := 0.0
 	for i, s := range systems {
-		if s.name == "etcd" {
-			etcd = results[i].medianRate()
+		if s.Name == "etcd" {
+			etcd = results[i].MedianRate()
 		}
 	}
 	for i, s := range systems {
 		f := &results[i]
-		rate, ratio := f.medianRate(), ""
-		if etcd > 0 && s.name != "etcd" {
+		rate, ratio := f.MedianRate(), ""
+		if etcd > 0 && s.Name != "etcd" {
 			ratio = fmt.Sprintf("%.2fx", rate/etcd)
 		}
-		fmt.Printf("%-8s %12d  %-9s %12.0f %6.0f%% %6.2f ms %7.2f ms %11.1f %6d MiB %13s\n", operation, connections, s.name,
-			rate, (slices.Max(f.rates)-slices.Min(f.rates))/rate*100, milliseconds(f.latencies.Percentile(50)), milliseconds(f.latencies.Percentile(99)),
-			float64(f.cpu.Microseconds())/float64(f.latencies.Count()), f.memory>>20, ratio)
+		fmt.Printf("%-8s %12d  %-9s %12.0f %6.0f%% %6.2f ms %7.2f ms %11.1f %6d MiB %13s\n", operation, connections, s.Name,
+			rate, (slices.Max(f.Rates)-slices.Min(f.Rates))/rate*100, bench.Milliseconds(f.Latencies.Percentile(50)), bench.Milliseconds(f.Latencies.Percentile(99)),
+			float64(f.CPU.Microseconds())/float64(f.Latencies.Count()), f.Memory>>20, ratio)
 	}
 	return nil
 }
 
 // measure adds one round to the figures.
-func (b *benchCommand) measure(ctx context.Context, s *system, c load.Config, f *figures) error {
+func (b *benchCommand) measure(ctx context.Context, s *bench.System, c load.Config, f *bench.Figures) error {
 	if warmUp := c; b.WarmUp > 0 {
 		warmUp.Duration = b.WarmUp
 		if _, err := load.Run(ctx, warmUp); err != nil {
@@ -109,7 +140,7 @@ func (b *benchCommand) measure(ctx context.Context, s *system, c load.Config, f 
 		}
 	}
 	var r *load.Result
-	cpu, err := cpuDuring(s.all, func() (err error) { r, err = runLoad(ctx, c); return err })
+	cpu, err := bench.CPUDuring(s.All, func() (err error) { r, err = bench.RunLoad(ctx, c); return err })
 	if err != nil {
 		return err
 	}
@@ -117,41 +148,34 @@ func (b *benchCommand) measure(ctx context.Context, s *system, c load.Config, f 
 		return fmt.Errorf("%d reads found no value", r.Misses)
 	}
 	var memory int64
-	for _, p := range s.processes {
+	for _, p := range s.Processes {
 		resident, err := p.Memory()
 		if err != nil {
 			return err
 		}
 		memory += resident
 	}
-	f.memory = max(f.memory, memory)
-	f.cpu += cpu
-	f.rates = append(f.rates, r.Rate())
-	f.latencies.Merge(r.All())
+	f.Memory = max(f.Memory, memory)
+	f.CPU += cpu
+	f.Rates = append(f.Rates, r.Rate())
+	f.Latencies.Merge(r.All())
 	return nil
 }
 
-// printMachine prints what the figures depend on.
-func printMachine(dir string) {
-	fmt.Printf("%d cores, %s; an fsync takes %v; servers and load generator share the machine\n", runtime.NumCPU(), runtime.Version(), fsyncTime(dir))
+type bareHandlerCommand struct {
+	Address string `arg:"" help:"Address to listen at."`
 }
 
-// fsyncTime returns the median time of a synced write of 4 KiB, or 0 after an error.
-func fsyncTime(dir string) time.Duration {
-	f, err := os.Create(filepath.Join(dir, "fsync"))
-	if err != nil {
-		return 0
-	}
-	defer os.Remove(f.Name())
-	defer f.Close()
-	took := make([]time.Duration, 21)
-	for i := range took {
-		start := time.Now()
-		if _, err := f.Write(make([]byte, 4096)); err != nil || f.Sync() != nil {
-			return 0
+// Run serves until the process is ended.
+func (b *bareHandlerCommand) Run() error {
+	value := bytes.Repeat([]byte("v"), 100)
+	router := chi.NewRouter()
+	router.Get("/v1/kv/*", func(w http.ResponseWriter, _ *http.Request) { _, _ = w.Write(value) })
+	router.Put("/v1/kv/*", func(w http.ResponseWriter, r *http.Request) {
+		if _, err := io.Copy(io.Discard, r.Body); err != nil {
+			w.WriteHeader(http.StatusBadRequest)
 		}
-		took[i] = time.Since(start)
-	}
-	slices.Sort(took)
-	return took[len(took)/2].Round(time.Microsecond)
+	})
+	server := &http.Server{Addr: b.Address, Handler: router, ReadHeaderTimeout: 10 * time.Second}
+	return server.ListenAndServe()
 }

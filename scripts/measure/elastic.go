@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/holdfast-io/holdfast/scripts/internal/bench"
+
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/scripts/internal/load"
 	"github.com/holdfast-io/holdfast/scripts/internal/wait"
@@ -23,14 +25,14 @@ type elasticCommand struct {
 	MaxConcurrentMoves        *int    `help:"Concurrent moves. Default: the program's."`
 	MaxConcurrentMovesPerNode *int    `help:"Concurrent moves from or to one node. Default: the program's."`
 	Rounds                    int     `default:"1" help:"How many times a node is drained. It gets its replicas back in between."`
-	clusterFlags
+	bench.ClusterFlags
 
 	cluster *cluster.Cluster
 }
 
 // Run starts the cluster and prints a line for each change.
 func (e *elasticCommand) Run(ctx context.Context) error {
-	return cluster.Run(ctx, e.options(4), func(c *cluster.Cluster) error {
+	return cluster.Run(ctx, e.Options(4), func(c *cluster.Cluster) error {
 		e.cluster = c
 		fill := e.load()
 		fill.Connections, fill.Rate, fill.InOrder, fill.Count, fill.Reads = 64, 0, true, e.Keys, 0
@@ -119,7 +121,7 @@ func (e *elasticCommand) measure(ctx context.Context, name string, before *load.
 		r, _ := load.Run(loading, e.load()) // the error is that stop was called
 		ended <- r
 	}()
-	cpu, err := cpuDuring(e.cluster.Processes, do)
+	cpu, err := bench.CPUDuring(e.cluster.Processes, do)
 	stop()
 	r := <-ended
 	if err != nil {
@@ -131,7 +133,7 @@ func (e *elasticCommand) measure(ctx context.Context, name string, before *load.
 	fmt.Printf("%-10s %6.1f s %6.0f requests/s %5.2f cores %4d failed", name, r.Elapsed.Seconds(), r.Rate(), cpu.Seconds()/r.Elapsed.Seconds(), r.Failed())
 	for i, l := range []*load.Latencies{&r.Puts, &r.Gets} {
 		p99 := l.Percentile(99)
-		fmt.Printf("   %s p50 %.1f ms, p99 %.1f ms, max %.0f ms", []string{"PUT", "GET"}[i], milliseconds(l.Percentile(50)), milliseconds(p99), milliseconds(l.Max()))
+		fmt.Printf("   %s p50 %.1f ms, p99 %.1f ms, max %.0f ms", []string{"PUT", "GET"}[i], bench.Milliseconds(l.Percentile(50)), bench.Milliseconds(p99), bench.Milliseconds(l.Max()))
 		if before != nil {
 			fmt.Printf(" (p99 x %.1f)", float64(p99)/float64([]*load.Latencies{&before.Puts, &before.Gets}[i].Percentile(99)))
 		}

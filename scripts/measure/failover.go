@@ -12,6 +12,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/holdfast-io/holdfast/scripts/internal/bench"
+
 	"github.com/holdfast-io/holdfast/scripts/internal/cli"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 )
@@ -22,7 +24,7 @@ type failoverCommand struct {
 	Servers    int `default:"10" help:"Servers of the example program."`
 	Keys       int `default:"1000" help:"Number of different keys."`
 	Partitions int `default:"64" help:"Number of partitions."`
-	clusterFlags
+	bench.ClusterFlags
 }
 
 // Run prints a line for each step. Requests go to the servers in turn, one at a time.
@@ -33,7 +35,7 @@ func (f *failoverCommand) Run(ctx context.Context) error {
 		if out, err := build.CombinedOutput(); err != nil {
 			return fmt.Errorf("build the example program: %w: %s", err, out)
 		}
-		o := f.options(f.Servers)
+		o := f.Options(f.Servers)
 		o.Dir, o.Partitions = dir, f.Partitions
 		o.CoordinatorFlags = append(o.CoordinatorFlags, "--application", "store")
 		o.Server = func(m *cluster.Member, coordinators []string) []string {

@@ -8,6 +8,8 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/holdfast-io/holdfast/scripts/internal/bench"
+
 	library "github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/scripts/internal/cli"
@@ -21,7 +23,7 @@ type idleCommand struct {
 	Partitions []int         `default:"256,16384" help:"Numbers of partitions. Each is measured in a cluster of its own."`
 	Programs   int           `default:"3" help:"Programs that join the cluster. The coordinators are other processes."`
 	Duration   time.Duration `default:"30s" help:"How long to measure."`
-	clusterFlags
+	bench.ClusterFlags
 }
 
 // Run prints the CPU time and the memory of each process.
@@ -40,7 +42,7 @@ func (i *idleCommand) measure(ctx context.Context, partitions int) error {
 		return err
 	}
 	return cli.InDirectory(i.Dir, false, func(dir string) error {
-		o := i.options(i.Programs)
+		o := i.Options(i.Programs)
 		o.Dir, o.Partitions = filepath.Join(dir, strconv.Itoa(partitions)), partitions
 		o.CoordinatorFlags = append(o.CoordinatorFlags, "--application", idleApplication)
 		o.Server = func(m *cluster.Member, coordinators []string) []string {

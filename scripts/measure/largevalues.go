@@ -9,6 +9,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/holdfast-io/holdfast/scripts/internal/bench"
+
 	"golang.org/x/sync/errgroup"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
@@ -31,7 +33,7 @@ type largeValuesCommand struct {
 	Writes    int           `default:"4" help:"Connections that PUT small values."`
 	Duration  time.Duration `default:"10s" help:"Duration of a measurement."`
 	Rounds    int           `default:"1" help:"Rounds for each program. The table has the medians."`
-	clusterFlags
+	bench.ClusterFlags
 }
 
 // besideFigures are the measurements of one program beside a number of connections with
@@ -76,8 +78,8 @@ func (l *largeValuesCommand) Run(ctx context.Context) error {
 	for _, row := range rows {
 		f := all[row]
 		fmt.Printf("%10.1f ms %11.1f ms %12.0f %12.0f %12.2f %12d  %s\n",
-			milliseconds(median(f, func(f besideFigures) time.Duration { return f.getP99 })),
-			milliseconds(median(f, func(f besideFigures) time.Duration { return f.putP99 })),
+			bench.Milliseconds(median(f, func(f besideFigures) time.Duration { return f.getP99 })),
+			bench.Milliseconds(median(f, func(f besideFigures) time.Duration { return f.putP99 })),
 			median(f, func(f besideFigures) float64 { return f.gets }), median(f, func(f besideFigures) float64 { return f.puts }),
 			median(f, func(f besideFigures) float64 { return f.large }), median(f, func(f besideFigures) uint64 { return f.mapChanges }), row)
 	}
@@ -95,7 +97,7 @@ func median[T cmp.Ordered](all []besideFigures, of func(besideFigures) T) T {
 
 // run measures one program on a new cluster, and reports the figures.
 func (l *largeValuesCommand) run(ctx context.Context, program string, report func(beside int, f besideFigures)) error {
-	o := l.options(3)
+	o := l.Options(3)
 	o.Binary = program
 	if l.Dir != "" { // a new cluster needs an empty directory
 		var err error
@@ -115,7 +117,7 @@ func (l *largeValuesCommand) run(ctx context.Context, program string, report fun
 				return err
 			}
 			fmt.Printf("  beside %2d: GET %6.0f/s p99 %.1f ms, PUT %5.0f/s p99 %.1f ms, %d failed; large %5.2f/s p99 %.0f ms, %d failed, %.0f MiB allocated for each; %d map changes, %.1f cores, %d MiB resident\n",
-				beside, f.gets, milliseconds(f.getP99), f.puts, milliseconds(f.putP99), f.smallFailures, f.large, milliseconds(f.largeP99), f.largeErrors, f.allocated/(1<<20), f.mapChanges, f.cores, f.memory>>20)
+				beside, f.gets, bench.Milliseconds(f.getP99), f.puts, bench.Milliseconds(f.putP99), f.smallFailures, f.large, bench.Milliseconds(f.largeP99), f.largeErrors, f.allocated/(1<<20), f.mapChanges, f.cores, f.memory>>20)
 			report(beside, f)
 			if err := c.WaitFullyReplicated(ctx); err != nil {
 				return err
@@ -144,7 +146,7 @@ func (l *largeValuesCommand) measure(ctx context.Context, c *cluster.Cluster, be
 		return f, err
 	}
 	gets, puts, large := &load.Result{}, &load.Result{}, &load.Result{Elapsed: l.Duration}
-	cpu, err := cpuDuring(c.Processes, func() error {
+	cpu, err := bench.CPUDuring(c.Processes, func() error {
 		group, ctx := errgroup.WithContext(ctx)
 		start := func(r *load.Result, config load.Config) {
 			group.Go(func() error {

@@ -7,10 +7,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"net/http"
 	"strings"
 	"time"
+
+	"github.com/holdfast-io/holdfast/scripts/internal/bench"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/scripts/internal/load"
@@ -26,13 +27,13 @@ type listingCommand struct {
 	Connections []int         `default:"1,16" help:"Numbers of connections that read pages, spread over all nodes."`
 	Rounds      int           `default:"3" help:"Rounds of each measurement."`
 	Duration    time.Duration `default:"3s" help:"Duration of a round."`
-	clusterFlags
+	bench.ClusterFlags
 }
 
 // Run measures each number of keys.
 func (l *listingCommand) Run(ctx context.Context) error {
 	for _, keys := range l.Keys {
-		if err := cluster.Run(ctx, l.options(3), func(c *cluster.Cluster) error { return l.measure(ctx, c, keys) }); err != nil {
+		if err := cluster.Run(ctx, l.Options(3), func(c *cluster.Cluster) error { return l.measure(ctx, c, keys) }); err != nil {
 			return err
 		}
 	}
@@ -41,11 +42,11 @@ func (l *listingCommand) Run(ctx context.Context) error {
 
 func (l *listingCommand) measure(ctx context.Context, c *cluster.Cluster, keys int) error {
 	start := time.Now()
-	if err := fillStore(ctx, c.HTTPAddresses(), newHoldfastStore, spreadPrefix, keys, 1000, []byte(strings.Repeat("v", l.ValueSize))); err != nil {
+	if err := bench.FillStore(ctx, c.HTTPAddresses(), bench.NewHoldfastStore, bench.SpreadPrefix, keys, 1000, []byte(strings.Repeat("v", l.ValueSize))); err != nil {
 		return err
 	}
 	fmt.Printf("%d keys, values of %d bytes, written in %.0f s\n", keys, l.ValueSize, time.Since(start).Seconds())
-	if err := waitFlushed(ctx, c); err != nil {
+	if err := bench.WaitFlushed(ctx, c); err != nil {
 		return err
 	}
 	fmt.Println("stream            keys/s   CPU of a key   memory of the nodes before and at most")
@@ -56,34 +57,23 @@ func (l *listingCommand) measure(ctx context.Context, c *cluster.Cluster, keys i
 			}
 		}
 	}
-	fmt.Println("pages at a time" + figuresHeader)
+	fmt.Println("pages at a time" + bench.FiguresHeader)
 	for _, connections := range l.Connections {
-		f := figures{}
+		f := bench.Figures{}
 		var calls []func(context.Context) error
 		for i := range connections {
-			s := newHoldfastStore(c.HTTPAddresses()[i%len(c.Nodes)])
-			defer s.close()
-			calls = append(calls, randomPage(s, spreadPrefix, keys, l.Page))
+			s := bench.NewHoldfastStore(c.HTTPAddresses()[i%len(c.Nodes)])
+			defer s.Close()
+			calls = append(calls, bench.RandomPage(s, bench.SpreadPrefix, keys, l.Page))
 		}
 		for range l.Rounds {
-			if err := f.addRound(ctx, c.Processes, time.Second, l.Duration, calls); err != nil {
+			if err := f.AddRound(ctx, c.Processes, time.Second, l.Duration, calls); err != nil {
 				return err
 			}
 		}
 		fmt.Printf("%15d %v\n", connections, &f)
 	}
 	return nil
-}
-
-// randomPage returns a function that reads a page at a random place.
-func randomPage(s store, prefix string, keys, page int) func(context.Context) error {
-	return func(ctx context.Context) error {
-		n, err := s.page(ctx, prefix, keyName(prefix, rand.IntN(max(1, keys-page))), page)
-		if err == nil && n != page {
-			err = fmt.Errorf("got %d keys, want %d", n, page)
-		}
-		return err
-	}
 }
 
 // printStream reads all keys from a node as lines, and prints the rate, and the memory of the nodes.
@@ -103,7 +93,7 @@ func printStream(ctx context.Context, c *cluster.Cluster, from *cluster.Member, 
 		}
 	}()
 	start, lines := time.Now(), 0
-	cpu, err := cpuDuring(c.Processes, func() (err error) { lines, err = readLines(from.HTTP, path); return err })
+	cpu, err := bench.CPUDuring(c.Processes, func() (err error) { lines, err = readLines(from.HTTP, path); return err })
 	elapsed := time.Since(start)
 	stop()
 	<-ended

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/holdfast-io/holdfast/scripts/internal/bench"
+
 	"github.com/holdfast-io/holdfast/scripts/internal/load"
 )
 
@@ -25,7 +27,7 @@ type loadCommand struct {
 
 // Run sends the requests and prints the result.
 func (l *loadCommand) Run(ctx context.Context) error {
-	r, err := runLoad(ctx, load.Config{
+	r, err := bench.RunLoad(ctx, load.Config{
 		Targets: l.Targets, Etcd: l.Etcd, Connections: l.Connections, Rate: l.Rate, Reads: l.Reads, Duration: l.Duration, Count: l.Count,
 		Keys: l.Keys, InOrder: l.InOrder, KeyPrefix: l.KeyPrefix, ValueSize: l.ValueSize, Timeout: l.Timeout,
 	})
@@ -44,6 +46,6 @@ func (l *loadCommand) Run(ctx context.Context) error {
 func printLatencies(name string, l *load.Latencies) {
 	if l.Count() > 0 {
 		fmt.Printf("%s  %9d   p50 %8.2f ms   p99 %8.2f ms   max %8.2f ms\n",
-			name, l.Count(), milliseconds(l.Percentile(50)), milliseconds(l.Percentile(99)), milliseconds(l.Max()))
+			name, l.Count(), bench.Milliseconds(l.Percentile(50)), bench.Milliseconds(l.Percentile(99)), bench.Milliseconds(l.Max()))
 	}
 }

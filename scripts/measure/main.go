@@ -4,14 +4,8 @@
 package main
 
 import (
-	"context"
-	"fmt"
-	"strings"
-	"time"
-
 	"github.com/holdfast-io/holdfast/scripts/internal/cli"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
-	"github.com/holdfast-io/holdfast/scripts/internal/load"
 )
 
 func main() {
@@ -26,45 +20,10 @@ func main() {
 		Batches     batchesCommand     `cmd:"" help:"Compare PUTs in batches with single ones."`
 		Listing     listingCommand     `cmd:"" help:"Pages of keys at random places, and streams of all keys."`
 		Watches     watchesCommand     `cmd:"" help:"How soon a watch shows a write, and what many watches cost."`
-		Etcd        etcdCommand        `cmd:"" help:"Compare transactions and ranges of keys with etcd."`
 		Load        loadCommand        `cmd:"" help:"Send requests to servers that run already."`
 		BareHandler bareHandlerCommand `cmd:"" hidden:"" help:"Serve the bare HTTP handler of bench."`
 		IdleProgram idleProgramCommand `cmd:"" hidden:"" help:"A program that idle measures."`
 	}{})
-}
-
-// clusterFlags are the flags of the commands that start a cluster.
-type clusterFlags struct {
-	Dir       string `help:"Directory for data and logs, which are kept there. Default: a temporary directory."`
-	NodeFlags string `help:"More flags for the nodes, separated by spaces."`
-}
-
-func (f *clusterFlags) options(nodes int) cluster.Options {
-	return cluster.Options{Dir: f.Dir, Nodes: nodes, NodeFlags: strings.Fields(f.NodeFlags)}
-}
-
-// cpuDuring calls do, and returns the CPU time that the processes used meanwhile.
-func cpuDuring(processes func() []*cluster.Process, do func() error) (time.Duration, error) {
-	before, err := cpuTime(processes())
-	if err != nil {
-		return 0, err
-	}
-	if err := do(); err != nil {
-		return 0, err
-	}
-	after, err := cpuTime(processes())
-	return after - before, err
-}
-
-func cpuTime(processes []*cluster.Process) (sum time.Duration, err error) {
-	for _, p := range processes {
-		used, err := p.CPU()
-		if err != nil {
-			return 0, err
-		}
-		sum += used
-	}
-	return sum, nil
 }
 
 // addressesWithout returns the HTTP addresses of all nodes but one.
@@ -76,14 +35,3 @@ func addressesWithout(c *cluster.Cluster, without *cluster.Member) (out []string
 	}
 	return out
 }
-
-// runLoad is load.Run that fails if a request failed.
-func runLoad(ctx context.Context, c load.Config) (*load.Result, error) {
-	r, err := load.Run(ctx, c)
-	if err == nil && r.Failed() > 0 {
-		err = fmt.Errorf("%d of %d requests failed: %v", r.Failed(), r.Operations()+int64(r.Failed()), r.Errors)
-	}
-	return r, err
-}
-
-func milliseconds(d time.Duration) float64 { return float64(d.Microseconds()) / 1000 }

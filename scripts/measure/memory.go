@@ -9,6 +9,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/holdfast-io/holdfast/scripts/internal/bench"
+
 	"golang.org/x/sync/errgroup"
 
 	"github.com/holdfast-io/holdfast/partition/mapjson"
@@ -29,12 +31,12 @@ type memoryCommand struct {
 	Kills       int           `default:"3" help:"How many times a node is killed."`
 	Down        time.Duration `help:"How long a killed node stays down."`
 	Partitions  int           `help:"Number of partitions. Default: the program's."`
-	clusterFlags
+	bench.ClusterFlags
 }
 
 // Run starts the cluster and prints the figures of each interval.
 func (m *memoryCommand) Run(ctx context.Context) error {
-	o := m.options(3)
+	o := m.Options(3)
 	o.Partitions = m.Partitions
 	return cluster.Run(ctx, o, func(c *cluster.Cluster) error {
 		fmt.Printf("%d keys, values of %d bytes, %d connections\n", m.Keys, m.ValueSize, m.Connections)
@@ -77,7 +79,7 @@ func printInterval(ctx context.Context, c *cluster.Cluster, phase string, start 
 	}
 	latencies := r.All()
 	fmt.Printf("%-6s %5.0fs %12.0f %6.2f ms %6.2f ms %6.1f ms  ", phase, time.Since(start).Seconds(), r.Rate(),
-		milliseconds(latencies.Percentile(50)), milliseconds(latencies.Percentile(99)), milliseconds(latencies.Max()))
+		bench.Milliseconds(latencies.Percentile(50)), bench.Milliseconds(latencies.Percentile(99)), bench.Milliseconds(latencies.Max()))
 	for _, n := range c.Nodes {
 		resident, _ := n.Memory() // 0 while the node is down
 		fmt.Printf("%6d", resident>>20)

@@ -9,6 +9,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/holdfast-io/holdfast/scripts/internal/bench"
+
 	"golang.org/x/sync/errgroup"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
@@ -24,7 +26,7 @@ type routingCommand struct {
 	Goroutines int           `default:"16" help:"Goroutines that share a client."`
 	Rounds     int           `default:"3" help:"Rounds of each measurement, after one that is not counted."`
 	Duration   time.Duration `default:"3s" help:"Duration of a round."`
-	clusterFlags
+	bench.ClusterFlags
 }
 
 // clientFigures are the measurements of one operation with one routing.
@@ -42,7 +44,7 @@ type clientFigures struct {
 
 // Run starts the cluster and prints a line for each operation and routing.
 func (r *routingCommand) Run(ctx context.Context) error {
-	return cluster.Run(ctx, r.options(r.Nodes), func(c *cluster.Cluster) error {
+	return cluster.Run(ctx, r.Options(r.Nodes), func(c *cluster.Cluster) error {
 		var all []*clientFigures
 		for round := range r.Rounds + 1 {
 			if round < 2 { // round 0 warms up
@@ -61,7 +63,7 @@ func (r *routingCommand) Run(ctx context.Context) error {
 		for _, f := range all {
 			n := f.latencies.Count()
 			fmt.Printf("%-17s %10.0f %6.2f %6.2f ms %6.2f ms %11d µs %8d µs\n", f.name, float64(n)/f.elapsed.Seconds(), 1+float64(f.forwarded)/float64(n),
-				milliseconds(f.latencies.Percentile(50)), milliseconds(f.latencies.Percentile(99)), f.serverCPU.Microseconds()/n, f.clientCPU.Microseconds()/n)
+				bench.Milliseconds(f.latencies.Percentile(50)), bench.Milliseconds(f.latencies.Percentile(99)), f.serverCPU.Microseconds()/n, f.clientCPU.Microseconds()/n)
 		}
 		return nil
 	})
@@ -79,7 +81,7 @@ func (r *routingCommand) measure(ctx context.Context, c *cluster.Cluster, f *cli
 	if err != nil {
 		return err
 	}
-	serverCPU, err := cpuDuring(c.Processes, func() error {
+	serverCPU, err := bench.CPUDuring(c.Processes, func() error {
 		group, ctx := errgroup.WithContext(ctx)
 		for range r.Goroutines {
 			group.Go(func() error {

@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/holdfast-io/holdfast/scripts/internal/bench"
+
 	"golang.org/x/sync/errgroup"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
@@ -23,12 +25,12 @@ type watchesCommand struct {
 	Writes   float64       `default:"1000" help:"Other writes a second, in the second measurement of the delay."`
 	Rate     float64       `default:"200" help:"Writes a second while there are many watches."`
 	Duration time.Duration `default:"10s" help:"Duration of each measurement with many watches."`
-	clusterFlags
+	bench.ClusterFlags
 }
 
 // Run prints a line for each measurement.
 func (w *watchesCommand) Run(ctx context.Context) error {
-	return cluster.Run(ctx, w.options(3), func(c *cluster.Cluster) error {
+	return cluster.Run(ctx, w.Options(3), func(c *cluster.Cluster) error {
 		fmt.Println("from the acknowledgement of a write to its event")
 		for _, writes := range []float64{0, w.Writes} {
 			if err := w.printDelays(ctx, c, writes); err != nil {
@@ -57,10 +59,10 @@ func (w *watchesCommand) printDelays(ctx context.Context, c *cluster.Cluster, wr
 	events, began := make(chan time.Time, 1), make(chan struct{})
 	group, running := errgroup.WithContext(ctx)
 	group.Go(func() error {
-		s := newHoldfastStore(c.HTTPAddresses()[0])
-		defer s.close()
+		s := bench.NewHoldfastStore(c.HTTPAddresses()[0])
+		defer s.Close()
 		begin := sync.OnceFunc(func() { close(began) })
-		err := s.watch(running, probe, func(changes int) {
+		err := s.Watch(running, probe, func(changes int) {
 			if begin(); changes > 0 {
 				events <- time.Now()
 			}
@@ -69,8 +71,8 @@ func (w *watchesCommand) printDelays(ctx context.Context, c *cluster.Cluster, wr
 	})
 	if writes > 0 {
 		group.Go(func() error {
-			_, err := runLoad(running, load.Config{
-				Targets: c.HTTPAddresses(), Connections: watchWriters, Rate: writes, Duration: time.Hour, Keys: 100_000, KeyPrefix: spreadPrefix, ValueSize: 100,
+			_, err := bench.RunLoad(running, load.Config{
+				Targets: c.HTTPAddresses(), Connections: 32, Rate: writes, Duration: time.Hour, Keys: 100_000, KeyPrefix: bench.SpreadPrefix, ValueSize: 100,
 			})
 			return unlessDone(ctx, err)
 		})
@@ -78,11 +80,11 @@ func (w *watchesCommand) printDelays(ctx context.Context, c *cluster.Cluster, wr
 	delays := load.Latencies{}
 	group.Go(func() error {
 		defer cancel()
-		s := newHoldfastStore(c.HTTPAddresses()[1])
-		defer s.close()
+		s := bench.NewHoldfastStore(c.HTTPAddresses()[1])
+		defer s.Close()
 		<-began
 		for n := range w.Probes {
-			if err := s.put(running, keyName(probe, n), []byte("v")); err != nil {
+			if err := s.Put(running, bench.KeyName(probe, n), []byte("v")); err != nil {
 				return err
 			}
 			acknowledged := time.Now()
@@ -100,7 +102,7 @@ func (w *watchesCommand) printDelays(ctx context.Context, c *cluster.Cluster, wr
 		return err
 	}
 	fmt.Printf("beside %4.0f writes/s   p50 %7.2f ms   p99 %7.2f ms   max %7.2f ms\n", writes,
-		milliseconds(delays.Percentile(50)), milliseconds(delays.Percentile(99)), milliseconds(delays.Max()))
+		bench.Milliseconds(delays.Percentile(50)), bench.Milliseconds(delays.Percentile(99)), bench.Milliseconds(delays.Max()))
 	return nil
 }
 
@@ -128,10 +130,10 @@ func (w *watchesCommand) printCost(ctx context.Context, c *cluster.Cluster, name
 	for n := range watches {
 		group.Go(func() error {
 			// A node limits the connections from one address.
-			s := &holdfastStore{load.Conn{Target: node.HTTP, Source: net.IPv4(127, 0, 1, byte(1+n%200))}}
-			defer s.close()
+			s := &bench.HoldfastStore{Conn: load.Conn{Target: node.HTTP, Source: net.IPv4(127, 0, 1, byte(1+n%200))}}
+			defer s.Close()
 			begin := sync.OnceFunc(func() { open.Add(1) })
-			err := s.watch(running, prefix(n), func(changes int) {
+			err := s.Watch(running, prefix(n), func(changes int) {
 				begin()
 				events.Add(int64(changes))
 			})
@@ -158,12 +160,12 @@ func (w *watchesCommand) printCost(ctx context.Context, c *cluster.Cluster, name
 		if err != nil {
 			return err
 		}
-		idle, err := cpuDuring(c.Processes, func() error { wait.Sleep(running, w.Duration); return nil })
+		idle, err := bench.CPUDuring(c.Processes, func() error { wait.Sleep(running, w.Duration); return nil })
 		if err != nil {
 			return err
 		}
 		var written atomic.Int64
-		cpu, err := cpuDuring(c.Processes, func() error { return w.writeWatched(running, c, prefix, &written, &events) })
+		cpu, err := bench.CPUDuring(c.Processes, func() error { return w.writeWatched(running, c, prefix, &written, &events) })
 		if err != nil {
 			return err
 		}
@@ -179,20 +181,20 @@ func (w *watchesCommand) writeWatched(ctx context.Context, c *cluster.Cluster, p
 	var calls []func(context.Context) error
 	start := time.Now()
 	for i := range writers {
-		s := newHoldfastStore(c.HTTPAddresses()[i%len(c.Nodes)])
-		defer s.close()
+		s := bench.NewHoldfastStore(c.HTTPAddresses()[i%len(c.Nodes)])
+		defer s.Close()
 		calls = append(calls, func(ctx context.Context) error {
 			n := written.Add(1)
 			if !wait.Sleep(ctx, time.Until(start.Add(time.Duration(float64(n)/w.Rate*float64(time.Second))))) {
 				return ctx.Err()
 			}
-			return s.put(ctx, prefix(int(n)*7919)+"key", []byte("v"))
+			return s.Put(ctx, prefix(int(n)*7919)+"key", []byte("v"))
 		})
 	}
-	if _, _, err := repeat(ctx, w.Duration, calls); err != nil {
+	if _, _, err := bench.Repeat(ctx, w.Duration, calls); err != nil {
 		return err
 	}
-	waiting, cancel := context.WithTimeout(ctx, requestTimeout)
+	waiting, cancel := context.WithTimeout(ctx, bench.RequestTimeout)
 	defer cancel()
 	return wait.Until(waiting, "the watches have seen all writes", func(context.Context) error {
 		if got, want := events.Load(), written.Load(); got != want {

@@ -1,3 +1,5 @@
+// Command etcd compares what the APIs of Holdfast and etcd have in common beside PUT and GET. It is a
+// module of its own, so that Holdfast does not depend on etcd's client. make etcd runs it.
 package main
 
 import (
@@ -8,10 +10,16 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"github.com/holdfast-io/holdfast/scripts/internal/bench"
+	"github.com/holdfast-io/holdfast/scripts/internal/cli"
 )
 
-// etcdCommand compares what the APIs of Holdfast and etcd have in common beside PUT and GET. While it
-// measures one system, the processes of the other are paused.
+func main() { cli.Main("Compare transactions, ranges of keys and watches with etcd.", &etcdCommand{}) }
+
+// etcdCommand measures one system at a time. Meanwhile, the processes of the other are paused.
 type etcdCommand struct {
 	Operations  []string      `default:"txn,tag,range,watch" enum:"txn,tag,range,watch" help:"txn: replace a value if it has not changed. tag: read keys of one hash tag, in order. range: the same over all partitions. watch: follow steady writes."`
 	Interfaces  []string      `default:"holdfast,grpc,gateway" enum:"holdfast,grpc,grpc-each,gateway" help:"Holdfast, and etcd's two interfaces. grpc has one connection to each server, as one program has; grpc-each has one for each request at a time, as many programs have."`
@@ -24,40 +32,40 @@ type etcdCommand struct {
 	ValueSize   int           `default:"100" help:"Bytes of a value."`
 	Watches     int           `default:"50" help:"Watches of all keys."`
 	Writes      float64       `default:"1000" help:"Writes a second that the watches see."`
-	clusterFlags
+	bench.ClusterFlags
 }
 
 // interfaceOf is an interface of a system.
 type interfaceOf struct {
-	*system
+	*bench.System
 	name string
-	open func(target string) store
+	open func(target string) bench.Store
 }
 
 // open returns the interface with a name.
-func (e *etcdCommand) open(name string, systems []*system) (i interfaceOf, err error) {
+func (e *etcdCommand) open(name string, systems []*bench.System) (i interfaceOf, err error) {
 	i.name = name
 	for _, s := range systems {
-		if (s.name == "holdfast") == (name == "holdfast") {
-			i.system = s
+		if (s.Name == "holdfast") == (name == "holdfast") {
+			i.System = s
 		}
 	}
-	if i.system == nil {
+	if i.System == nil {
 		return i, fmt.Errorf("%s cannot be measured without its servers", name)
 	}
 	switch name {
 	case "holdfast":
-		i.open = newHoldfastStore
+		i.open = bench.NewHoldfastStore
 	case "gateway":
 		i.open = newEtcdGateway
 	case "grpc-each":
-		i.open = func(target string) store { return &etcdGRPC{newGRPCConn(target)} }
+		i.open = func(target string) bench.Store { return &etcdGRPC{client: dial(target)} }
 	case "grpc":
-		conns := map[string]*grpcConn{}
-		for _, target := range i.targets {
-			conns[target] = newGRPCConn(target)
+		clients := map[string]*clientv3.Client{}
+		for _, target := range i.Targets {
+			clients[target] = dial(target)
 		}
-		i.open = func(target string) store { return &etcdGRPC{conns[target]} }
+		i.open = func(target string) bench.Store { return &etcdGRPC{client: clients[target], isShared: true} }
 	}
 	return i, nil
 }
@@ -73,7 +81,7 @@ func (e *etcdCommand) Run(ctx context.Context) error {
 			names = append(names, name)
 		}
 	}
-	return withSystems(ctx, names, e.options(3), func(systems []*system) error {
+	return bench.WithSystems(ctx, names, e.Options(3), func(systems []*bench.System) error {
 		var all []interfaceOf
 		for _, name := range e.Interfaces {
 			i, err := e.open(name, systems)
@@ -83,13 +91,13 @@ func (e *etcdCommand) Run(ctx context.Context) error {
 			all = append(all, i)
 		}
 		for _, s := range systems {
-			first := slices.IndexFunc(all, func(i interfaceOf) bool { return i.system == s })
-			if err := s.whileResumed(ctx, func() error { return e.fill(ctx, &all[first]) }); err != nil {
-				return fmt.Errorf("fill %s: %w", s.name, err)
+			first := slices.IndexFunc(all, func(i interfaceOf) bool { return i.System == s })
+			if err := s.WhileResumed(ctx, func() error { return e.fill(ctx, &all[first]) }); err != nil {
+				return fmt.Errorf("fill %s: %w", s.Name, err)
 			}
 		}
 		fmt.Printf("%d keys, values of %d bytes, %d rounds of %v\n\n", e.Keys, e.ValueSize, e.Rounds, e.Duration)
-		fmt.Println("       at a time            " + figuresHeader + "   rate and CPU against the first")
+		fmt.Println("       at a time            " + bench.FiguresHeader + "   rate and CPU against the first")
 		for _, operation := range e.Operations {
 			if operation == "watch" {
 				if err := e.compareWatches(ctx, all); err != nil {
@@ -107,11 +115,8 @@ func (e *etcdCommand) Run(ctx context.Context) error {
 	})
 }
 
-// Prefixes of the keys that are read. Holdfast keeps the first ones in one partition.
-const (
-	taggedPrefix = "{tag}key-"
-	spreadPrefix = "key-"
-)
+// taggedPrefix begins keys that Holdfast keeps in one partition.
+const taggedPrefix = "{tag}key-"
 
 func (e *etcdCommand) value() []byte { return []byte(strings.Repeat("v", e.ValueSize)) }
 
@@ -119,26 +124,26 @@ func (e *etcdCommand) value() []byte { return []byte(strings.Repeat("v", e.Value
 func (e *etcdCommand) fill(ctx context.Context, i *interfaceOf) error {
 	const batch = 100 // etcd takes 128 operations
 	return errors.Join(
-		fillStore(ctx, i.targets, i.open, taggedPrefix, e.Keys, batch, e.value()),
-		fillStore(ctx, i.targets, i.open, spreadPrefix, e.Keys, batch, e.value()))
+		bench.FillStore(ctx, i.Targets, i.open, taggedPrefix, e.Keys, batch, e.value()),
+		bench.FillStore(ctx, i.Targets, i.open, bench.SpreadPrefix, e.Keys, batch, e.value()))
 }
 
 // compare measures all interfaces at one operation and number of connections.
 func (e *etcdCommand) compare(ctx context.Context, all []interfaceOf, operation string, connections int) error {
-	results := make([]figures, len(all))
+	results := make([]bench.Figures, len(all))
 	calls := make([][]func(context.Context) error, len(all))
 	for n := range all {
 		i := &all[n]
 		for c := range connections {
-			s := i.open(i.targets[c%len(i.targets)])
-			defer s.close()
+			s := i.open(i.Targets[c%len(i.Targets)])
+			defer s.Close()
 			calls[n] = append(calls[n], e.call(s, operation, fmt.Sprintf("%s-%d-%d-", i.name, connections, c)))
 		}
 	}
 	for range e.Rounds {
 		for n := range all {
 			i := &all[n]
-			err := i.whileResumed(ctx, func() error { return results[n].addRound(ctx, i.all, e.WarmUp, e.Duration, calls[n]) })
+			err := i.WhileResumed(ctx, func() error { return results[n].AddRound(ctx, i.All, e.WarmUp, e.Duration, calls[n]) })
 			if err != nil {
 				return fmt.Errorf("%s, %s at %d connections: %w", i.name, operation, connections, err)
 			}
@@ -147,26 +152,26 @@ func (e *etcdCommand) compare(ctx context.Context, all []interfaceOf, operation 
 	for n := range all {
 		f := &results[n]
 		fmt.Printf("%-5s %10d  %-10s %v %9.2fx %9.2fx\n", operation, connections, all[n].name, f,
-			f.medianRate()/results[0].medianRate(), float64(f.cpuEach())/float64(results[0].cpuEach()))
+			f.MedianRate()/results[0].MedianRate(), float64(f.CPUEach())/float64(results[0].CPUEach()))
 	}
 	return nil
 }
 
 // call returns a function that sends a request. prefix is for keys of its own.
-func (e *etcdCommand) call(s store, operation, prefix string) func(context.Context) error {
+func (e *etcdCommand) call(s bench.Store, operation, prefix string) func(context.Context) error {
 	if operation == "txn" {
 		const keys = 100
 		value := e.value()
 		versions := make([]string, keys)
 		return func(ctx context.Context) (err error) {
 			n := rand.IntN(keys)
-			versions[n], err = s.replace(ctx, keyName(prefix, n), versions[n], value)
+			versions[n], err = s.Replace(ctx, bench.KeyName(prefix, n), versions[n], value)
 			return err
 		}
 	}
-	prefix = spreadPrefix
+	prefix = bench.SpreadPrefix
 	if operation == "tag" {
 		prefix = taggedPrefix
 	}
-	return randomPage(s, prefix, e.Keys, e.Page)
+	return bench.RandomPage(s, prefix, e.Keys, e.Page)
 }

@@ -9,6 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/holdfast-io/holdfast/scripts/internal/bench"
+
 	"golang.org/x/sync/errgroup"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/wait"
@@ -21,12 +23,12 @@ const watchWriters = 32
 // has a connection of its own.
 func (e *etcdCommand) compareWatches(ctx context.Context, all []interfaceOf) error {
 	numbers := [2]int{0, e.Watches}
-	results := [2][]figures{make([]figures, len(all)), make([]figures, len(all))}
+	results := [2][]bench.Figures{make([]bench.Figures, len(all)), make([]bench.Figures, len(all))}
 	for range e.Rounds {
 		for n := range all {
 			i := &all[n]
 			for number, watches := range numbers {
-				err := i.whileResumed(ctx, func() error {
+				err := i.WhileResumed(ctx, func() error {
 					return withWatches(ctx, i, watches, func(events *atomic.Int64) error {
 						return e.writeSteadily(ctx, i, watches, events, &results[number][n])
 					})
@@ -41,12 +43,12 @@ func (e *etcdCommand) compareWatches(ctx context.Context, all []interfaceOf) err
 	for number, watches := range numbers {
 		for n := range all {
 			f, alone, first, firstAlone := &results[number][n], &results[0][n], &results[number][0], &results[0][0]
-			core := f.cpuEach().Seconds() * f.medianRate()
-			fmt.Printf("%-16s %10d %11.0f %14.1f%%", all[n].name, watches, f.medianRate(), 100*core)
+			core := f.CPUEach().Seconds() * f.MedianRate()
+			fmt.Printf("%-16s %10d %11.0f %14.1f%%", all[n].name, watches, f.MedianRate(), 100*core)
 			if watches > 0 {
-				event, firstEvent := f.cpuEach()-alone.cpuEach(), first.cpuEach()-firstAlone.cpuEach()
+				event, firstEvent := f.CPUEach()-alone.CPUEach(), first.CPUEach()-firstAlone.CPUEach()
 				fmt.Printf(" %14.2f µs", float64(event.Nanoseconds())/1000/float64(watches))
-				fmt.Printf(" %9.2fx, with the writes %.2fx", float64(event)/float64(firstEvent), float64(f.cpuEach())/float64(first.cpuEach()))
+				fmt.Printf(" %9.2fx, with the writes %.2fx", float64(event)/float64(firstEvent), float64(f.CPUEach())/float64(first.CPUEach()))
 			}
 			fmt.Println()
 		}
@@ -67,9 +69,9 @@ func withWatches(ctx context.Context, i *interfaceOf, watches int, do func(event
 		group.Go(func() error {
 			once := sync.OnceFunc(ready.Done)
 			defer once()
-			s := i.open(i.targets[n%len(i.targets)])
-			defer s.close()
-			err := s.watch(watching, spreadPrefix, func(seen int) {
+			s := i.open(i.Targets[n%len(i.Targets)])
+			defer s.Close()
+			err := s.Watch(watching, bench.SpreadPrefix, func(seen int) {
 				once()
 				events.Add(int64(seen))
 			})
@@ -88,31 +90,31 @@ func withWatches(ctx context.Context, i *interfaceOf, watches int, do func(event
 }
 
 // writeSteadily adds a round of writes to the figures. The round ends when the watches have seen all.
-func (e *etcdCommand) writeSteadily(ctx context.Context, i *interfaceOf, watches int, events *atomic.Int64, f *figures) error {
+func (e *etcdCommand) writeSteadily(ctx context.Context, i *interfaceOf, watches int, events *atomic.Int64, f *bench.Figures) error {
 	var written, number atomic.Int64
 	var calls []func(context.Context) error
 	start := time.Now()
 	for w := range watchWriters {
-		s := i.open(i.targets[w%len(i.targets)])
-		defer s.close()
+		s := i.open(i.Targets[w%len(i.Targets)])
+		defer s.Close()
 		calls = append(calls, func(ctx context.Context) error {
 			due := start.Add(time.Duration(float64(number.Add(1)) / e.Writes * float64(time.Second)))
 			if !wait.Sleep(ctx, time.Until(due)) {
 				return ctx.Err()
 			}
 			written.Add(1)
-			return s.put(ctx, keyName(spreadPrefix, rand.IntN(e.Keys)), e.value())
+			return s.Put(ctx, bench.KeyName(bench.SpreadPrefix, rand.IntN(e.Keys)), e.value())
 		})
 	}
-	before, err := cpuTime(i.processes)
+	before, err := bench.CPUTime(i.Processes)
 	if err != nil {
 		return err
 	}
-	latencies, elapsed, err := repeat(ctx, e.Duration, calls)
+	latencies, elapsed, err := bench.Repeat(ctx, e.Duration, calls)
 	if err != nil {
 		return err
 	}
-	waiting, cancel := context.WithTimeout(ctx, requestTimeout)
+	waiting, cancel := context.WithTimeout(ctx, bench.RequestTimeout)
 	defer cancel()
 	err = wait.Until(waiting, "the watches have seen all writes", func(context.Context) error {
 		if got, want := events.Load(), written.Load()*int64(watches); got != want {
@@ -123,9 +125,9 @@ func (e *etcdCommand) writeSteadily(ctx context.Context, i *interfaceOf, watches
 	if err != nil {
 		return err
 	}
-	after, err := cpuTime(i.processes)
-	f.cpu += after - before
-	f.rates = append(f.rates, float64(latencies.Count())/elapsed.Seconds())
-	f.latencies.Merge(latencies)
+	after, err := bench.CPUTime(i.Processes)
+	f.CPU += after - before
+	f.Rates = append(f.Rates, float64(latencies.Count())/elapsed.Seconds())
+	f.Latencies.Merge(latencies)
 	return err
 }

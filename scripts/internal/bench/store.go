@@ -1,0 +1,185 @@
+package bench
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"net/url"
+	"strconv"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/holdfast-io/holdfast/scripts/internal/load"
+)
+
+// Store is one interface of a system, with the requests that the systems have in common. One goroutine
+// uses it.
+type Store interface {
+	Put(ctx context.Context, key string, value []byte) error
+	// PutAll sets several keys with one request.
+	PutAll(ctx context.Context, keys []string, value []byte) error
+	// Replace sets a key if its value has the given version, in a transaction, and returns the new
+	// version. "" is the version of a key without a value.
+	Replace(ctx context.Context, key, version string, value []byte) (newVersion string, err error)
+	// Page reads keys with their values, in order, and returns their number.
+	Page(ctx context.Context, prefix, after string, limit int) (keys int, err error)
+	// Watch follows the keys with a prefix until ctx ends or the connection breaks. It calls seen with 0
+	// when it sees all later changes, and then with the number of changes in each message.
+	Watch(ctx context.Context, prefix string, seen func(changes int)) error
+	Close()
+}
+
+// RequestTimeout is the timeout of each request of a store.
+const RequestTimeout = 30 * time.Second
+
+// SpreadPrefix begins keys that Holdfast spreads over all partitions.
+const SpreadPrefix = "key-"
+
+// KeyName returns the key with a number. Keys sort as their numbers do.
+func KeyName(prefix string, number int) string { return fmt.Sprintf("%s%09d", prefix, number) }
+
+// FillStore writes keys with the numbers from 0, in batches. open returns a store for a target.
+func FillStore(ctx context.Context, targets []string, open func(target string) Store, prefix string, keys, batch int, value []byte) error {
+	const writers = 8
+	group, ctx := errgroup.WithContext(ctx)
+	for w := range writers {
+		group.Go(func() error {
+			s := open(targets[w%len(targets)])
+			defer s.Close()
+			for first := w * batch; first < keys; first += writers * batch {
+				names := make([]string, min(batch, keys-first))
+				for n := range names {
+					names[n] = KeyName(prefix, first+n)
+				}
+				if err := s.PutAll(ctx, names, value); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+	}
+	return group.Wait()
+}
+
+// HoldfastStore uses Holdfast's HTTP interface.
+type HoldfastStore struct{ Conn load.Conn }
+
+// NewHoldfastStore returns the store of the node at target, a host and port.
+func NewHoldfastStore(target string) Store {
+	return &HoldfastStore{load.Conn{Target: target, Timeout: RequestTimeout}}
+}
+
+func (s *HoldfastStore) Close() { s.Conn.Close() }
+
+// Post sends a JSON body and decodes the response.
+func Post(c *load.Conn, path string, body []byte, into any) error {
+	response, err := c.Do(&load.Request{Method: http.MethodPost, Path: path, Header: "Content-Type: application/json\r\n", Body: body})
+	if err != nil || into == nil {
+		return err
+	}
+	return json.Unmarshal(response, into)
+}
+
+// Put implements Store.
+func (s *HoldfastStore) Put(_ context.Context, key string, value []byte) error {
+	_, err := s.Conn.Do(&load.Request{Method: http.MethodPut, Path: "/v1/kv/" + key, Body: value})
+	return err
+}
+
+// PutAll implements Store with a batch.
+func (s *HoldfastStore) PutAll(_ context.Context, keys []string, value []byte) error {
+	body := []byte(`{"operations":[`)
+	for i, key := range keys {
+		if i > 0 {
+			body = append(body, ',')
+		}
+		body = appendPut(body, key, value)
+	}
+	response, err := s.Conn.Do(&load.Request{Method: http.MethodPost, Path: "/v1/batch?timeout=30s", Header: "Content-Type: application/json\r\n", Body: append(body, "]}"...)})
+	if err != nil {
+		return err
+	}
+	if n := bytes.Count(response, []byte(`"status":200`)); n != len(keys) {
+		return fmt.Errorf("%d of %d operations of a batch failed: %.300s", len(keys)-n, len(keys), response)
+	}
+	return nil
+}
+
+// appendPut appends an operation. Neither the key nor the value needs an escape sequence.
+func appendPut(to []byte, key string, value []byte) []byte {
+	to = append(append(to, `{"op":"put","key":"`...), key...)
+	to = append(append(to, `","value":"`...), value...)
+	return append(to, `"}`...)
+}
+
+// Replace implements Store.
+func (s *HoldfastStore) Replace(_ context.Context, key, version string, value []byte) (string, error) {
+	check := `"absent":true`
+	if version != "" {
+		check = `"etag":` + strconv.Quote(version)
+	}
+	body := appendPut([]byte(`{"checks":[{"key":"`+key+`",`+check+`}],"then":[`), key, value)
+	var response struct {
+		Succeeded bool
+		Results   []struct{ ETag string }
+	}
+	if err := Post(&s.Conn, "/v1/txn", append(body, "]}"...), &response); err != nil {
+		return "", err
+	}
+	if !response.Succeeded || len(response.Results) != 1 {
+		return "", fmt.Errorf("%s does not have version %s", key, version)
+	}
+	return response.Results[0].ETag, nil
+}
+
+// Page implements Store.
+func (s *HoldfastStore) Page(_ context.Context, prefix, after string, limit int) (int, error) {
+	q := url.Values{"prefix": {prefix}, "after": {after}, "limit": {strconv.Itoa(limit)}, "values": {"true"}}
+	response, err := s.Conn.Do(&load.Request{Method: http.MethodGet, Path: "/v1/kv?" + q.Encode()})
+	return bytes.Count(response, []byte(`"etag":`)), err
+}
+
+// Watch implements Store.
+func (s *HoldfastStore) Watch(ctx context.Context, prefix string, seen func(changes int)) error {
+	return WatchLines(ctx, &s.Conn, &load.Request{
+		Method: http.MethodGet, Path: "/v1/watch?values=true&prefix=" + url.QueryEscape(prefix), Header: "Accept: application/x-ndjson\r\n",
+	}, `"type":"synced"`, `"type":"put"`, seen)
+}
+
+// WatchLines reads a stream of lines of JSON. started is in the first line after which the watch sees all
+// changes, and change is in a line once for each of them.
+func WatchLines(ctx context.Context, c *load.Conn, r *load.Request, started, change string, seen func(changes int)) error {
+	c.Timeout = time.Hour
+	response, err := c.Open(r)
+	if err != nil {
+		return err
+	}
+	defer response.Body.Close()
+	defer context.AfterFunc(ctx, c.Abort)()
+	in := bufio.NewReader(response.Body)
+	for {
+		line, err := in.ReadBytes('\n')
+		if err != nil {
+			return err
+		}
+		if n := bytes.Count(line, []byte(change)); n > 0 || bytes.Contains(line, []byte(started)) {
+			seen(n)
+		}
+	}
+}
+
+// RandomPage returns a function that reads a page at a random place.
+func RandomPage(s Store, prefix string, keys, page int) func(context.Context) error {
+	return func(ctx context.Context) error {
+		n, err := s.Page(ctx, prefix, KeyName(prefix, rand.IntN(max(1, keys-page))), page)
+		if err == nil && n != page {
+			err = fmt.Errorf("got %d keys, want %d", n, page)
+		}
+		return err
+	}
+}
