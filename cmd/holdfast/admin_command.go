@@ -92,9 +92,9 @@ type adminRequest struct {
 	path        string
 	operationID string
 	readOnly    bool          // the command changes nothing
-	minAttempt  time.Duration // that each attempt may take, if there is so much time
-	unknownErr  error         // of the last attempt that may have been applied; nil if there was none
-	lastErr     error         // of the last attempt
+	minAttempt  time.Duration // each attempt may take this long, if so much time is left
+	unknownErr  error         // the error of the last attempt that may have been applied; nil if there was none
+	lastErr     error         // the error of the last attempt
 }
 
 // errNotSent says that the command did not reach the coordinator.
@@ -153,13 +153,13 @@ func (a *adminRequest) classify(err error) (done bool, result error) {
 	}
 	switch {
 	case p.Code == "":
-		a.unknownErr = p // from a proxy
+		a.unknownErr = p // a proxy may have sent this response
 		return false, nil
 	case p.Status == http.StatusConflict:
 		return true, exitError{p, exitPrecondition}
 	case p.Status == http.StatusServiceUnavailable:
 		if p.Code != "unavailable" {
-			a.unknownErr = p // from a proxy
+			a.unknownErr = p // a proxy may have sent this response
 		}
 		return false, nil
 	case refusesRequest(p.Status) && a.unknownErr != nil:

@@ -74,7 +74,7 @@ func (c *coordinatorCommand) Run(ctx context.Context, t *terminal) error {
 	if err != nil && ctx.Err() == nil {
 		return err
 	} else if err != nil {
-		return nil // it was asked to end
+		return nil // a signal ended the coordinator
 	}
 	select {
 	case <-ctx.Done():

@@ -35,7 +35,7 @@ func (f serverFlags) coordinators(ctx context.Context) (serverFlags, error) {
 // namedCoordinators returns the URLs of the servers that are coordinators. Through a forwarded port, or from
 // outside a container network, they are the only ones that the command reaches.
 func (f serverFlags) namedCoordinators(ctx context.Context) []string {
-	servers, _ := f.urls(ctx) // the query about the cluster has checked them
+	servers, _ := f.urls(ctx) // the query about the cluster has checked the addresses
 	ctx, cancel := context.WithTimeout(ctx, min(f.Timeout/4, leaderTimeout))
 	defer cancel()
 	var requests sync.WaitGroup

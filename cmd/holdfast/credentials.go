@@ -27,8 +27,8 @@ type credentialFlags struct {
 
 // credentials are what a command checks servers with, and what it shows them.
 type credentials struct {
-	certificates *certs.Store  // nil: the servers have none
-	token        *client.Token // nil: the user has none
+	certificates *certs.Store  // nil if the servers have no certificates
+	token        *client.Token // nil if the user has no token
 	// http has no timeout of its own: every request has a context with one.
 	http *http.Client
 	// transport replaces the connections of clients; nil: each has its own.

@@ -14,7 +14,7 @@ const previewedKeys = 10
 // deletePrefix deletes all keys with a prefix. Unless --yes is given, it first shows some of them and
 // asks.
 func (c *deleteCommand) deletePrefix(ctx context.Context, t *terminal, prefix string) error {
-	if prefix == "" { // as from an empty variable of a shell
+	if prefix == "" { // an unset shell variable gives an empty prefix
 		return usageError(errors.New("--prefix is empty, which means all keys; nothing was deleted"))
 	}
 	if c.Key != "" || c.IfAbsent || len(c.IfMatch) > 0 || c.IdempotencyKey != nil {

@@ -34,7 +34,7 @@ func (c *devCommand) Run(ctx context.Context, t *terminal) (err error) {
 		return usageError(fmt.Errorf("--nodes %d: want at least 1", c.Nodes))
 	}
 	signal.Ignore(syscall.SIGPIPE)       // Ctrl-C may end the reader of the output first
-	if !signal.Ignored(syscall.SIGHUP) { // nohup ignores it
+	if !signal.Ignored(syscall.SIGHUP) { // nohup ignores SIGHUP
 		var stop context.CancelFunc
 		ctx, stop = signal.NotifyContext(ctx, syscall.SIGHUP) // the terminal closes
 		defer stop()
@@ -82,7 +82,7 @@ func runDevCluster(ctx context.Context, out io.Writer, config devcluster.Config,
 	defer fail(nil)
 	config.Failed = func(node string, err error) {
 		var refused *cluster.RefusedError
-		if errors.As(err, &refused) && refused.Removed { // by the user, with holdfast remove
+		if errors.As(err, &refused) && refused.Removed { // the user ran holdfast remove
 			fmt.Fprintf(out, "\nNode %s was removed from the cluster and has stopped. The other nodes continue.\n", node)
 			return
 		}
@@ -173,7 +173,7 @@ func (g devGuide) print(w io.Writer) {
 	}
 	fmt.Fprintf(w, "\nThe data is in %s.%s Send requests to any node:\n\n", g.dir, deletion)
 	node := func(i int) string { return scheme + "://" + g.Nodes[i%len(g.Nodes)].HTTP }
-	if g.clientDir != "" { // the admin's
+	if g.clientDir != "" { // the directory has the admin's certificate
 		fmt.Fprintf(w, "  c=%s\n", g.clientDir)
 	}
 	fmt.Fprintf(w, "  %s -X PUT -d 'hello' %s/v1/kv/greeting\n", curl, node(0))

@@ -18,7 +18,7 @@ import (
 const (
 	parallelBatches = 4
 	batchLines      = 250
-	batchBytes      = 1 << 20 // of the lines; a longer line is sent alone
+	batchBytes      = 1 << 20 // a batch has at most this many bytes; a longer line is sent alone
 )
 
 type importCommand struct {
@@ -41,7 +41,7 @@ func (c *importCommand) Run(ctx context.Context, t *terminal) error {
 	defer end()
 	i := importer{server: server, failed: t.out, progress: newImportProgress(t.err, sizeOf(in))}
 	if i.progress.bars != nil && isTerminal(t.out) {
-		i.failed = i.progress.bars // prints lines above the bar
+		i.failed = i.progress.bars // the bars print other lines above themselves
 	}
 	complete, err := i.run(ctx, in)
 	i.progress.close()
@@ -79,7 +79,7 @@ type importer struct {
 	progress *importProgress
 
 	mu       sync.Mutex // guards the fields below
-	failed   io.Writer  // gets the lines that failed
+	failed   io.Writer  // the lines that failed are written here
 	done     int
 	expired  int
 	failures int
@@ -122,7 +122,7 @@ func (i *importer) run(ctx context.Context, in io.Reader) (complete bool, err er
 		if err == nil {
 			continue
 		}
-		if len(lines) > 0 { // the last one has no line feed
+		if len(lines) > 0 { // the last line has no line feed
 			batches <- lines
 		}
 		if errors.Is(err, io.EOF) {

@@ -64,7 +64,7 @@ func parseExportLine(line string) (client.Op, error) {
 	if err := json.Unmarshal([]byte(line), &item, json.RejectUnknownMembers(true)); err != nil {
 		var semantic *json.SemanticError
 		if errors.As(err, &semantic) && semantic.Err != nil {
-			err = fmt.Errorf("%s: %w", semantic.JSONPointer, semantic.Err) // without the names of Go's types
+			err = fmt.Errorf("%s: %w", semantic.JSONPointer, semantic.Err) // the message then names no Go types
 		}
 		return client.Op{}, fmt.Errorf("line %.80q: %w", line, err)
 	}

@@ -45,8 +45,8 @@ type dataResult struct {
 
 // valueJSON is a value in JSON, which can only hold Unicode.
 type valueJSON struct {
-	Value       *string `json:"value,omitempty"`        // if it is UTF-8
-	ValueBase64 []byte  `json:"value_base64,omitempty"` // if it is not
+	Value       *string `json:"value,omitempty"`        // a value in UTF-8
+	ValueBase64 []byte  `json:"value_base64,omitempty"` // any other value
 }
 
 func newValueJSON(value []byte) valueJSON {

@@ -84,7 +84,7 @@ type removeCommand struct {
 type removeRequest struct {
 	Lost        bool   `json:"lost"`
 	Confirm     bool   `json:"confirm"`
-	Incarnation uint64 `json:"incarnation,omitempty"` // of the node in the preview
+	Incarnation uint64 `json:"incarnation,omitempty"` // the node's incarnation in the preview
 }
 
 // Run removes a node from the cluster.

@@ -132,7 +132,7 @@ const defaultShutdownDelay = 5 * time.Second
 
 // shutdownDelay returns the value of --shutdown-delay or its default.
 func (c *nodeCommand) shutdownDelay() time.Duration {
-	host, _, _ := net.SplitHostPort(c.HTTPAddr) // validate has checked it
+	host, _, _ := net.SplitHostPort(c.HTTPAddr) // validate has checked the address
 	switch {
 	case c.ShutdownDelay != nil:
 		return *c.ShutdownDelay
@@ -162,7 +162,7 @@ func (c *nodeCommand) config(log *slog.Logger, fail func(error)) dataplane.Confi
 	}.WithDefaults()
 	config.Timings.HashCheckInterval = c.HashCheckInterval
 	if config.Timings.SlowReplicaAfter = c.SlowReplicaAfter; c.SlowReplicaAfter <= 0 {
-		config.Timings.SlowReplicaAfter = -1 // never
+		config.Timings.SlowReplicaAfter = -1 // no replica is ever removed for being slow
 	}
 	return config
 }

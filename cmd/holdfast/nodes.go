@@ -20,7 +20,7 @@ type nodesCommand struct {
 type nodeSummary struct {
 	mapjson.Node
 	Primaries int `json:"primaries"`
-	Replicas  int `json:"replicas"` // in sync
+	Replicas  int `json:"replicas"` // the number of in-sync replicas
 	Learners  int `json:"learners"`
 }
 

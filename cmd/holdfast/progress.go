@@ -74,7 +74,7 @@ type displayedMove struct {
 	move mapjson.Move
 	rate rateEstimator
 	bar  *mpb.Bar
-	text atomic.Pointer[string] // the bar's own goroutine reads it
+	text atomic.Pointer[string] // the bar's own goroutine reads the text
 }
 
 func newMoveDisplay(w io.Writer) *moveDisplay {

@@ -73,7 +73,7 @@ func previewText(p *coordinator.PartitionRecovery) string {
 type recoveryRequest struct {
 	Partition partition.ID     `json:"partition"`
 	Node      partition.NodeID `json:"node,omitempty"`
-	Epoch     partition.Epoch  `json:"epoch,omitempty"` // of the preview
+	Epoch     partition.Epoch  `json:"epoch,omitempty"` // the epoch in the preview
 	Confirm   bool             `json:"confirm,omitempty"`
 }
 

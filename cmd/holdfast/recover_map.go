@@ -18,7 +18,7 @@ type recoverMapCommand struct {
 
 // recoverMapRequest is the body of the request.
 type recoverMapRequest struct {
-	ReportsRevision uint64             `json:"reports_revision,omitempty"` // of the preview
+	ReportsRevision uint64             `json:"reports_revision,omitempty"` // the revision in the preview
 	Lost            []partition.NodeID `json:"lost,omitempty"`
 	Confirm         bool               `json:"confirm,omitempty"`
 }

@@ -31,7 +31,7 @@ type terminal struct {
 func run(args []string, in io.Reader, out, errOut io.Writer) (code int) {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	go func() { // ends with ctx
+	go func() { // the goroutine ends with ctx
 		<-ctx.Done()
 		stop()
 	}()

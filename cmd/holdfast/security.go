@@ -64,7 +64,7 @@ func (f securityFlags) openCertificates(role certs.Role, id, httpAddr string, lo
 	go func() {
 		defer close(done)
 		for range hangups {
-			_ = store.Reload() // it logs the error
+			_ = store.Reload() // Reload logs its error
 		}
 	}()
 	return store, func() {

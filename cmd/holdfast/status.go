@@ -22,23 +22,23 @@ type clusterStatus struct {
 	Cluster         mapjson.Cluster `json:"cluster"`
 	Nodes           []mapjson.Node  `json:"nodes"`
 	Partitions      int             `json:"partitions"`
-	UnderReplicated []partition.ID  `json:"under_replicated"`  // fewer replicas in sync than the replication factor
-	BelowMinInSync  []partition.ID  `json:"below_min_in_sync"` // too few replicas in sync for writes
-	WithoutPrimary  []partition.ID  `json:"without_primary"`   // no reads and no writes
+	UnderReplicated []partition.ID  `json:"under_replicated"`  // these have fewer replicas in sync than the replication factor
+	BelowMinInSync  []partition.ID  `json:"below_min_in_sync"` // these have too few replicas in sync for writes
+	WithoutPrimary  []partition.ID  `json:"without_primary"`   // these serve no reads and no writes
 	// MapBehind says whether the coordinators went back to an old partition map, and what
 	// holdfast recover-map would do. It is null if no coordinator answered.
 	MapBehind *coordinator.MapRecovery `json:"map_behind"`
 	// UnsettledIncarnations are starts of nodes that wait for holdfast accept-start.
 	UnsettledIncarnations []state.UnsettledIncarnation `json:"unsettled_incarnations"`
 	StuckMoves            []mapjson.Move               `json:"stuck_moves"`
-	MovesPaused           bool                         `json:"moves_paused"` // not a fault
+	MovesPaused           bool                         `json:"moves_paused"` // a pause is not a fault
 	// InsecureServers run with --insecure, as their addresses in the map show. Cluster.Security is that of the
 	// server that answered.
 	InsecureServers []string `json:"insecure_servers"`
 	Reasons         []string `json:"reasons"` // why the cluster is degraded; empty if it is healthy
 	Remarks         []string `json:"remarks"` // what an operator should know, but is no fault
 
-	noRoom, notReplaced []partition.NodeID       // as in mapjson.Moves
+	noRoom, notReplaced []partition.NodeID       // mapjson.Moves explains both
 	primaries           map[partition.NodeID]int // number of partitions with their primary on a node
 	replicas            map[partition.NodeID]int // number of replicas in sync on a node
 }

@@ -48,7 +48,7 @@ type tokenCreateCommand struct {
 // Run creates the token. Its secret is made here, and the cluster gets only the hash.
 func (c *tokenCreateCommand) Run(ctx context.Context, t *terminal) error {
 	var random access.TokenRandomness
-	_, _ = rand.Read(random[:]) // never fails
+	_, _ = rand.Read(random[:]) // Read never fails
 	token, text := access.NewToken(random)
 	body := map[string]any{"id": token.ID, "secret_sha256": token.Secret, "role": c.Role}
 	if c.TTL != 0 {

@@ -16,12 +16,12 @@ type waitReadyCommand struct {
 
 const (
 	readyPollInterval   = 200 * time.Millisecond
-	readyRequestTimeout = 5 * time.Second // of one request
+	readyRequestTimeout = 5 * time.Second
 )
 
 // serverState is a state that the command can wait for.
 type serverState struct {
-	path string // of the health check
+	path string // the path of the health check
 	name string
 	next string // what the user may do when all servers have reached the state
 }

@@ -26,7 +26,7 @@ type watchCommand struct {
 type watchedEvent struct {
 	Type string `json:"type"`
 	*mapjson.Key
-	*listedItem               // not of a deletion
+	*listedItem               // nil for a deletion
 	Created     bool          `json:"created,omitempty"`
 	Refreshed   bool          `json:"refreshed,omitempty"`
 	Reason      string        `json:"reason,omitempty"`

@@ -12,10 +12,10 @@ import (
 func Restrict(dir string, log *slog.Logger) {
 	info, err := os.Stat(dir)
 	if err != nil || info.Mode().Perm()&0o077 == 0 || info.Mode()&fs.ModeSticky != 0 {
-		return // nothing to do, or an error that the server reports when it opens the directory
+		return // the mode is right, or the server reports the error when it opens the directory
 	}
 	entries, err := os.ReadDir(dir)
-	entries = slices.DeleteFunc(entries, func(e fs.DirEntry) bool { return e.Name() == "lost+found" }) // every new ext4 has it
+	entries = slices.DeleteFunc(entries, func(e fs.DirEntry) bool { return e.Name() == "lost+found" }) // every new ext4 has this entry
 	isOurs := slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return owners[Kind(e.Name())] != "" })
 	if err != nil || len(entries) > 0 && !isOurs {
 		return

@@ -13,7 +13,7 @@ import (
 // for concurrent use.
 type Reader struct {
 	b         []byte
-	offset    int // of the next field; the length of b after an error
+	offset    int // the offset of the next field; the length of b after an error
 	format    string
 	malformed error
 	err       error
@@ -96,7 +96,7 @@ func (r *Reader) Uint64(field string) uint64 {
 
 // Uvarint reads a varint. It refuses encodings that are longer than necessary.
 func (r *Reader) Uvarint(field string) uint64 {
-	if r.offset < len(r.b) && r.b[r.offset] < 0x80 { // one byte, the most common case
+	if r.offset < len(r.b) && r.b[r.offset] < 0x80 { // most numbers have one byte
 		r.offset++
 		return uint64(r.b[r.offset-1])
 	}

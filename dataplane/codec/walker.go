@@ -11,7 +11,7 @@ import (
 // order. An encoder never writes to the value, and other goroutines may read the value meanwhile. A decoder
 // fills a zero value, and keeps the first error as its Reader does. A Walker is not safe for concurrent use.
 type Walker struct {
-	Reader            // of a decoder
+	Reader            // a decoder reads from here
 	Out        []byte // what an encoder has written
 	IsDecoding bool
 }

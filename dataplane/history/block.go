@@ -10,8 +10,8 @@ const fullBlock = 4 << 10
 // block has encoded entries with consecutive sequences. Its bytes never change after they were added, so
 // they may be read while others are added.
 type block struct {
-	first uint64   // sequence
-	ends  []uint32 // of each entry in data
+	first uint64   // the sequence of the first entry
+	ends  []uint32 // where each entry ends in data
 	data  []byte
 }
 

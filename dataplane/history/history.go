@@ -16,18 +16,18 @@ import (
 // Log has the histories of all replicas of a node. Together they take at most a number of bytes: the
 // oldest entries are dropped first. It is safe for concurrent use.
 type Log struct {
-	limit int64 // bytes
+	limit int64 // the most bytes that are kept
 
 	mu      sync.Mutex
 	bytes   int64
-	chunks  []chunk       // in the order in which they were added
-	changed chan struct{} // closed with the next entries; nil: no goroutine waits
+	chunks  []chunk       // the oldest chunk is first
+	changed chan struct{} // the next entries close this channel; nil if no goroutine waits
 }
 
 // chunk is what one call of Add has added.
 type chunk struct {
 	history *History
-	last    uint64 // sequence
+	last    uint64 // the sequence of the last entry
 	bytes   int64
 }
 
@@ -58,7 +58,7 @@ type History struct {
 
 	mu     sync.Mutex
 	first  uint64  // the sequence of the oldest entry; above last: there is none
-	blocks []block // without gaps, up to last; the first one may begin before first
+	blocks []block // the blocks reach last without gaps; the oldest may begin before first
 }
 
 // Begin returns the history of a replica whose state has all entries up to a sequence. It has no

@@ -57,7 +57,7 @@ func Gather(ctx context.Context, c Cluster, q *Query, hold func(bytes int) bool)
 		}
 		page := Combine(q, pages)
 		if len(page.Items) == 0 || !page.Items[0].IsOmitted {
-			hold(min(page.Bytes(), bytesOf(pages))) // that is not more than before
+			hold(min(page.Bytes(), bytesOf(pages))) // the page is not larger than what was held before
 			return page, nil
 		}
 		large := &page.Items[0]

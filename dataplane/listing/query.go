@@ -13,7 +13,7 @@ import (
 
 // Query asks for a page of keys.
 type Query struct {
-	Prefix []byte // of all keys
+	Prefix []byte // all keys begin with Prefix
 	// IsKey means that Prefix is a key, and the only one that the page may have.
 	IsKey bool
 	// After is the last key or common prefix of the page before; nil: the first page. Keys under that
@@ -25,7 +25,7 @@ type Query struct {
 	Limit     int  // the largest number of keys and common prefixes
 	MaxBytes  int  // roughly the largest page of one node; larger values are omitted
 	Values    bool // the items have the values
-	Stale     bool // replicas may answer that are out of date
+	Stale     bool // replicas that are out of date may answer
 	Offsets   bool // the page has the offsets of its partitions
 }
 
@@ -37,11 +37,11 @@ type Item struct {
 	// The fields below are those of a key.
 	ETag      entry.ETag
 	Format    entry.Format
-	Size      int // of the value, in bytes
+	Size      int // the size of the value, in bytes
 	Value     []byte
-	IsOmitted bool // the value is larger than the query's MaxBytes; it must be asked for alone
+	IsOmitted bool // the value is larger than the query's MaxBytes, and needs a request of its own
 	HasTTL    bool
-	ExpiresIn time.Duration // with HasTTL; 0: the value is about to be deleted
+	ExpiresIn time.Duration // the time left if HasTTL is set; 0: the value is about to be deleted
 }
 
 // itemOverhead is roughly what an item takes beside its name and value, in bytes.

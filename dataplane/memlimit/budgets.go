@@ -50,7 +50,7 @@ func FitBudgets(c *dataplane.Config, limit int64) error {
 	}
 	defaults := dataplane.Config{}.WithDefaults()
 	if c.Limits.MaxWatches == defaults.Limits.MaxWatches {
-		c.Limits.MaxWatches = min(c.Limits.MaxWatches, int(limit/8/watchMemory)) // half of the smallest base
+		c.Limits.MaxWatches = min(c.Limits.MaxWatches, int(limit/8/watchMemory)) // watches get half of the smallest base
 	}
 	setByUser := map[string]bool{}
 	for _, b := range budgets {

@@ -4,26 +4,26 @@ import "github.com/prometheus/client_golang/prometheus"
 
 // Counters has the counters of a data node. NewCounters looks up those with fixed labels once.
 type Counters struct {
-	MessagesSent     []prometheus.Counter // by replica.MessageKind; nil for kinds that do not exist
+	MessagesSent     []prometheus.Counter // the index is a replica.MessageKind; nil for kinds that do not exist
 	MessagesReceived []prometheus.Counter
 	MessagesDropped  prometheus.Counter
 	FramesUnsent     prometheus.Counter
 	EntriesRefused   prometheus.Counter
 	Records          prometheus.Counter
 
-	Reads               [reads]prometheus.Counter    // of this node's clients
-	OperationsRefused   [refusals]prometheus.Counter // by Refusal
-	OperationsForwarded prometheus.Counter           // by other nodes to this one
+	Reads               [reads]prometheus.Counter    // the reads of this node's clients
+	OperationsRefused   [refusals]prometheus.Counter // the index is a Refusal
+	OperationsForwarded prometheus.Counter           // the operations that other nodes forwarded to this one
 
 	Takeovers         prometheus.Counter
 	LearnersGivenUp   prometheus.Counter
 	ReplicasDeleted   prometheus.Counter
-	ReplicasCorrupted prometheus.Counter // quarantined
+	ReplicasCorrupted prometheus.Counter // the replicas that were quarantined
 	HashesEqual       prometheus.Counter
 	HashesDiffer      prometheus.Counter
-	Snapshots         *prometheus.CounterVec // direction, outcome
+	Snapshots         *prometheus.CounterVec // the labels are direction and outcome
 
-	CoordinatorConnected *prometheus.GaugeVec // by address
+	CoordinatorConnected *prometheus.GaugeVec // the label is the coordinator's address
 }
 
 // Refusal is the reason why an operation was refused for backpressure.
@@ -45,10 +45,10 @@ type Read int
 
 // The reads.
 const (
-	ReadForwarded Read = iota // sent to the primary, because this node has neither a lease nor a read grant
-	ReadDirty                 // sent to the primary, because the key has an unapplied entry (R1)
-	ReadTTL                   // sent to the primary, which decides whether the value has expired
-	ReadLocal                 // answered by this node
+	ReadForwarded Read = iota // the primary answers, because this node has neither a lease nor a read grant
+	ReadDirty                 // the primary answers, because the key has an unapplied entry (R1)
+	ReadTTL                   // the primary answers, because it decides whether the value has expired
+	ReadLocal                 // this node answers
 	reads
 )
 

@@ -73,7 +73,7 @@ const (
 type Op struct {
 	Action Action
 	Key    []byte
-	Value  []byte // of a Put
+	Value  []byte // the value of a Put
 	// TTL is in whole milliseconds; zero means that the value does not expire. Without HasTTL, an
 	// Increment keeps the old one.
 	TTL    time.Duration
@@ -81,7 +81,7 @@ type Op struct {
 	// Format is that of the new value. Without HasFormat, an Increment keeps the old one.
 	Format    entry.Format
 	HasFormat bool
-	Delta     int64 // of an Increment
+	Delta     int64 // what an Increment adds
 }
 
 // Writes reports whether the operation may change its key.
@@ -138,22 +138,22 @@ const (
 type Result struct {
 	FailedCheck int // the index of the first check that did not hold; -1: all held
 	Refusal     Refusal
-	Refused     int               // with Refusal: the index of the operation in its branch
-	Operations  []OperationResult // of the branch that ran
-	Current     *Value            // with ReturnCurrent: of the key whose check failed; nil if it has none
+	Refused     int               // the index in its branch of the operation that Refusal is about
+	Operations  []OperationResult // the results of the branch that ran
+	Current     *Value            // with ReturnCurrent, the value of the key whose check failed; nil if the key has none
 }
 
 // OperationResult is the result of one operation.
 type OperationResult struct {
 	Existed bool   // the key had a value before
-	Sum     int64  // of an Increment
-	Value   *Value // of a Get; nil if there is none
+	Sum     int64  // the result of an Increment
+	Value   *Value // the result of a Get; nil if the key has no value
 }
 
 // Value is a value that a transaction returns.
 type Value struct {
-	Sequence  uint64 // of the entry that set it
+	Sequence  uint64 // the sequence of the entry that set the value
 	Format    entry.Format
-	ExpiresIn time.Duration // in whole milliseconds; 0: it does not expire
+	ExpiresIn time.Duration // the time left, in whole milliseconds; 0: the value does not expire
 	Data      []byte
 }

@@ -17,8 +17,8 @@ import (
 
 // user is who sends the requests for keys. Without certificates, it is zero.
 type user struct {
-	authorities string       // directory with ca.crt only
-	servers     *certs.Store // checks their certificates
+	authorities string       // a directory that has only ca.crt
+	servers     *certs.Store // this store checks the servers' certificates
 	token       string
 }
 

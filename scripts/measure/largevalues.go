@@ -42,7 +42,7 @@ type besideFigures struct {
 	gets, puts, large          float64
 	getP99, putP99, largeP99   time.Duration
 	mapChanges                 uint64
-	cores                      float64 // used by all processes
+	cores                      float64 // the cores that all processes used
 	allocated                  float64 // bytes allocated by all nodes for each large value
 	memory                     int64   // resident bytes of the largest node
 	smallFailures, largeErrors uint64
@@ -57,7 +57,7 @@ func (l *largeValuesCommand) Run(ctx context.Context) error {
 		}
 		l.Binary = []string{binary}
 	}
-	all := map[string][]besideFigures{} // by row of the table
+	all := map[string][]besideFigures{} // the key is a row of the table
 	var rows []string
 	for range l.Rounds {
 		for _, program := range l.Binary {

@@ -51,7 +51,7 @@ func (l *listingCommand) measure(ctx context.Context, c *cluster.Cluster, keys i
 	}
 	fmt.Println("stream            keys/s   CPU of a key   memory of the nodes before and at most")
 	for _, path := range []string{"/v1/kv", "/v1/kv?values=true"} {
-		for _, n := range c.Nodes { // each warms its files for the pages below
+		for _, n := range c.Nodes { // each node warms its files for the pages below
 			if err := printStream(ctx, c, n, path, keys); err != nil {
 				return err
 			}
@@ -139,7 +139,7 @@ func readLines(target, path string) (lines int, err error) {
 			return lines, err
 		}
 		lines++
-		if last = ""; bytes.HasPrefix(line, []byte(`{"e`)) { // the end, or an error
+		if last = ""; bytes.HasPrefix(line, []byte(`{"e`)) { // the line is the end, or an error
 			last = string(line)
 		}
 	}

@@ -42,7 +42,7 @@ func (m *memoryCommand) Run(ctx context.Context) error {
 		fmt.Printf("%d keys, values of %d bytes, %d connections\n", m.Keys, m.ValueSize, m.Connections)
 		fmt.Println("phase    time   requests/s       p50       p99       max   memory of each node, MiB")
 		start := time.Now()
-		for i := range 10 { // a tenth of the keys for each line
+		for i := range 10 { // each line reports a tenth of the keys
 			l := m.load(c.HTTPAddresses())
 			l.Reads, l.InOrder, l.Keys, l.FirstKey = 0, true, max(m.Keys/10, 1), m.Keys/10*i
 			l.Count = l.Keys
@@ -186,7 +186,7 @@ func printDiskUsage(c *cluster.Cluster) error {
 			}
 			info, err := d.Info()
 			if errors.Is(err, fs.ErrNotExist) {
-				return nil // a file of the log that was removed meanwhile
+				return nil // the node removed a file of its log meanwhile
 			}
 			if err != nil {
 				return err

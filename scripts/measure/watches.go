@@ -139,7 +139,7 @@ func (w *watchesCommand) printCost(ctx context.Context, c *cluster.Cluster, name
 			})
 			return unlessDone(ctx, err)
 		})
-		for int(open.Load()) < n-50 && wait.Sleep(running, time.Millisecond) { // the node accepts them one after another
+		for int(open.Load()) < n-50 && wait.Sleep(running, time.Millisecond) { // the node accepts connections one after another
 		}
 	}
 	group.Go(func() error {

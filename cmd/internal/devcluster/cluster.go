@@ -25,11 +25,11 @@ import (
 
 // Config configures a Cluster. All fields but Secure are required.
 type Config struct {
-	Dir         string // the servers' data directories are in it
+	Dir         string // the parent of the servers' data directories
 	Layout      *Layout
 	DiskReserve int64 // bytes of the disk that each node keeps free
 	Logger      *slog.Logger
-	NewRegistry func() *prometheus.Registry // called once for each server
+	NewRegistry func() *prometheus.Registry // each server calls NewRegistry once
 	// Failed is called when a node cannot go on. It may run on several goroutines at a time.
 	Failed func(node string, err error)
 	Secure bool // the servers use the certificates that CreateCertificates has made
@@ -40,7 +40,7 @@ type Cluster struct {
 	cfg          Config
 	coordinators []server
 	nodes        []server
-	certificates []*certs.Store // of all servers
+	certificates []*certs.Store // the certificates of all servers
 }
 
 type server struct {
@@ -72,7 +72,7 @@ func (c *Cluster) startCoordinator(ctx context.Context, a Addresses) error {
 	running, err := coordinator.Start(ctx, coordinator.Config{
 		ID: a.Name, DataDir: filepath.Join(c.cfg.Dir, a.Name), HTTPAddr: a.HTTP, PeerAddr: a.Peer, InitialCluster: c.cfg.Layout.initialCluster(),
 		Settings:   partition.Settings{ReplicationFactor: min(3, nodes), ExpectNodes: nodes},
-		Timings:    coordinator.Timings{LeaderTimeout: coordinator.DedicatedLeaderTimeout}, // for a fast start
+		Timings:    coordinator.Timings{LeaderTimeout: coordinator.DedicatedLeaderTimeout}, // the first election then comes sooner
 		Registerer: registry, Gatherer: registry, Logger: c.cfg.Logger, Certificates: certificates,
 	})
 	if err != nil {

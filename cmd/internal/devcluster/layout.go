@@ -108,7 +108,7 @@ func freeAddress(port int) (address string, next int, err error) {
 		address = net.JoinHostPort("127.0.0.1", strconv.Itoa(port))
 		var l net.Listener
 		if l, err = net.Listen("tcp", address); err == nil { //nolint:noctx // a local listener does not block
-			_ = l.Close() // it only showed that the port is free
+			_ = l.Close() // the listener only showed that the port is free
 			return address, port + 1, nil
 		}
 	}

@@ -12,7 +12,7 @@ import (
 const (
 	unlockedDirPrefix = "holdfast-new-" // the name of a temporary directory before it is locked
 	lockedDirPrefix   = "holdfast-dev-"
-	lockFile          = "lock" // locked while the cluster runs
+	lockFile          = "lock" // a running cluster holds a lock on this file
 )
 
 // CreateTempDir creates a data directory for a cluster that is deleted when it ends. Call remove

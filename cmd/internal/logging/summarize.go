@@ -40,12 +40,12 @@ type summarizer struct {
 }
 
 type recordGroup struct {
-	next  slog.Handler // of the last record
-	timer *time.Timer  // for the next summary
+	next  slog.Handler // the handler of the last record
+	timer *time.Timer  // the timer writes the next summary
 
 	pending    int         // records since the last write
-	last       slog.Record // without attributes
-	attributes []slog.Attr // equal in all pending records, and the last error
+	last       slog.Record // the last record, without its attributes
+	attributes []slog.Attr // the attributes that all pending records share, and the last error
 	partitions []string
 }
 

@@ -14,12 +14,12 @@ const maxBuffered = 1 << 20
 // safe for concurrent use.
 type Writer struct {
 	to     io.Writer
-	onLost func(lines int) // called with the number of dropped lines, after the next successful write
+	onLost func(lines int) // the next successful write reports the number of dropped lines here
 
 	mu      sync.Mutex
 	buffer  []byte
 	lost    int
-	drained chan struct{} // closed when the buffer is empty; nil while no goroutine writes
+	drained chan struct{} // the goroutine that writes closes drained when the buffer is empty; nil while none writes
 }
 
 // NewWriter returns a Writer that passes lines on to w.
@@ -36,7 +36,7 @@ func (w *Writer) Write(lines []byte) (int, error) {
 	w.buffer = append(w.buffer, lines...)
 	if w.drained == nil {
 		w.drained = make(chan struct{})
-		go w.write() // ends when the buffer is empty
+		go w.write() // the goroutine ends when the buffer is empty
 	}
 	return len(lines), nil
 }
