@@ -470,6 +470,23 @@ linters:
             - github.com/holdfast-io/holdfast/coordinator/liveness$
             - github.com/holdfast-io/holdfast/coordinator/ownership$
             - github.com/holdfast-io/holdfast/coordinator/bootclock$
+        coordinator-lifecycle:
+          list-mode: lax
+          files: ["**/coordinator/internal/lifecycle/*.go", "!$test"]
+          deny: *project
+        coordinator-metrics:
+          list-mode: lax
+          files: ["**/coordinator/internal/metrics/*.go", "!$test"]
+          deny: *project
+        coordinator-fsm:
+          list-mode: lax
+          files: ["**/coordinator/internal/fsm/*.go", "!$test"]
+          deny: *project
+          allow:
+            - github.com/holdfast-io/holdfast/partition$
+            - github.com/holdfast-io/holdfast/transport/access$
+            - github.com/holdfast-io/holdfast/coordinator/state$
+            - github.com/holdfast-io/holdfast/coordinator/internal/lifecycle$
         coordinator:
           list-mode: lax
           files: ["**/coordinator/*.go", "!$test"]

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/state"
 	"github.com/holdfast-io/holdfast/transport/access"
@@ -47,10 +48,10 @@ func (c *Coordinator) changeAccess(ctx context.Context, m protocol.ChangeAccessR
 	if err != nil || recorded.Refused != "" {
 		return operationReply(&op, recorded, err, nil)
 	}
-	left := timeLeft(ctx, MaxRequestTimeout)
+	left := lifecycle.TimeLeft(ctx, MaxRequestTimeout)
 	ctx, cancel := context.WithTimeout(ctx, min(storeAccessTimeout, left-min(left/5, 500*time.Millisecond))) // the rest is for the reply
 	defer cancel()
-	result := AccessResult{Version: c.fsm.access.Load().Version, Warnings: accessWarnings(m.Change), Operation: op.id}
+	result := AccessResult{Version: c.fsm.Access().Version, Warnings: accessWarnings(m.Change), Operation: op.id}
 	result.MissingNodes = c.access.waitStored(ctx, result.Version, c.judges)
 	c.log.Info("admin command applied", "command", op.name, "operation", op.id)
 	return okReply(recorded.Version, result)
@@ -103,13 +104,13 @@ func (c *Coordinator) judges() (names []string) {
 // applyAccessChange applies a new command, or records why it is refused. The error for an unknown role
 // is not recorded: the role may be created next.
 func (c *Coordinator) applyAccessChange(ctx context.Context, op *operation, m *protocol.ChangeAccessRequest) (state.OperationRecord, error) {
-	current, now := c.fsm.access.Load(), access.TimeOf(time.Now())
+	current, now := c.fsm.Access(), access.TimeOf(time.Now())
 	switch {
 	case current == nil:
 		return state.OperationRecord{}, state.ErrNoCluster
 	case !c.config.Authorization.Enabled:
 		return state.OperationRecord{}, errAuthorizationOff
-	case c.fsm.frozenMap().Since != 0 && !state.IsAccessChangeAllowedWhileFrozen(m.Change):
+	case c.fsm.IsFrozen() && !state.IsAccessChangeAllowedWhileFrozen(m.Change):
 		return state.OperationRecord{}, state.ErrMapFrozen
 	}
 	if err := c.checkNodesReported(current); err != nil {

@@ -237,13 +237,13 @@ func (c *Coordinator) confirmAccess() {
 		if c.Ready() == nil {
 			c.authorizer.ConfirmTable(time.Now())
 		}
-		if t := c.fsm.access.Load(); t != nil {
+		if t := c.fsm.Access(); t != nil {
 			for _, p := range c.peers {
 				_ = p.link.Send(protocol.Encode(protocol.AccessVersion{Version: t.Version})) // repeated every second
 			}
 		}
 		select {
-		case <-c.ctx.Done():
+		case <-c.scope.Context().Done():
 			return
 		case <-c.access.published:
 		case <-ticks.C:
@@ -263,14 +263,14 @@ func (c *Coordinator) handleAccess(conn transport.Conn, sender protocol.Handshak
 
 // adoptAccess takes a newer table back from a node, as the leader.
 func (c *Coordinator) adoptAccess(node string, t *access.Table) {
-	if c.Leading() && c.fsm.hasLostAccess() {
+	if c.Leading() && c.fsm.HasLostAccess() {
 		c.accessOffers.add(partition.NodeID(node), t) // recover-map decides
 		return
 	}
-	if !c.Leading() || c.fsm.checkAdoptAccess(t) != nil || !c.adoptingAccess.CompareAndSwap(false, true) {
+	if !c.Leading() || c.fsm.CheckAdoptAccess(t) != nil || !c.adoptingAccess.CompareAndSwap(false, true) {
 		return
 	}
-	started := c.spawn(func() {
+	started := c.scope.Go(func() {
 		defer c.adoptingAccess.Store(false)
 		if _, err := c.commitInternal(state.AdoptAccess{Table: t}); err != nil {
 			c.log.Warn("newer access table of a node not adopted; retrying", "node", node, "err", err)

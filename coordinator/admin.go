@@ -40,7 +40,7 @@ func (c *Coordinator) runAdminCommand(ctx context.Context, o protocol.AdminReque
 	if m.ClusterID == "" {
 		return errorReply(op.name, state.ErrNoCluster)
 	}
-	if c.fsm.frozenMap().Since != 0 && o.Action != protocol.ActionAcceptStart {
+	if c.fsm.IsFrozen() && o.Action != protocol.ActionAcceptStart {
 		return errorReply(op.name, state.ErrMapFrozen)
 	}
 	preview := AdminResult{Node: o.Node, Operation: o.Operation, Version: m.Version, Rebalance: m.Rebalance}
@@ -178,7 +178,7 @@ func validateRebalance(m *partition.Map, change *partition.RebalanceChange) erro
 // partition and runs at a new address.
 func (c *Coordinator) chooseIncarnation(o *protocol.AdminRequest) (state.Command, error) {
 	var command *state.AcceptIncarnation
-	for _, u := range c.fsm.unsettled() {
+	for _, u := range c.fsm.Unsettled() {
 		if !u.Conflicting && !u.AddressChanged || u.Node != o.Node || o.Store != 0 && u.Store != o.Store {
 			continue
 		}

@@ -166,7 +166,7 @@ func (c *Coordinator) canFoundCluster(answers map[string]protocol.DiscoveryRespo
 		}
 	}
 	_, unassigned := c.bootstrap.callers.foreignTo("")
-	return c.now() >= c.config.Timings.FoundingDelay || unassigned >= settingsWithDefaults(c.config.Settings).ExpectNodes
+	return c.scope.Now() >= c.config.Timings.FoundingDelay || unassigned >= settingsWithDefaults(c.config.Settings).ExpectNodes
 }
 
 // setBootstrapBlockers remembers why no cluster is created, and logs it if it has changed.

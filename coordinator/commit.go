@@ -8,6 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
 	"github.com/holdfast-io/holdfast/coordinator/state"
 )
 
@@ -31,7 +32,7 @@ func (c *Coordinator) commit(ctx context.Context, command state.Command) (state.
 	if g == nil || g.raft.State() == raft.Shutdown {
 		return state.Result{}, fmt.Errorf("%w: %w", errNotApplied, errNotRunning)
 	}
-	if changesMap(command) && !c.canChangeMap() && c.fsm.frozenMap().Since == 0 {
+	if changesMap(command) && !c.canChangeMap() && !c.fsm.IsFrozen() {
 		return state.Result{}, fmt.Errorf("%w: %w", errNotApplied, errMapUnconfirmed)
 	}
 	raw, err := state.Encode(command)
@@ -42,25 +43,25 @@ func (c *Coordinator) commit(ctx context.Context, command state.Command) (state.
 		return state.Result{}, fmt.Errorf("%w: %w", errNotApplied, err)
 	}
 	start := time.Now()
-	future := g.raft.Apply(raw, timeLeft(ctx, enqueueTimeout))
+	future := g.raft.Apply(raw, lifecycle.TimeLeft(ctx, enqueueTimeout))
 	if err := g.wait(ctx, future); err != nil {
 		outcome := "unknown"
 		if errors.Is(err, errNotApplied) {
 			outcome = "not-applied"
 		}
-		c.metrics.commits.WithLabelValues(outcome).Inc()
+		c.metrics.Commits.WithLabelValues(outcome).Inc()
 		return state.Result{}, err
 	}
-	c.metrics.commitSeconds.Observe(time.Since(start).Seconds())
+	c.metrics.CommitSeconds.Observe(time.Since(start).Seconds())
 	result, ok := future.Response().(state.Result)
 	if !ok {
 		return state.Result{}, fmt.Errorf("%w: got %T from the state machine", errOutcomeUnknown, future.Response())
 	}
 	if result.Err != nil {
-		c.metrics.commits.WithLabelValues("refused").Inc()
+		c.metrics.Commits.WithLabelValues("refused").Inc()
 		return result, result.Err
 	}
-	c.metrics.commits.WithLabelValues("applied").Inc()
+	c.metrics.Commits.WithLabelValues("applied").Inc()
 	return result, nil
 }
 
@@ -74,7 +75,7 @@ func (c *Coordinator) canChangeMap() bool {
 	m := c.fsm.Map()
 	c.liveness.Lock()
 	defer c.liveness.Unlock()
-	return c.liveness.detector.AllMapsCompared(c.now(), m)
+	return c.liveness.detector.AllMapsCompared(c.scope.Now(), m)
 }
 
 // changesMap reports whether a command may change the map of an existing cluster.
@@ -89,25 +90,16 @@ func changesMap(command state.Command) bool {
 // commitInternal is commit for commands that no request waits for. The caller proposes a failed
 // command again if it is still needed.
 func (c *Coordinator) commitInternal(command state.Command) (state.Result, error) {
-	ctx, cancel := context.WithTimeout(c.ctx, c.config.Timings.RequestTimeout)
+	ctx, cancel := context.WithTimeout(c.scope.Context(), c.config.Timings.RequestTimeout)
 	defer cancel()
 	return c.commit(ctx, command)
 }
 
 // barrier returns when this coordinator has applied everything that was in its log before the call.
 func (c *Coordinator) barrier(g *raftGroup) error {
-	ctx, cancel := context.WithTimeout(c.ctx, c.config.Timings.RequestTimeout)
+	ctx, cancel := context.WithTimeout(c.scope.Context(), c.config.Timings.RequestTimeout)
 	defer cancel()
-	return g.wait(ctx, g.raft.Barrier(timeLeft(ctx, enqueueTimeout)))
-}
-
-// timeLeft returns the time until the deadline of ctx, at most limit. It is always above zero,
-// because Raft takes zero for no limit.
-func timeLeft(ctx context.Context, limit time.Duration) time.Duration {
-	if deadline, bounded := ctx.Deadline(); bounded {
-		limit = min(limit, time.Until(deadline))
-	}
-	return max(limit, time.Millisecond)
+	return g.wait(ctx, g.raft.Barrier(lifecycle.TimeLeft(ctx, enqueueTimeout)))
 }
 
 // wait waits for a result of Raft, or for the end of ctx. Raft cannot cancel a command, so a goroutine

@@ -54,7 +54,7 @@ func (c *Coordinator) listen() error {
 		}
 		p.link = c.config.Network.Dial(addr, o)
 		c.peers[id] = p
-		if err := c.closeOnStop(p.link.Close); err != nil {
+		if err := c.scope.CloseOnStop(p.link.Close); err != nil {
 			return err
 		}
 	}
@@ -66,13 +66,13 @@ func (c *Coordinator) listen() error {
 		return fmt.Errorf("listen for peers: %w", err)
 	}
 	c.listener = l
-	return c.closeOnStop(l.Close)
+	return c.scope.CloseOnStop(l.Close)
 }
 
 // acceptRaftConn passes a connection of the peer port to Raft, if it runs. With certificates, the other
 // side must be another member.
 func (c *Coordinator) acceptRaftConn(conn net.Conn, peer *certs.Peer) {
-	defer c.stopOnPanic()
+	defer c.scope.StopOnPanic()
 	if err := c.checkMember(peer); err != nil {
 		c.log.Warn("raft connection refused", "addr", conn.RemoteAddr().String(), "identity", peer.Identity.String(), "serial", peer.Serial, "reason", err.Error())
 		_ = conn.Close()

@@ -59,14 +59,14 @@ func (c *Coordinator) isForeign(sender protocol.Handshake) bool {
 
 // Up implements transport.Handler.
 func (h peerHandler) Up(conn transport.Conn) {
-	defer h.c.stopOnPanic()
+	defer h.c.scope.StopOnPanic()
 	h.c.hints.addConn(conn)
 	h.c.nodeConns.add(conn)
 }
 
 // Down implements transport.Handler.
 func (h peerHandler) Down(conn transport.Conn, _ error) {
-	defer h.c.stopOnPanic()
+	defer h.c.scope.StopOnPanic()
 	h.c.hints.removeConn(conn)
 	h.c.nodeConns.remove(conn)
 	h.c.stream.unfollow(conn)
@@ -75,7 +75,7 @@ func (h peerHandler) Down(conn transport.Conn, _ error) {
 
 // Message implements transport.Handler.
 func (h peerHandler) Message(conn transport.Conn, body []byte) {
-	defer h.c.stopOnPanic()
+	defer h.c.scope.StopOnPanic()
 	m, err := protocol.Decode(body)
 	if err != nil {
 		h.closeMalformed(conn, err)
@@ -134,7 +134,7 @@ func (h peerHandler) Message(conn transport.Conn, body []byte) {
 
 // Request implements transport.Handler.
 func (h peerHandler) Request(conn transport.Conn, body []byte, reply func([]byte)) {
-	defer h.c.stopOnPanic()
+	defer h.c.scope.StopOnPanic()
 	m, err := protocol.Decode(body)
 	if err != nil {
 		h.refuseMalformed(conn, err, reply)
@@ -240,13 +240,13 @@ func (c *Coordinator) takeSlot(m protocol.Message) bool {
 
 // serveRequest answers a request on its own goroutine. requestContext explains the timeout.
 func (c *Coordinator) serveRequest(timeout time.Duration, m protocol.Message, reply func([]byte), handle func(context.Context, protocol.Message) protocol.Reply) {
-	ctx, cancel := c.requestContext(c.ctx, timeout)
+	ctx, cancel := c.requestContext(c.scope.Context(), timeout)
 	if !c.takeSlot(m) {
 		cancel()
 		reply(protocol.Encode(protocol.Reply{Code: protocol.Retry, Text: "coordinator " + c.config.ID + " is overloaded"}))
 		return
 	}
-	started := c.spawn(func() {
+	started := c.scope.Go(func() {
 		defer func() { cancel(); <-c.requestSlots }()
 		reply(protocol.Encode(handle(ctx, m)))
 	})

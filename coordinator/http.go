@@ -12,7 +12,6 @@ import (
 
 	"github.com/go-chi/chi/v5"
 	"github.com/go-chi/chi/v5/middleware"
-	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
@@ -39,7 +38,7 @@ func (c *Coordinator) listenHTTP() error {
 	if err != nil {
 		return fmt.Errorf("listen for HTTP: %w", err)
 	}
-	clients := httpguard.Secure(httpguard.NewListener(l, maxHTTPConns, c.now, c.log), httpguard.SecureOptions{
+	clients := httpguard.Secure(httpguard.NewListener(l, maxHTTPConns, c.scope.Now, c.log), httpguard.SecureOptions{
 		Certificates: c.config.Certificates, Timeout: 5 * time.Second, Header: "Holdfast-Coordinator: " + c.config.ID, Logger: c.log,
 	})
 	c.http = &httpServer{addr: l.Addr().String(), listener: clients, server: &http.Server{
@@ -47,7 +46,7 @@ func (c *Coordinator) listenHTTP() error {
 		WriteTimeout: MaxRequestTimeout + 5*time.Second, IdleTimeout: c.config.Timings.HTTPIdleTimeout, MaxHeaderBytes: 16 << 10,
 		ErrorLog: slog.NewLogLogger(c.log.Handler(), slog.LevelDebug),
 	}}
-	return c.closeOnStop(c.http.close)
+	return c.scope.CloseOnStop(c.http.close)
 }
 
 // serve answers requests until close.
@@ -172,7 +171,7 @@ func (c *Coordinator) addRoutes(r chi.Router) {
 	r.Get("/readyz", c.getReady)
 	gatherer := c.config.Gatherer
 	if gatherer == nil {
-		gatherer = prometheus.Gatherer(c.metrics.registry)
+		gatherer = c.metrics.Gatherer()
 	}
 	r.Method(http.MethodGet, "/metrics", promhttp.HandlerFor(gatherer, promhttp.HandlerOpts{MaxRequestsInFlight: httpguard.MaxConcurrentScrapes}))
 }

@@ -89,7 +89,7 @@ func tokensJSON(tokens []access.Token) []tokenJSON {
 // getAccess responds with a part of the access table.
 func (c *Coordinator) getAccess(part func(*access.Table) any) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
-		t := c.fsm.access.Load()
+		t := c.fsm.Access()
 		if t == nil {
 			problem(w, http.StatusServiceUnavailable, "unavailable", "the cluster is not created yet")
 			return

@@ -28,7 +28,7 @@ type planKey struct {
 // getPlan returns the planned moves, with reasons.
 func (c *Coordinator) getPlan(w http.ResponseWriter, _ *http.Request) {
 	m := c.fsm.Map()
-	key := planKey{weak.Make(m), int64(time.Since(c.startedAt) / time.Second)}
+	key := planKey{weak.Make(m), int64(c.scope.Now() / time.Second)}
 	writeJSON(w, json.RawMessage(c.responses.plan.Get(key, func() []byte {
 		return mustMarshal(mapjson.PlanOf(m, partition.Plan(m, c.rebalancing.outlook.Load().Options)))
 	})))

@@ -8,13 +8,16 @@ import (
 	"testing/synctest"
 	"time"
 	"weak"
+
+	"github.com/holdfast-io/holdfast/coordinator/internal/fsm"
+	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
 )
 
 // A plan is expensive for a large map, so each one is used for a second.
 func TestPlanIsCached(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := &Coordinator{startedAt: time.Now(), fsm: newFSM(nil)}
+		c := &Coordinator{scope: lifecycle.New(nil, nil), fsm: fsm.New(nil, nil)}
 		c.rebalancing.init(Timings{})
 		c.responses.plan.Get(planKey{forMap: weak.Make(c.fsm.Map())}, func() []byte { return []byte(`"first"`) })
 		isFirst := func() bool {

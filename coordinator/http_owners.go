@@ -18,7 +18,7 @@ type ownerJSON struct {
 
 // getOwners returns the partitions that programs own alone.
 func (c *Coordinator) getOwners(w http.ResponseWriter, _ *http.Request) {
-	writeJSON(w, map[string]any{"owners": ownersJSON(c.fsm.owners())})
+	writeJSON(w, map[string]any{"owners": ownersJSON(c.fsm.Owners())})
 }
 
 func ownersJSON(owners []state.Owner) []ownerJSON {

@@ -129,7 +129,7 @@ func getOpenAPI(w http.ResponseWriter, _ *http.Request) {
 
 // getOverrides returns the recoveries by operators, and the incarnations that wait for one.
 func (c *Coordinator) getOverrides(w http.ResponseWriter, _ *http.Request) {
-	writeJSON(w, map[string]any{"overrides": c.fsm.overrides(), "unsettled_incarnations": c.fsm.unsettled()})
+	writeJSON(w, map[string]any{"overrides": c.fsm.Overrides(), "unsettled_incarnations": c.fsm.Unsettled()})
 }
 
 func (c *Coordinator) getReady(w http.ResponseWriter, r *http.Request) {

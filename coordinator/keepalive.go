@@ -8,7 +8,7 @@ import (
 // keepalive returns the message that tells followers that the map stream works. It names the leader
 // only if this coordinator is ready. Otherwise followers look for another coordinator.
 func (c *Coordinator) keepalive(m *partition.Map) protocol.Keepalive {
-	b := protocol.Keepalive{Version: m.Version, SuspectedNodes: c.suspectedNodes(m), FrozenSince: c.fsm.frozenMap().Since}
+	b := protocol.Keepalive{Version: m.Version, SuspectedNodes: c.suspectedNodes(m), FrozenSince: c.fsm.FrozenMap().Since}
 	if c.Ready() == nil {
 		b.Leader = c.Leader()
 	}

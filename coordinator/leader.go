@@ -27,8 +27,8 @@ type leadership struct {
 func (c *Coordinator) leadershipLoop() {
 	if c.group.Load() == nil {
 		if err := c.discoverGroup(); err != nil {
-			if c.ctx.Err() == nil {
-				c.fail(err)
+			if c.scope.Context().Err() == nil {
+				c.scope.Fail(err)
 			}
 			return
 		}
@@ -36,7 +36,7 @@ func (c *Coordinator) leadershipLoop() {
 	g := c.group.Load()
 	for {
 		select {
-		case <-c.ctx.Done():
+		case <-c.scope.Context().Done():
 			return
 		case isLeader := <-g.leaderCh:
 			c.leadership.ready.Store(false)
@@ -52,7 +52,7 @@ func (c *Coordinator) leadershipLoop() {
 
 // discoverGroup waits for the other members without a timeout, and starts Raft.
 func (c *Coordinator) discoverGroup() error {
-	err := c.discover(c.ctx, 0)
+	err := c.discover(c.scope.Context(), 0)
 	if err == nil {
 		err = c.startGroup()
 	}
@@ -65,33 +65,33 @@ func (c *Coordinator) discoverGroup() error {
 // becomeLeader makes this coordinator ready to lead, once it has applied everything that was committed
 // before its election. The first leader of the group creates the cluster.
 func (c *Coordinator) becomeLeader(g *raftGroup) {
-	for g.raft.State() == raft.Leader && c.ctx.Err() == nil {
+	for g.raft.State() == raft.Leader && c.scope.Context().Err() == nil {
 		term := g.raft.CurrentTerm()
 		if err := c.barrier(g); err != nil {
 			c.log.Warn("new leader has not caught up; retrying", "err", err)
-			c.sleep(leaderRetryInterval)
+			c.scope.Sleep(leaderRetryInterval)
 			continue
 		}
 		// This wait may last until an operator acts, and each barrier is an entry of Raft's log.
-		for c.fsm.Map().ClusterID == "" && !c.canCreateCluster() && g.raft.State() == raft.Leader && c.ctx.Err() == nil {
-			c.sleep(leaderRetryInterval)
+		for c.fsm.Map().ClusterID == "" && !c.canCreateCluster() && g.raft.State() == raft.Leader && c.scope.Context().Err() == nil {
+			c.scope.Sleep(leaderRetryInterval)
 		}
 		c.liveness.Lock()
-		c.liveness.detector.BecameLeader(c.now())
+		c.liveness.detector.BecameLeader(c.scope.Now())
 		c.liveness.Unlock()
 		if c.fsm.Map().ClusterID == "" && (!c.canCreateCluster() || !c.createCluster()) {
-			c.sleep(leaderRetryInterval)
+			c.scope.Sleep(leaderRetryInterval)
 			continue
 		}
 		if !c.commitRestored() {
-			c.sleep(leaderRetryInterval)
+			c.scope.Sleep(leaderRetryInterval)
 			continue
 		}
 		if g.raft.State() != raft.Leader || g.raft.CurrentTerm() != term {
 			continue // it was elected again, and other leaders may have led in between
 		}
-		c.owners.becameLeader(c.now(), term)
-		c.metrics.elections.Inc()
+		c.owners.becameLeader(c.scope.Now(), term)
+		c.metrics.Elections.Inc()
 		c.leadership.ready.Store(true)
 		return
 	}
@@ -119,7 +119,7 @@ func (c *Coordinator) createCluster() bool {
 	if command.Recreated {
 		c.log.Warn("coordinators recreated for an existing cluster: the map is frozen until holdfast recover-map", "cluster", command.ClusterID)
 	}
-	c.log.Info("cluster created", "cluster", command.ClusterID, "settings", command.Settings, "elapsed", c.now(), "nodes", unassigned)
+	c.log.Info("cluster created", "cluster", command.ClusterID, "settings", command.Settings, "elapsed", c.scope.Now(), "nodes", unassigned)
 	if s := command.Settings; s.MinInSync == s.ReplicationFactor {
 		c.log.Warn("every replica must have a write before it is acknowledged: while a node is down, its partitions accept no writes",
 			"replication_factor", s.ReplicationFactor, "min_in_sync", s.MinInSync)
@@ -131,12 +131,12 @@ func (c *Coordinator) createCluster() bool {
 // settings to member.json. It stops the coordinator if its own configuration differs.
 func (c *Coordinator) saveClusterSettings() {
 	for c.fsm.Map().ClusterID == "" {
-		next := c.fsm.nextMap()
+		next := c.fsm.NextMap()
 		if c.fsm.Map().ClusterID != "" {
 			break
 		}
 		select {
-		case <-c.ctx.Done():
+		case <-c.scope.Context().Done():
 			return
 		case <-next:
 		}
@@ -152,7 +152,7 @@ func (c *Coordinator) saveClusterSettings() {
 		err = c.checkSettings(c.currentMember())
 	}
 	if err != nil {
-		c.fail(err)
+		c.scope.Fail(err)
 	}
 }
 
@@ -174,20 +174,20 @@ func (c *Coordinator) checkRollback(seen partition.Stamp) {
 	if g == nil || !c.Leading() {
 		return
 	}
-	if b := c.fsm.frozenMap(); b.Since != 0 && b.HighestVersion >= seen.Version || !c.leadership.checkingRollback.CompareAndSwap(false, true) {
+	if b := c.fsm.FrozenMap(); b.Since != 0 && b.HighestVersion >= seen.Version || !c.leadership.checkingRollback.CompareAndSwap(false, true) {
 		return
 	}
-	started := c.spawn(func() {
+	started := c.scope.Go(func() {
 		defer c.leadership.checkingRollback.Store(false)
 		if err := c.barrier(g); err != nil {
 			return
 		}
-		if version := c.fsm.Map().Version; c.fsm.compareStamp(seen) != state.KnownStamp {
+		if version := c.fsm.Map().Version; c.fsm.CompareStamp(seen) != state.KnownStamp {
 			if _, err := c.commitInternal(state.ReportForeignMap{Stamp: seen}); err == nil {
 				c.log.Error("the coordinators have an older map than the nodes: it is frozen until holdfast recover-map", "version", version, "seen", seen.Version)
 			}
 		}
-		c.sleep(slowFollowerRetry)
+		c.scope.Sleep(slowFollowerRetry)
 	})
 	if !started {
 		c.leadership.checkingRollback.Store(false)

@@ -15,7 +15,7 @@ func TestPanicOfGoroutineStopsCoordinator(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c.spawn(func() { panic("a fault") })
+	c.scope.Go(func() { panic("a fault") })
 	<-c.Done()
 	if err := c.Err(); err == nil || !strings.Contains(err.Error(), "a fault") || !strings.Contains(err.Error(), "lifecycle_test.go") {
 		t.Errorf("got error %v, want the panic with its place", err)

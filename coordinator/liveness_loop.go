@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/liveness"
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
@@ -27,17 +26,17 @@ func (l *livenessState) init(t Timings) {
 // handleHeartbeat feeds the detector with a node's heartbeat. Every coordinator gets all heartbeats,
 // so a new leader knows which nodes are alive.
 func (c *Coordinator) handleHeartbeat(sender protocol.Handshake, report protocol.Report) {
-	c.metrics.heartbeats.Inc()
+	c.metrics.Heartbeats.Inc()
 	process := liveness.NodeIncarnation{Node: partition.NodeID(sender.Name), Store: sender.Store, Incarnation: sender.Incarnation}
 	nodeMap := partition.Stamp{Version: report.MapVersion, History: report.MapHistory}
-	known := c.fsm.compareStamp(nodeMap) == state.KnownStamp
+	known := c.fsm.CompareStamp(nodeMap) == state.KnownStamp
 	if !known {
 		c.checkRollback(nodeMap) // the node may follow another coordinator's map stream
 	}
 	c.liveness.Lock()
-	c.liveness.detector.RecordMapComparison(c.now(), process.Node, known)
+	c.liveness.detector.RecordMapComparison(c.scope.Now(), process.Node, known)
 	previous, _ := c.liveness.detector.Report(process)
-	c.liveness.detector.Heartbeat(c.now(), process, report)
+	c.liveness.detector.Heartbeat(c.scope.Now(), process, report)
 	c.liveness.Unlock()
 	c.logCorruptReplicas(process.Node, &previous, &report)
 }
@@ -46,12 +45,12 @@ func (c *Coordinator) handleHeartbeat(sender protocol.Handshake, report protocol
 // It returns a reply if not. Otherwise it returns the incarnation in the map if that was found
 // silent, and may still run.
 func (c *Coordinator) checkPreviousIncarnation(node *partition.Node) (silent partition.Incarnation, refusal *protocol.Reply) {
-	frozen := c.fsm.frozenMap()
+	frozen := c.fsm.FrozenMap()
 	m := frozen.WithReported(c.fsm.Map(), node)
 	previous, found := m.Node(node.ID)
 	connected := found && c.hints.isConnected(previous)
 	c.liveness.Lock()
-	verdict, silent := c.liveness.detector.JudgeClaim(c.now(), m, node, connected)
+	verdict, silent := c.liveness.detector.JudgeClaim(c.scope.Now(), m, node, connected)
 	c.liveness.Unlock()
 	switch verdict {
 	case liveness.ClaimPending:
@@ -69,21 +68,21 @@ func (c *Coordinator) checkPreviousIncarnation(node *partition.Node) (silent par
 func (c *Coordinator) health(m *partition.Map) map[partition.NodeID]liveness.Health {
 	c.liveness.Lock()
 	defer c.liveness.Unlock()
-	return c.liveness.detector.Survey(c.now(), m)
+	return c.liveness.detector.Survey(c.scope.Now(), m)
 }
 
 // liveNodes returns the live nodes of the map.
 func (c *Coordinator) liveNodes() []partition.NodeID {
 	c.liveness.Lock()
 	defer c.liveness.Unlock()
-	return c.liveness.detector.Live(c.now(), c.fsm.Map())
+	return c.liveness.detector.Live(c.scope.Now(), c.fsm.Map())
 }
 
 // readyToLead returns the live nodes that may take over the primaries of a registering node.
 func (c *Coordinator) readyToLead(node *partition.Node) []partition.NodeID {
 	c.liveness.Lock()
 	defer c.liveness.Unlock()
-	return c.liveness.detector.ReadyToLead(c.now(), c.fsm.Map(), node)
+	return c.liveness.detector.ReadyToLead(c.scope.Now(), c.fsm.Map(), node)
 }
 
 // suspectedNodes returns the nodes of the map that are not live, in the map's order.
@@ -104,19 +103,12 @@ func (c *Coordinator) suspectedNodes(m *partition.Map) []partition.NodeID {
 // livenessLoop ticks the detector. Only the leader's commands are committed, by detectorCommitLoop.
 // This loop never waits for Raft, because a late tick restarts all periods of the detector.
 func (c *Coordinator) livenessLoop() {
-	ticks := time.NewTicker(c.config.Timings.TickInterval)
-	defer ticks.Stop()
-	for {
-		select {
-		case <-c.ctx.Done():
-			return
-		case <-ticks.C:
-		}
+	for range c.scope.Ticks(c.config.Timings.TickInterval) {
 		m := c.fsm.Map()
 		c.liveness.Lock()
-		commands := c.liveness.detector.Tick(c.now(), m)
+		commands := c.liveness.detector.Tick(c.scope.Now(), m)
 		c.liveness.Unlock()
-		if !c.canChangeMap() || c.fsm.frozenMap().Since != 0 {
+		if !c.canChangeMap() || c.fsm.IsFrozen() {
 			continue
 		}
 		if placement := c.initialPlacement(m); placement != nil {
@@ -137,7 +129,7 @@ func (c *Coordinator) detectorCommitLoop() {
 	for {
 		var commands []state.Command
 		select {
-		case <-c.ctx.Done():
+		case <-c.scope.Context().Done():
 			return
 		case commands = <-c.liveness.commands:
 		}
@@ -155,7 +147,7 @@ func (c *Coordinator) commitDetectorCommand(command state.Command) {
 			c.log.Warn("failed node not removed from its partitions; retrying", "node", v.Node, "err", err)
 			return
 		}
-		c.metrics.failovers.Inc()
+		c.metrics.Failovers.Inc()
 		c.log.Warn("failed node removed from its partitions", "node", v.Node, "incarnation_number", v.IncarnationNumber, "partitions", len(v.Changes), "reason", v.Changes[0].Reason)
 		c.logChangeResults(v.Changes, result)
 	case state.ChangePartitions:
@@ -210,7 +202,7 @@ func (c *Coordinator) initialPlacement(m *partition.Map) state.Command {
 // commitChanges commits changes that nodes propose as one entry. The detector first applies rule C4
 // to each.
 func (c *Coordinator) commitChanges(changes []partition.Change) error {
-	now, m := c.now(), c.fsm.Map()
+	now, m := c.scope.Now(), c.fsm.Map()
 	judged := make([]partition.Change, 0, len(changes))
 	c.liveness.Lock()
 	for i := range changes {

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/access"
 )
@@ -69,10 +70,10 @@ func (o *accessOffers) lacks(nodes []string) bool {
 // leader has none yet, and without one, recover-map would end all users and tokens. The wait is short, because a
 // node with a stolen key may never send its table.
 func (c *Coordinator) waitForOffers(ctx context.Context) {
-	if !c.fsm.hasLostAccess() {
+	if !c.fsm.HasLostAccess() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, min(2*accessRetryInterval, timeLeft(ctx, MaxRequestTimeout)/2))
+	ctx, cancel := context.WithTimeout(ctx, min(2*accessRetryInterval, lifecycle.TimeLeft(ctx, MaxRequestTimeout)/2))
 	defer cancel()
 	ticks := time.NewTicker(leaderRetryInterval)
 	defer ticks.Stop()
@@ -88,7 +89,7 @@ func (c *Coordinator) waitForOffers(ctx context.Context) {
 // chooseAccess returns the access table that recover-map brings back, and the nodes that have it. It is nil if the
 // coordinators have not lost theirs.
 func (c *Coordinator) chooseAccess(reported, lost []partition.NodeID) (*access.Table, []partition.NodeID) {
-	if !c.fsm.hasLostAccess() {
+	if !c.fsm.HasLostAccess() {
 		return nil, nil
 	}
 	return c.accessOffers.choose(slices.DeleteFunc(slices.Clone(reported), func(id partition.NodeID) bool { return slices.Contains(lost, id) }))

@@ -7,6 +7,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/hashicorp/raft"
+
+	"github.com/holdfast-io/holdfast/coordinator/internal/fsm"
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/state"
 	"github.com/holdfast-io/holdfast/partition"
@@ -47,10 +50,14 @@ func TestRecoverMapWaitsForAccessTables(t *testing.T) {
 		"an honest node": {500 * time.Millisecond, 500 * time.Millisecond}, "a stolen key": {time.Hour, 2 * accessRetryInterval},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			c := &Coordinator{fsm: newFSM(func(err error) { t.Error(err) })}
+			c := &Coordinator{fsm: fsm.New(func(err error) { t.Error(err) }, func(*access.Table) {})}
 			settings := partition.Settings{Partitions: 1, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 1}
-			applyEntry(t, c.fsm, 1, state.CreateCluster{ClusterID: "c", Application: "holdfast", Settings: settings, Recreated: true})
-			c.access = newAccessStream(c.fsm.access.Load, func() bool { return true })
+			entry, err := state.Encode(state.CreateCluster{ClusterID: "c", Application: "holdfast", Settings: settings, Recreated: true})
+			if err != nil {
+				t.Fatal(err)
+			}
+			c.fsm.Apply(&raft.Log{Index: 1, Data: entry})
+			c.access = newAccessStream(c.fsm.Access, func() bool { return true })
 			c.access.setStored(&accessConn{}, protocol.Handshake{Role: protocol.RoleNode, Name: "n1"}, 7)
 			sent := time.AfterFunc(test.sentAfter, func() { c.accessOffers.add("n1", &access.Table{Version: 7}) })
 			defer sent.Stop()

@@ -100,7 +100,7 @@ func (c *Coordinator) updateMember(change func(*member)) error {
 	defer c.member.writing.Unlock()
 	next := c.currentMember()
 	change(&next)
-	if err := c.steps.run("write "+memberFile, func() error { return next.save(c.config.DataDir) }); err != nil {
+	if err := c.scope.Step("write "+memberFile, func() error { return next.save(c.config.DataDir) }); err != nil {
 		return err
 	}
 	c.member.current.Store(&next)

@@ -32,7 +32,7 @@ func (c *Coordinator) lookUpOperation(op *operation) (recorded state.OperationRe
 	if err := state.ValidateOperationID(op.id); err != nil {
 		return state.OperationRecord{}, false, err
 	}
-	recorded, found = c.fsm.operation(op.id)
+	recorded, found = c.fsm.Operation(op.id)
 	if found && recorded.Fingerprint != op.fingerprint {
 		return state.OperationRecord{}, false, fmt.Errorf("operation ID %q: %w", op.id, state.ErrOperationReused)
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
+	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
 	"github.com/holdfast-io/holdfast/coordinator/ownership"
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/state"
@@ -54,9 +55,9 @@ func (o *ownerLeases) registered(now time.Duration, m *partition.Map, n *partiti
 
 // renewOwnership answers a node's renewal, as the leader.
 func (c *Coordinator) renewOwnership(ctx context.Context, r *ownership.Renewal) protocol.Reply {
-	changes, term := c.owners.changes(c.now(), r)
+	changes, term := c.owners.changes(c.scope.Now(), r)
 	var failed error
-	if needed, any := c.fsm.neededOwnerChanges(changes); any {
+	if needed, any := c.fsm.NeededOwnerChanges(changes); any {
 		_, failed = c.commit(ctx, needed)
 	}
 	if !c.confirmTerm(ctx, term) {
@@ -67,7 +68,7 @@ func (c *Coordinator) renewOwnership(ctx context.Context, r *ownership.Renewal) 
 	if c.owners.lessor.Term() != term {
 		return c.notLeaderReply()
 	}
-	reply := protocol.Reply{Code: protocol.OK, Ownership: c.owners.lessor.Answer(c.now(), c.fsm.Map(), c.fsm.owners(), r)}
+	reply := protocol.Reply{Code: protocol.OK, Ownership: c.owners.lessor.Answer(c.scope.Now(), c.fsm.Map(), c.fsm.Owners(), r)}
 	if reply.Ownership.Changed = failed == nil; failed != nil {
 		reply.Text = fmt.Sprintf("change owners: %v", failed)
 	}
@@ -87,7 +88,7 @@ func (c *Coordinator) confirmTerm(ctx context.Context, term uint64) bool {
 	replies := make(chan vote, len(c.peers))
 	question := protocol.Encode(protocol.ConfirmTerm{})
 	for id, p := range c.peers {
-		p.link.Call(question, timeLeft(ctx, ownership.Lease), func(raw []byte, err error) {
+		p.link.Call(question, lifecycle.TimeLeft(ctx, ownership.Lease), func(raw []byte, err error) {
 			reply := protocol.Reply{}
 			if err == nil {
 				reply, _ = decodeReply(raw) // without a term it does not count
@@ -119,15 +120,8 @@ func (c *Coordinator) raftTerm() uint64 {
 
 // ownersLoop ends the ownerships whose leases have run out, as the leader.
 func (c *Coordinator) ownersLoop() {
-	ticks := time.NewTicker(ownersInterval)
-	defer ticks.Stop()
-	for {
-		select {
-		case <-c.ctx.Done():
-			return
-		case <-ticks.C:
-		}
-		if m := c.fsm.Map(); c.fsm.owners() == nil && !m.Settings.Ephemeral || !c.canChangeMap() || c.fsm.frozenMap().Since != 0 {
+	for range c.scope.Ticks(ownersInterval) {
+		if m := c.fsm.Map(); c.fsm.Owners() == nil && !m.Settings.Ephemeral || !c.canChangeMap() || c.fsm.IsFrozen() {
 			continue
 		}
 		for _, command := range c.expiredLeases() {
@@ -144,8 +138,8 @@ func (c *Coordinator) expiredLeases() (commands []state.Command) {
 	live := c.liveNodes()
 	c.owners.mu.Lock()
 	defer c.owners.mu.Unlock()
-	lessor, now, m := c.owners.lessor, c.now(), c.fsm.Map()
-	if command, any := lessor.Expired(now, c.fsm.owners()); any {
+	lessor, now, m := c.owners.lessor, c.scope.Now(), c.fsm.Map()
+	if command, any := lessor.Expired(now, c.fsm.Owners()); any {
 		c.log.Info("leases of owners have run out", "partitions", len(command.Tokens))
 		commands = append(commands, command)
 	}

@@ -12,7 +12,7 @@ import (
 func (c *Coordinator) Ready() error {
 	g := c.group.Load()
 	switch {
-	case c.ctx.Err() != nil:
+	case c.scope.Context().Err() != nil:
 		return errors.New("the coordinator is shutting down")
 	case c.bootstrapBlocked() != nil:
 		return c.bootstrapBlocked()

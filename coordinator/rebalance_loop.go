@@ -28,33 +28,26 @@ func (r *rebalancing) init(t Timings) {
 // rebalanceLoop ticks the rebalancer, and commits its commands on the leader. The other coordinators
 // only watch, so that each knows for how long nodes have been away.
 func (c *Coordinator) rebalanceLoop() {
-	ticks := time.NewTicker(rebalanceInterval)
-	defer ticks.Stop()
 	rebalancer := c.rebalancing.rebalancer
 	previous := c.fsm.Map()
-	for {
-		select {
-		case <-c.ctx.Done():
-			return
-		case <-ticks.C:
-		}
+	for range c.scope.Ticks(rebalanceInterval) {
 		m := c.fsm.Map()
 		if c.Leading() {
 			c.logMoves(previous, m)
 		}
 		previous = m
-		if !c.canChangeMap() || c.fsm.frozenMap().Since != 0 {
+		if !c.canChangeMap() || c.fsm.IsFrozen() {
 			health := c.health(m)
-			rebalancer.Watch(c.now(), m, health)
-			c.rebalancing.outlook.Store(new(rebalancer.Outlook(c.now(), m, health)))
+			rebalancer.Watch(c.scope.Now(), m, health)
+			c.rebalancing.outlook.Store(new(rebalancer.Outlook(c.scope.Now(), m, health)))
 			continue
 		}
 		for _, id := range c.rebalancing.cancelledTargets.take() {
-			rebalancer.Avoid(c.now(), id)
+			rebalancer.Avoid(c.scope.Now(), id)
 		}
 		health := c.health(m)
-		commands := rebalancer.Tick(c.now(), m, health)
-		c.rebalancing.outlook.Store(new(rebalancer.Outlook(c.now(), m, health)))
+		commands := rebalancer.Tick(c.scope.Now(), m, health)
+		c.rebalancing.outlook.Store(new(rebalancer.Outlook(c.scope.Now(), m, health)))
 		for _, command := range commands {
 			result, err := c.commitInternal(command)
 			c.logRebalanceCommand(m, command, result, err)
@@ -70,11 +63,11 @@ func (c *Coordinator) logMoves(before, after *partition.Map) {
 	}
 	for _, d := range partition.Diff(&partition.Map{Moves: before.Moves}, &partition.Map{Moves: after.Moves}).Moves {
 		if d.Old != nil {
-			c.metrics.moves.WithLabelValues("ended", moveKind(d.Old)).Inc()
+			c.metrics.Moves.WithLabelValues("ended", moveKind(d.Old)).Inc()
 			c.log.Info("move ended", "move", d.Old.String())
 		}
 		if d.New != nil {
-			c.metrics.moves.WithLabelValues("begun", moveKind(d.New)).Inc()
+			c.metrics.Moves.WithLabelValues("begun", moveKind(d.New)).Inc()
 			c.log.Info("move began", "move", d.New.String(), "reason", d.New.Reason)
 		}
 	}
@@ -116,7 +109,7 @@ func (c *Coordinator) logRebalanceCommand(m *partition.Map, command state.Comman
 		for i, e := range v.Moves {
 			known, ok := m.Move(e.Partition)
 			if ok && e.Cancel && result.Partitions[i].Err == nil {
-				c.metrics.moves.WithLabelValues("cancelled", moveKind(known)).Inc()
+				c.metrics.Moves.WithLabelValues("cancelled", moveKind(known)).Inc()
 				c.log.Info("move cancelled", "move", known.String(), "reason", e.Reason)
 			}
 		}

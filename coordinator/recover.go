@@ -38,7 +38,7 @@ func (c *Coordinator) recoverPartition(ctx context.Context, m protocol.RecoverPa
 	if err != nil || found {
 		return operationReply(&op, recorded, err, answer)
 	}
-	if c.fsm.frozenMap().Since != 0 {
+	if c.fsm.IsFrozen() {
 		return errorReply(op.name, state.ErrMapFrozen)
 	}
 	current := c.fsm.Map()

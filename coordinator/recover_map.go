@@ -52,7 +52,7 @@ type MapRecoveryPartition struct {
 
 // previewMapRecovery returns what recover-map would do if these nodes are lost.
 func (c *Coordinator) previewMapRecovery(lost []partition.NodeID) MapRecovery {
-	m, frozen := c.fsm.Map(), c.fsm.frozenMap()
+	m, frozen := c.fsm.Map(), c.fsm.FrozenMap()
 	out := MapRecovery{
 		Behind: frozen.Since != 0, Version: m.Version,
 		Reported: []partition.NodeID{}, Missing: []partition.NodeID{}, UnapprovedNodes: []partition.NodeID{}, Waiting: []partition.NodeID{},
@@ -61,7 +61,7 @@ func (c *Coordinator) previewMapRecovery(lost []partition.NodeID) MapRecovery {
 	if !out.Behind {
 		return out
 	}
-	revoked := c.fsm.access.Load()
+	revoked := c.fsm.Access()
 	for i := range frozen.Reports {
 		n := &frozen.Reports[i].Node
 		if revoked != nil && revoked.IsRevoked(access.NodeSubject(string(n.ID)), "") {
@@ -73,7 +73,7 @@ func (c *Coordinator) previewMapRecovery(lost []partition.NodeID) MapRecovery {
 		}
 	}
 	_, out.AccessFrom = c.chooseAccess(out.Reported, lost)
-	plan, err := c.fsm.planRecovery(lost)
+	plan, err := c.fsm.PlanRecovery(lost)
 	if err != nil {
 		out.Problem = err.Error()
 		return out

@@ -32,7 +32,7 @@ func (c *Coordinator) situationOf(command state.RegisterNode) uint64 {
 	raw, _ := state.Encode(command) // commit returns the error
 	h := xxhash.New()
 	_, _ = h.Write(raw)
-	fmt.Fprint(h, c.fsm.Map().Stamp(), c.fsm.frozenMap().Since, c.fsm.unsettled())
+	fmt.Fprint(h, c.fsm.Map().Stamp(), c.fsm.FrozenMap().Since, c.fsm.Unsettled())
 	return h.Sum64()
 }
 

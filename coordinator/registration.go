@@ -28,7 +28,7 @@ func (c *Coordinator) register(ctx context.Context, m protocol.Register) protoco
 		return *refusal
 	}
 	// A removed node learns that it was removed, also if its certificate is already revoked, and no check reaches it.
-	if c.fsm.frozenMap().Since == 0 && !c.isRemoved(m.Node.ID, m.Node.Store) {
+	if !c.fsm.IsFrozen() && !c.fsm.IsRemoved(m.Node.ID, m.Node.Store) {
 		if err := c.checkAddresses(ctx, current, &m); err != nil {
 			return protocol.Reply{Code: c.slowAddressChecks.replyCode(m.Node.Incarnation(), err), Text: fmt.Sprintf("%s: %v", operation, err)}
 		}
@@ -41,7 +41,7 @@ func (c *Coordinator) register(ctx context.Context, m protocol.Register) protoco
 		AcceptedIncarnation: m.AcceptedIncarnation, AcceptedMapVersion: m.AcceptedMapVersion, LaterIncarnations: m.LaterIncarnations,
 		SilentIncarnation: silent, Stateless: m.Stateless, MapStamp: m.MapStamp, Settings: m.Settings, StartsEmpty: m.StartsEmpty,
 	}
-	if err := c.fsm.checkLease(&command); err != nil {
+	if err := c.fsm.CheckLease(&command); err != nil {
 		return protocol.Reply{Code: registrationCode(err), Text: fmt.Sprintf("%s: %v", operation, err)}
 	}
 	situation := c.situationOf(command)
@@ -65,7 +65,7 @@ func (c *Coordinator) register(ctx context.Context, m protocol.Register) protoco
 			c.log.Warn("replica of a registered node not accepted", "node", m.Node.ID, "partition", v.Partition.String(), "err", v.Err)
 		}
 	}
-	if !c.owners.registered(c.now(), c.fsm.Map(), &m.Node) {
+	if !c.owners.registered(c.scope.Now(), c.fsm.Map(), &m.Node) {
 		return protocol.Reply{Code: protocol.Retry, Text: fmt.Sprintf("%s: its lease has run out; the coordinators are removing it", operation)}
 	}
 	c.log.Info("node registered", "node", m.Node.ID, "store", m.Node.Store.String(), "incarnation", m.Node.Incarnation().String(), "addr", m.Node.PeerAddr)
@@ -178,14 +178,14 @@ func (c *Coordinator) logChangeResults(changes []partition.Change, result state.
 	for i, v := range result.Partitions {
 		switch {
 		case v.Err == nil && i < len(changes):
-			c.metrics.changes.WithLabelValues("accepted").Inc()
+			c.metrics.Changes.WithLabelValues("accepted").Inc()
 			c.log.Info("partition changed", "partition", v.Partition.String(), "epoch", epochOf(v.Current),
 				"primary", changes[i].Primary, "replicas", partition.NodeIDs(changes[i].Replicas),
 				"node", changes[i].Proposer, "reason", changes[i].Reason)
 		case errors.Is(v.Err, state.ErrStale):
-			c.metrics.changes.WithLabelValues("stale").Inc()
+			c.metrics.Changes.WithLabelValues("stale").Inc()
 		case v.Err != nil:
-			c.metrics.changes.WithLabelValues("refused").Inc()
+			c.metrics.Changes.WithLabelValues("refused").Inc()
 			c.log.Warn("change of a partition refused", "partition", v.Partition.String(), "epoch", epochOf(v.Current), "err", v.Err)
 		}
 	}

@@ -38,9 +38,7 @@ func TestSupersededIncarnationIsRefused(t *testing.T) {
 		if !test.want {
 			continue
 		}
-		c := &Coordinator{fsm: &fsm{}} // it refuses without Raft
-		c.fsm.current.Store(m)
-		if reply := c.register(t.Context(), request); reply.Code != protocol.Refused {
+		if reply := checkIdentity(m, &request, "register"); reply == nil || reply.Code != protocol.Refused {
 			t.Errorf("%s: got reply %+v, want Refused", name, reply)
 		}
 	}

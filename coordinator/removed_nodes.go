@@ -1,7 +1,6 @@
 package coordinator
 
 import (
-	"slices"
 	"sync"
 	"time"
 
@@ -74,26 +73,14 @@ func (n *nodeConns) connectedFor(d time.Duration) map[string]bool {
 	return out
 }
 
-// isRemoved reports whether a node was removed with its data directory.
-func (c *Coordinator) isRemoved(node partition.NodeID, store partition.StoreID) bool {
-	return slices.Contains(c.fsm.removedStores(), partition.Replica{Node: node, Store: store})
-}
-
 // isRemovedSender reports whether a handshake is that of a removed node.
 func (c *Coordinator) isRemovedSender(sender protocol.Handshake) bool {
-	return sender.Role == protocol.RoleNode && c.isRemoved(partition.NodeID(sender.Name), sender.Store)
+	return sender.Role == protocol.RoleNode && c.fsm.IsRemoved(partition.NodeID(sender.Name), sender.Store)
 }
 
 // removedNodesLoop ends the connections of removed nodes.
 func (c *Coordinator) removedNodesLoop() {
-	ticks := time.NewTicker(removedNodeTime)
-	defer ticks.Stop()
-	for {
-		select {
-		case <-c.ctx.Done():
-			return
-		case <-ticks.C:
-		}
+	for range c.scope.Ticks(removedNodeTime) {
 		for _, conn := range c.nodeConns.closeRemoved(c.isRemovedSender) {
 			sender, _ := conn.Identity().(protocol.Handshake)
 			c.log.Info("connection closed: the node was removed from the cluster", "node", sender.Name, "addr", conn.RemoteAddr())

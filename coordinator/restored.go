@@ -111,19 +111,19 @@ func (c *Coordinator) commitRestored() bool {
 // restoredLoop reports this member's mark to the leader. Only some of the directories may be marked,
 // and another member may lead.
 func (c *Coordinator) restoredLoop() {
-	for c.ctx.Err() == nil {
+	for c.scope.Context().Err() == nil {
 		last := c.currentMember().RestoredThrough
 		if last.Index == 0 {
 			return
 		}
-		ctx, cancel := c.requestContext(c.ctx, 0)
+		ctx, cancel := c.requestContext(c.scope.Context(), 0)
 		r := c.route(ctx, protocol.ReportRestoreRequest{Term: last.Term, Index: last.Index})
 		cancel()
 		if r.Code == protocol.OK {
 			c.clearRestored()
 			return
 		}
-		c.sleep(leaderRetryInterval)
+		c.scope.Sleep(leaderRetryInterval)
 	}
 }
 
@@ -139,12 +139,12 @@ func (c *Coordinator) handleReportRestore(ctx context.Context, m protocol.Report
 func (c *Coordinator) clearRestored() {
 	c.log.Warn("this coordinator was restored from a backup: the map is frozen until holdfast recover-map, unless that was done already")
 	if err := c.updateMember(func(m *member) { m.RestoredThrough = state.RaftPosition{} }); err != nil {
-		c.fail(err)
+		c.scope.Fail(err)
 	}
 }
 
 // mapMayBeStale reports whether this coordinator's map may belong to a lost history. It is then sent
 // only to processes without a map.
 func (c *Coordinator) mapMayBeStale() bool {
-	return c.currentMember().RestoredThrough.Index != 0 || c.fsm.frozenMap().Since != 0
+	return c.currentMember().RestoredThrough.Index != 0 || c.fsm.IsFrozen()
 }

@@ -68,7 +68,7 @@ var routeRights = map[httpaccess.Route]httpaccess.Right{
 // newAuthorizer returns nil if authorization is off.
 func (c *Coordinator) newAuthorizer() (*httpaccess.Authorizer, error) {
 	return httpaccess.New(c.config.Authorization, httpaccess.Server{
-		Rights: routeRights, Certificates: c.config.Certificates, Logger: c.log, OnRefused: func(code string) { c.metrics.refused.WithLabelValues(code).Inc() },
-		Refuse: writeRefusal, OnAuditError: c.metrics.auditErrors.WithLabelValues().Inc,
+		Rights: routeRights, Certificates: c.config.Certificates, Logger: c.log, OnRefused: func(code string) { c.metrics.Refused.WithLabelValues(code).Inc() },
+		Refuse: writeRefusal, OnAuditError: c.metrics.AuditErrors.WithLabelValues().Inc,
 	})
 }

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/state"
 	"github.com/holdfast-io/holdfast/transport"
@@ -24,7 +25,7 @@ func (c *Coordinator) requestContext(ctx context.Context, timeout time.Duration)
 		timeout = c.config.Timings.RequestTimeout
 	}
 	ctx, cancel := context.WithTimeout(ctx, min(timeout, MaxRequestTimeout))
-	stop := context.AfterFunc(c.ctx, cancel)
+	stop := context.AfterFunc(c.scope.Context(), cancel)
 	return ctx, func() { stop(); cancel() }
 }
 
@@ -46,7 +47,7 @@ func (c *Coordinator) routeFor(ctx context.Context, m protocol.Message, check fu
 	request := protocol.Encode(m)
 	var unknown *protocol.Reply
 	for {
-		leading, version := c.Leading(), c.fsm.accessVersion() // before check, which has at least this table
+		leading, version := c.Leading(), c.fsm.AccessVersion() // before check, which has at least this table
 		if err := check(); err != nil {
 			if unknown != nil {
 				return *unknown, nil
@@ -85,7 +86,7 @@ func (c *Coordinator) forward(ctx context.Context, request []byte, version uint6
 	if !ok {
 		return c.notLeaderReply()
 	}
-	left := timeLeft(ctx, MaxRequestTimeout)
+	left := lifecycle.TimeLeft(ctx, MaxRequestTimeout)
 	answered := make(chan protocol.Reply, 1)
 	p.link.Call(protocol.Encode(protocol.ForwardedRequest{Timeout: left, Request: request, AccessVersion: version}), left, func(raw []byte, err error) {
 		answered <- forwardedReply(leader, raw, err)
@@ -132,7 +133,7 @@ func (c *Coordinator) handleForwarded(ctx context.Context, m protocol.Message, v
 	if !c.Leading() {
 		return c.notLeaderReply()
 	}
-	if lost := c.fsm.rightsLostAt.Load(); c.authorizer != nil && isAdminCommand(m) && version < lost {
+	if lost := c.fsm.RightsLostAt(); c.authorizer != nil && isAdminCommand(m) && version < lost {
 		return protocol.Reply{Code: protocol.Retry, Text: fmt.Sprintf("this coordinator has access table %d, and needs version %d, which takes rights away", version, lost)}
 	}
 	return c.handleAsLeader(ctx, m)

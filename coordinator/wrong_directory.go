@@ -19,18 +19,18 @@ const otherClusterText = "belongs to another cluster than"
 // directory has replaced its own. Once the coordinator has seen a leader, its directory is the right one,
 // and the check ends.
 func (c *Coordinator) checkClusterOfPeers() {
-	for c.ctx.Err() == nil && c.Leader() == "" {
+	for c.scope.Context().Err() == nil && c.Leader() == "" {
 		if refusing := c.peersOfOtherCluster(); len(refusing) > len(c.memberIDs)/2 {
-			c.fail(fmt.Errorf("data directory %s belongs to cluster %s, but coordinators %s belong to another one: use the directory of their cluster, or correct initial-cluster",
+			c.scope.Fail(fmt.Errorf("data directory %s belongs to cluster %s, but coordinators %s belong to another one: use the directory of their cluster, or correct initial-cluster",
 				c.config.DataDir, c.clusterID(), strings.Join(refusing, ", ")))
 			return
 		}
 		if others := c.peersWithOtherVoter(); len(others) > len(c.memberIDs)/2 {
-			c.fail(fmt.Errorf("data directory %s was replaced: coordinators %s say that %s votes with another one. Start it with that one. If that is lost: %s",
+			c.scope.Fail(fmt.Errorf("data directory %s was replaced: coordinators %s say that %s votes with another one. Start it with that one. If that is lost: %s",
 				c.config.DataDir, strings.Join(others, ", "), c.config.ID, replaceSteps(c.config.ID)))
 			return
 		}
-		c.sleep(discoveryInterval)
+		c.scope.Sleep(discoveryInterval)
 	}
 }
 

@@ -1,4 +1,4 @@
-package coordinator
+package lifecycle
 
 import (
 	"context"
@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// Raft takes zero for no limit, so timeLeft must always be above zero.
+// Raft takes zero for no limit, so TimeLeft must always be above zero.
 func TestTimeLeft(t *testing.T) {
 	t.Parallel()
 	expired, cancel := context.WithDeadline(t.Context(), time.Now().Add(-time.Hour))
@@ -26,7 +26,7 @@ func TestTimeLeft(t *testing.T) {
 		"a limit of zero":  {long, 0, time.Millisecond},
 		"a negative limit": {long, -time.Second, time.Millisecond},
 	} {
-		if got := timeLeft(c.ctx, c.limit); got <= 0 || got > c.max {
+		if got := TimeLeft(c.ctx, c.limit); got <= 0 || got > c.max {
 			t.Errorf("%s: got %v, want above zero and at most %v", name, got, c.max)
 		}
 	}

@@ -1,4 +1,4 @@
-package coordinator
+package fsm
 
 import (
 	"io"
@@ -9,12 +9,13 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/state"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/access"
 )
 
-var createCluster = state.CreateCluster{ClusterID: "c", Application: "a", Settings: settingsWithDefaults(partition.Settings{})}
+var createCluster = state.CreateCluster{ClusterID: "c", Application: "a", Settings: partition.Settings{Partitions: 256, ReplicationFactor: 3, MinInSync: 2, ExpectNodes: 3}}
 
 // applyEntry applies a command as Raft does.
-func applyEntry(t *testing.T, f *fsm, index uint64, c state.Command) state.Result {
+func applyEntry(t *testing.T, f *FSM, index uint64, c state.Command) state.Result {
 	t.Helper()
 	raw, err := state.Encode(c)
 	if err != nil {
@@ -31,8 +32,8 @@ func applyEntry(t *testing.T, f *fsm, index uint64, c state.Command) state.Resul
 func TestUnknownCommandStopsCoordinator(t *testing.T) {
 	t.Parallel()
 	var stopped error
-	f := newFSM(func(err error) { stopped = err })
-	next := f.nextMap()
+	f := New(func(err error) { stopped = err }, func(*access.Table) {})
+	next := f.NextMap()
 	if r := applyEntry(t, f, 3, createCluster); r.Err != nil {
 		t.Fatal(r.Err)
 	}
@@ -55,7 +56,7 @@ func TestUnknownCommandStopsCoordinator(t *testing.T) {
 
 func TestSnapshotRestoresMap(t *testing.T) {
 	t.Parallel()
-	f := newFSM(func(err error) { t.Error(err) })
+	f := New(func(err error) { t.Error(err) }, func(*access.Table) {})
 	for i, c := range []state.Command{
 		createCluster,
 		state.RegisterNode{Node: partition.Node{ID: "n1", Store: 5, IncarnationNumber: 1, PeerAddr: "h:1"}},
@@ -80,7 +81,7 @@ func TestSnapshotRestoresMap(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	restored := newFSM(func(err error) { t.Error(err) })
+	restored := New(func(err error) { t.Error(err) }, func(*access.Table) {})
 	if err := restored.Restore(content); err != nil {
 		t.Fatal(err)
 	}
@@ -97,7 +98,7 @@ func TestSnapshotRestoresMap(t *testing.T) {
 func TestPanicStopsCoordinator(t *testing.T) {
 	t.Parallel()
 	var stopped error
-	f := newFSM(func(err error) { stopped = err })
+	f := New(func(err error) { stopped = err }, func(*access.Table) {})
 	f.mu.machine = nil
 	if r := applyEntry(t, f, 3, createCluster); r.Err == nil || stopped == nil || !strings.Contains(stopped.Error(), "panic") {
 		t.Errorf("got result %+v and error %v, want the panic", r, stopped)

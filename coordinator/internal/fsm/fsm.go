@@ -1,0 +1,264 @@
+// Package fsm shares a coordinator's state machine between goroutines. Raft applies its log to an FSM,
+// and all other parts of the coordinator read the result there. The package changes nothing by
+// itself: package raftgroup commits the commands.
+package fsm
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
+	"github.com/holdfast-io/holdfast/coordinator/state"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/access"
+)
+
+// FSM is the state that this coordinator has applied. It implements raft.FSM, and is safe for
+// concurrent use.
+type FSM struct {
+	current       atomic.Pointer[partition.Map]
+	changed       chan struct{}                // has an element after a change, for the map stream
+	access        atomic.Pointer[access.Table] // nil before the cluster exists
+	rightsLostAt  atomic.Uint64                // version of the last access table with which a caller may have lost a right
+	accessChanged chan struct{}                // has an element after a change, for the access stream
+	onFailure     func(error)
+	onAccess      func(*access.Table)
+
+	mu struct {
+		sync.Mutex
+		machine *state.Machine
+		err     error         // after this error nothing is applied
+		nextMap chan struct{} // closed when the next map is published
+	}
+}
+
+// New returns a state without a cluster. onFailure is called once, if an entry cannot be applied.
+// onAccess is called with each access table before the change has a result, and must not block.
+func New(onFailure func(error), onAccess func(*access.Table)) *FSM {
+	f := &FSM{changed: make(chan struct{}, 1), accessChanged: make(chan struct{}, 1), onFailure: onFailure, onAccess: onAccess}
+	f.mu.machine = state.New()
+	f.mu.nextMap = make(chan struct{})
+	f.current.Store(f.mu.machine.Map())
+	return f
+}
+
+// Map returns the newest map applied here.
+func (f *FSM) Map() *partition.Map { return f.current.Load() }
+
+// MapChanged returns a channel that has an element after a change of the map. Only the map stream
+// receives from the channel.
+func (f *FSM) MapChanged() <-chan struct{} { return f.changed }
+
+// Access returns the newest access table applied here, or nil before the cluster exists.
+func (f *FSM) Access() *access.Table { return f.access.Load() }
+
+// AccessChanged is MapChanged for the access table and its stream.
+func (f *FSM) AccessChanged() <-chan struct{} { return f.accessChanged }
+
+// RightsLostAt returns the version of the last access table with which a caller may have lost a right.
+func (f *FSM) RightsLostAt() uint64 { return f.rightsLostAt.Load() }
+
+// AccessVersion returns the version of the newest access table applied here, or 0.
+func (f *FSM) AccessVersion() uint64 {
+	if t := f.access.Load(); t != nil {
+		return t.Version
+	}
+	return 0
+}
+
+// NextMap returns a channel that is closed when the next map is published. Call Map after NextMap, not
+// before, so that no map is missed.
+func (f *FSM) NextMap() <-chan struct{} {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.mu.nextMap
+}
+
+// Apply implements raft.FSM. A command that this version does not know stops the coordinator. If it
+// skipped the command, its map would differ from the others.
+func (f *FSM) Apply(l *raft.Log) any {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.mu.err != nil {
+		return state.Result{Err: f.mu.err}
+	}
+	r, err := f.apply(l)
+	if err != nil {
+		f.mu.err = fmt.Errorf("apply Raft entry %d: %w", l.Index, err)
+		f.onFailure(f.mu.err)
+		return state.Result{Err: f.mu.err}
+	}
+	f.publish(false)
+	return r
+}
+
+// apply applies an entry to the state machine. It returns a panic as an error.
+func (f *FSM) apply(l *raft.Log) (r state.Result, err error) {
+	defer lifecycle.RecoverTo(&err)
+	return f.mu.machine.ApplyEntry(l.Term, l.Index, l.Data)
+}
+
+// publish makes the state machine's map and access table visible to readers. isRestored means that they come from a
+// snapshot, which does not show the changes before. The caller holds mu.
+func (f *FSM) publish(isRestored bool) {
+	if t := f.mu.machine.Access(); t != f.access.Load() {
+		if earlier := f.access.Load(); t != nil && (earlier == nil || isRestored || !t.KeepsRights(earlier)) {
+			f.rightsLostAt.Store(t.Version)
+		}
+		f.onAccess(t) // first, so that no caller is judged by an older table than AccessVersion says
+		f.access.Store(t)
+		select {
+		case f.accessChanged <- struct{}{}:
+		default:
+		}
+	}
+	m := f.mu.machine.Map()
+	if m == f.current.Load() {
+		return
+	}
+	f.current.Store(m)
+	close(f.mu.nextMap)
+	f.mu.nextMap = make(chan struct{})
+	select {
+	case f.changed <- struct{}{}:
+	default:
+	}
+}
+
+// Snapshot implements raft.FSM.
+func (f *FSM) Snapshot() (s raft.FSMSnapshot, err error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	defer lifecycle.RecoverTo(&err)
+	if f.mu.err != nil {
+		return nil, f.mu.err
+	}
+	return snapshot(f.mu.machine.Snapshot()), nil
+}
+
+// Restore implements raft.FSM.
+func (f *FSM) Restore(r io.ReadCloser) (err error) {
+	defer r.Close()
+	defer lifecycle.RecoverTo(&err)
+	raw, err := io.ReadAll(r)
+	if err != nil {
+		return fmt.Errorf("read Raft snapshot: %w", err)
+	}
+	m, err := state.Restore(raw)
+	if err != nil {
+		return fmt.Errorf("restore Raft snapshot: %w", err)
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.mu.machine = m
+	f.publish(true)
+	return nil
+}
+
+// IsRemoved reports whether a node was removed with its data directory.
+func (f *FSM) IsRemoved(node partition.NodeID, store partition.StoreID) bool {
+	f.mu.Lock()
+	removed := f.mu.machine.RemovedStores() // the list is immutable
+	f.mu.Unlock()
+	return slices.Contains(removed, partition.Replica{Node: node, Store: store})
+}
+
+// Operation returns the recorded admin command with that operation ID.
+func (f *FSM) Operation(id string) (state.OperationRecord, bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.mu.machine.Operation(id)
+}
+
+// Overrides returns the recoveries by operators.
+func (f *FSM) Overrides() []state.Override {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return append([]state.Override{}, f.mu.machine.Overrides()...)
+}
+
+// Unsettled returns the incarnations that wait for the operator.
+func (f *FSM) Unsettled() []state.UnsettledIncarnation {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return append([]state.UnsettledIncarnation{}, f.mu.machine.UnsettledIncarnations()...)
+}
+
+// Owners returns the owner of each partition. The list is immutable.
+func (f *FSM) Owners() []state.Owner {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.mu.machine.Owners()
+}
+
+// NeededOwnerChanges returns the parts of a command that would have an effect now, and whether there
+// are any.
+func (f *FSM) NeededOwnerChanges(c state.ChangeOwners) (state.ChangeOwners, bool) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.mu.machine.NeededOwnerChanges(c)
+}
+
+// CheckLease returns why a registration must wait for the lease of the node's earlier incarnation, or nil.
+func (f *FSM) CheckLease(c *state.RegisterNode) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.mu.machine.CheckLease(c)
+}
+
+// IsFrozen reports whether the map is frozen until recover-map.
+func (f *FSM) IsFrozen() bool { return f.FrozenMap().Since != 0 }
+
+// FrozenMap returns since when the map is frozen, and what the nodes have reported.
+func (f *FSM) FrozenMap() state.FrozenMap {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.mu.machine.FrozenMap()
+}
+
+// CompareStamp returns how another process's map relates to the maps applied here.
+func (f *FSM) CompareStamp(s partition.Stamp) state.StampRelation {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.mu.machine.CompareStamp(s)
+}
+
+// HasLostAccess reports whether the coordinators cannot recognise their own access tables.
+func (f *FSM) HasLostAccess() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.mu.machine.HasLostAccess()
+}
+
+// CheckAdoptAccess returns why the access table of a node would not be adopted now, or nil.
+func (f *FSM) CheckAdoptAccess(t *access.Table) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.mu.machine.CheckAdoptAccess(t)
+}
+
+// PlanRecovery returns what recover-map would change now.
+func (f *FSM) PlanRecovery(lost []partition.NodeID) (state.RecoveryPlan, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.mu.machine.PlanRecovery(lost)
+}
+
+type snapshot []byte
+
+// Persist implements raft.FSMSnapshot.
+func (s snapshot) Persist(sink raft.SnapshotSink) error {
+	if _, err := sink.Write(s); err != nil {
+		_ = sink.Cancel()
+		return fmt.Errorf("write Raft snapshot: %w", err)
+	}
+	return sink.Close()
+}
+
+// Release implements raft.FSMSnapshot.
+func (s snapshot) Release() {}

@@ -1,0 +1,166 @@
+// Package lifecycle ties the parts of a coordinator to one lifetime. Each part starts its goroutines and
+// registers its connections with the coordinator's Scope. So a failure or a panic in one part stops
+// all parts, and the coordinator's end waits for all of them. The package never ends the process.
+package lifecycle
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"runtime/debug"
+	"sync"
+	"time"
+)
+
+// errStopping means that the coordinator has begun to stop.
+var errStopping = errors.New("the coordinator is stopping")
+
+// Scope is the lifetime of one coordinator. Its methods are safe for concurrent use.
+type Scope struct {
+	log       *slog.Logger
+	startedAt time.Time
+	ctx       context.Context // ends when the coordinator stops
+	cancel    context.CancelFunc
+	shutDown  func(context.Context) error
+
+	running struct {
+		sync.Mutex
+		ended      bool           // nothing starts any more
+		err        error          // why the coordinator stopped by itself
+		closers    []func() error // see CloseOnStop
+		goroutines sync.WaitGroup
+	}
+	steps pendingSteps
+
+	stopOnce sync.Once
+	stopped  chan struct{} // is closed when shutDown has returned
+	stopErr  error         // the result of shutDown
+}
+
+// New returns a scope that has just begun. Stop calls shutDown once, on a goroutine of its own.
+// shutDown must call Cancel, and then CloseAndWait.
+func New(log *slog.Logger, shutDown func(context.Context) error) *Scope {
+	s := &Scope{log: log, startedAt: time.Now(), shutDown: shutDown, stopped: make(chan struct{})}
+	s.ctx, s.cancel = context.WithCancel(context.Background())
+	return s
+}
+
+// Context returns a context that ends when the coordinator stops.
+func (s *Scope) Context() context.Context { return s.ctx }
+
+// Logger returns the coordinator's logger.
+func (s *Scope) Logger() *slog.Logger { return s.log }
+
+// Now returns the coordinator's monotonic clock: the time since New.
+func (s *Scope) Now() time.Duration { return time.Since(s.startedAt) }
+
+// Go runs work on a goroutine that CloseAndWait waits for. It returns false if the coordinator is
+// stopping.
+func (s *Scope) Go(work func()) bool {
+	s.running.Lock()
+	defer s.running.Unlock()
+	if s.running.ended {
+		return false
+	}
+	s.running.goroutines.Go(func() {
+		defer s.StopOnPanic()
+		work()
+	})
+	return true
+}
+
+// StopOnPanic turns a panic into a failure of the coordinator. The process may have other work to do,
+// and must not end. Every goroutine of the coordinator defers StopOnPanic.
+func (s *Scope) StopOnPanic() {
+	if p := recover(); p != nil {
+		s.Fail(panicError(p))
+	}
+}
+
+// RecoverTo stores a panic of the calling function in err. The caller defers RecoverTo.
+func RecoverTo(err *error) {
+	if p := recover(); p != nil {
+		*err = panicError(p)
+	}
+}
+
+// panicError returns a recovered panic as an error.
+func panicError(p any) error { return fmt.Errorf("panic: %v\n%s", p, debug.Stack()) }
+
+// CloseOnStop has CloseAndWait call closer. If the coordinator is stopping already, CloseOnStop calls
+// closer at once, and returns an error.
+func (s *Scope) CloseOnStop(closer func() error) error {
+	s.running.Lock()
+	defer s.running.Unlock()
+	if s.running.ended {
+		return errors.Join(errStopping, closer())
+	}
+	s.running.closers = append(s.running.closers, closer)
+	return nil
+}
+
+// Fail stops the coordinator because of an error. Fail does not wait for the end.
+func (s *Scope) Fail(err error) {
+	if s.Stop(context.Background(), err) {
+		s.log.Error("coordinator stops", "err", err)
+	}
+}
+
+// Stop begins to stop the coordinator, and passes ctx to shutDown. It returns false if the coordinator
+// is stopping already. A reason ends Context at once. A nil reason means that the program has asked for
+// the stop: the goroutines then run on until Cancel.
+func (s *Scope) Stop(ctx context.Context, reason error) (first bool) {
+	s.stopOnce.Do(func() {
+		first = true
+		s.running.Lock()
+		s.running.ended, s.running.err = true, reason
+		s.running.Unlock()
+		if reason != nil {
+			s.cancel()
+		}
+		go func() {
+			defer close(s.stopped)
+			s.stopErr = s.shutDown(ctx)
+		}()
+	})
+	return first
+}
+
+// Cancel ends Context.
+func (s *Scope) Cancel() { s.cancel() }
+
+// CloseAndWait runs all closers at the same time, and then waits for all goroutines. If the disk hangs,
+// CloseAndWait returns only when the disk responds.
+func (s *Scope) CloseAndWait() error {
+	closers := s.running.closers // the list does not change after Stop
+	errs := make([]error, len(closers))
+	var closing sync.WaitGroup
+	for i, closer := range closers {
+		closing.Go(func() { errs[i] = closer() })
+	}
+	closing.Wait()
+	_ = s.Step("end goroutines", func() error { s.running.goroutines.Wait(); return nil })
+	return errors.Join(errs...)
+}
+
+// Wait waits until shutDown has returned, and returns its error. If ctx ends first, hasStopped is false.
+func (s *Scope) Wait(ctx context.Context) (hasStopped bool, err error) {
+	select {
+	case <-s.stopped:
+	case <-ctx.Done():
+	}
+	select {
+	case <-s.stopped:
+		return true, s.stopErr
+	default:
+		return false, nil
+	}
+}
+
+// Err returns why the coordinator stopped by itself, or nil.
+func (s *Scope) Err() error {
+	s.running.Lock()
+	defer s.running.Unlock()
+	return s.running.err
+}

@@ -1,0 +1,106 @@
+// Package metrics has the counters of a coordinator, and registers them with Prometheus. The parts of the
+// coordinator count; package coordinator adds the gauges.
+package metrics
+
+import (
+	"fmt"
+
+	"github.com/prometheus/client_golang/prometheus"
+)
+
+// Set is the metrics of one coordinator. They have its ID as a label, because several coordinators
+// may run in one process.
+type Set struct {
+	registerer  prometheus.Registerer // is nil if only registry has the metrics
+	registry    *prometheus.Registry  // serves /metrics, if no gatherer is configured
+	collectors  []prometheus.Collector
+	Heartbeats  prometheus.Counter
+	Elections   prometheus.Counter
+	Failovers   prometheus.Counter
+	Commits     *prometheus.CounterVec
+	Changes     *prometheus.CounterVec
+	Moves       *prometheus.CounterVec
+	Refused     *prometheus.CounterVec
+	AuditErrors *prometheus.CounterVec
+
+	CommitSeconds prometheus.Histogram
+}
+
+// New returns the counters. They are not registered yet.
+func New() *Set {
+	m := &Set{registry: prometheus.NewRegistry()}
+	m.Heartbeats = m.counter("heartbeats_total", "Heartbeats received from nodes.")
+	m.Elections = m.counter("elections_won_total", "Times this coordinator became leader.")
+	m.Failovers = m.counter("failovers_total", "Failed nodes that this coordinator removed from their partitions as leader.")
+	m.Commits = m.counterVec("commits_total", "Commands of this coordinator as leader, by outcome.", "outcome")
+	m.Changes = m.counterVec("changes_total", "Changes of partitions committed by this coordinator as leader, by outcome.", "outcome")
+	m.Moves = m.counterVec("moves_total", "Moves of replicas and primaries that began and ended while this coordinator led. Cancelled moves count as ended too.", "event", "kind")
+	m.Refused = m.counterVec("requests_refused_total", "HTTP requests refused because of their caller's rights, by error code.", "code")
+	m.AuditErrors = m.counterVec("audit_errors_total", "Lines that could not be written to the audit log.")
+	m.CommitSeconds = prometheus.NewHistogram(prometheus.HistogramOpts{
+		Name: "holdfast_coordinator_commit_seconds", Help: "Time to commit a command.",
+		Buckets: prometheus.ExponentialBuckets(0.0005, 2, 13),
+	})
+	m.collectors = append(m.collectors, m.CommitSeconds)
+	return m
+}
+
+// Register registers all metrics, also with registerer unless that is nil. It fails if the registerer has
+// others with the same names.
+func (m *Set) Register(id string, registerer prometheus.Registerer) error {
+	labels := prometheus.Labels{"coordinator": id}
+	if err := registerAll(prometheus.WrapRegistererWith(labels, m.registry), m.collectors); err != nil {
+		return err
+	}
+	if registerer == nil {
+		return nil
+	}
+	m.registerer = prometheus.WrapRegistererWith(labels, registerer)
+	if err := registerAll(m.registerer, m.collectors); err != nil {
+		return fmt.Errorf("register metrics: %w; another coordinator %s in this process needs a Registerer of its own", err, id)
+	}
+	return nil
+}
+
+// registerAll registers all collectors or none.
+func registerAll(r prometheus.Registerer, collectors []prometheus.Collector) error {
+	for i, v := range collectors {
+		if err := r.Register(v); err != nil {
+			for _, registered := range collectors[:i] {
+				r.Unregister(registered)
+			}
+			return err
+		}
+	}
+	return nil
+}
+
+func (m *Set) counter(name, help string) prometheus.Counter {
+	v := prometheus.NewCounter(prometheus.CounterOpts{Name: "holdfast_coordinator_" + name, Help: help})
+	m.collectors = append(m.collectors, v)
+	return v
+}
+
+func (m *Set) counterVec(name, help string, labels ...string) *prometheus.CounterVec {
+	v := prometheus.NewCounterVec(prometheus.CounterOpts{Name: "holdfast_coordinator_" + name, Help: help}, labels)
+	m.collectors = append(m.collectors, v)
+	return v
+}
+
+// Gauge adds a metric that is computed when it is read. Call Gauge before Register.
+func (m *Set) Gauge(name, help string, value func() float64) {
+	m.collectors = append(m.collectors, prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "holdfast_coordinator_" + name, Help: help}, value))
+}
+
+// Unregister removes the metrics, so that a coordinator with the same ID can start in this process.
+func (m *Set) Unregister() {
+	if m.registerer == nil {
+		return
+	}
+	for _, v := range m.collectors {
+		m.registerer.Unregister(v)
+	}
+}
+
+// Gatherer returns a gatherer with these metrics only.
+func (m *Set) Gatherer() prometheus.Gatherer { return m.registry }
