@@ -6,8 +6,8 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 )
 
-// onFinding counts and logs an observation of a replica. The executors call it on their goroutines.
-func (n *DataNode) onFinding(f replica.Finding) {
+// Report implements executor.Host.
+func (n replicaHost) Report(f replica.Finding) {
 	attrs := []any{slog.String("partition", f.Partition.String()), slog.Uint64("sequence", f.Sequence)}
 	switch f.Kind {
 	case replica.HashesEqual:

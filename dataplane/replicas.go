@@ -26,6 +26,7 @@ func (n *DataNode) startReplicas(context.Context) error {
 	}
 	n.published = make(executor.Published, settings.Partitions)
 	n.links = peer.NewLinks(n.peerConfig(), func(node partition.NodeID, up bool) { n.executors.SetConnected(node, up) })
+	n.executors = make(executor.Set, n.cfg.Executors) // the snapshots keep this slice, and createExecutors fills it
 	if err := n.createSnapshots(); err != nil {
 		return err
 	}
@@ -61,21 +62,14 @@ func (n *DataNode) startReplicas(context.Context) error {
 // createExecutors creates the executors, and divides the shards among them.
 func (n *DataNode) createExecutors(s partition.Settings, earlierPromise time.Duration) {
 	startedAt := n.cfg.Clock()
-	for range n.cfg.Executors {
-		n.executors = append(n.executors, executor.New(n.executorConfig()))
+	for i := range n.executors {
+		n.executors[i] = executor.New(executor.Config{
+			InboxBytes: n.cfg.InboxBytes, Now: n.cfg.Clock, Metrics: n.metrics, Links: n.links, Published: n.published,
+			Host: replicaHost{n}, Log: n.storage, Coordinators: n.cluster.client(), Snapshots: n.snapshots.sender, Throttle: n.snapshots.throttle,
+		})
 	}
 	for shard := range replica.Shards {
-		n.executors[n.executors.Index(shard)].AddShard(shard, replica.NewShard(n.groupConfig(shard, s, startedAt, earlierPromise)))
-	}
-}
-
-func (n *DataNode) executorConfig() executor.Config {
-	return executor.Config{
-		InboxBytes: n.cfg.InboxBytes, Now: n.cfg.Clock, Metrics: n.metrics, Links: n.links, Published: n.published, Go: n.workers.Go,
-		Write: n.storage.Append, Propose: n.cluster.client().ProposeNotify, SendSnapshot: n.snapshots.sender.Send, OnFinding: n.onFinding,
-		Install:      n.published.Install,
-		Fenced:       func() bool { return n.Fenced() != nil },
-		Backpressure: n.backpressure, CatchUpBytes: n.snapshots.throttle.TakeEntries, LearnerLimit: n.learnerLimit,
+		n.executors[n.executors.Index(shard)].AddShard(shard, replica.NewShard(n.shardConfig(shard, s, startedAt, earlierPromise)))
 	}
 }
 
@@ -84,24 +78,14 @@ func (n *DataNode) executorConfig() executor.Config {
 // are in memory in any case, and can take as much again.
 const retainedShare = 4
 
-func (n *DataNode) groupConfig(shard int, s partition.Settings, startedAt replica.Time, earlierPromise time.Duration) replica.Config {
+func (n *DataNode) shardConfig(shard int, s partition.Settings, startedAt replica.Time, earlierPromise time.Duration) replica.Config {
 	return replica.Config{
 		Self: n.self, MinInSync: s.MinInSync, ReplicationFactor: s.ReplicationFactor,
 		Timings: n.cfg.Timings, StartedAt: startedAt, EarlierPromise: earlierPromise,
 		LogRetention: int(n.cfg.LogRetention / retainedShare / replica.Shards), DegradedLogRetention: int(n.cfg.LogRetention / replica.Shards),
 		ExpiryBatch: expiryBatch(n.cfg.ExpiryRate),
 		Owns:        func(id partition.ID) bool { return replica.ShardOf(id) == shard },
-		Open: func(id partition.ID, lineage uint32) replica.State {
-			state := n.storage.CreatePartition(id, lineage)
-			n.published.Install(id, state)
-			return state
-		},
-		Drop: n.deleteReplica,
-		Publish: func(id partition.ID, view *replica.View) {
-			if n.published.Publish(id, view) {
-				n.metrics.Takeovers.Inc()
-			}
-		},
+		Driver:      replicaHost{n},
 	}
 }
 
@@ -136,8 +120,29 @@ func (n *DataNode) runExecutors() {
 	n.freeze.executorsRunning = true
 }
 
-// deleteReplica deletes a replica whose partition has moved away. It does not wait for the disk.
-func (n *DataNode) deleteReplica(id partition.ID) {
+// replicaHost is the node as its executors and their shards use it. The embedded DataNode has the method
+// Fenced.
+type replicaHost struct{ *DataNode }
+
+// Go implements executor.Host.
+func (n replicaHost) Go(f func()) { n.workers.Go(f) }
+
+// Open implements replica.Driver.
+func (n replicaHost) Open(id partition.ID, lineage uint32) replica.State {
+	state := n.storage.CreatePartition(id, lineage)
+	n.published.Install(id, state)
+	return state
+}
+
+// Publish implements replica.Driver.
+func (n replicaHost) Publish(id partition.ID, view *replica.View) {
+	if n.published.Publish(id, view) {
+		n.metrics.Takeovers.Inc()
+	}
+}
+
+// Drop implements replica.Driver. It does not wait for the disk.
+func (n replicaHost) Drop(id partition.ID) {
 	finish := n.storage.BeginDrop(id)
 	n.published.Remove(id)
 	n.workers.Go(func() {

@@ -36,13 +36,5 @@ func (e *Executor) changeNotSent(change partition.Change) {
 // executor has stopped.
 func (e *Executor) ask(query func(t replica.Time) bool) bool {
 	result := make(chan bool, 1)
-	e.askAsync(query, func(yes bool) { result <- yes })
-	return <-result
-}
-
-// askAsync is ask without the wait. It calls done once with the result, on any goroutine.
-func (e *Executor) askAsync(query func(t replica.Time) bool, done func(yes bool)) {
-	if !e.inbox.addEvent(func(t replica.Time) { done(query(t)) }) {
-		done(false)
-	}
+	return e.inbox.addEvent(func(t replica.Time) { result <- query(t) }) && <-result
 }

@@ -1,5 +1,5 @@
 // Package executor drives the replicas of a data node. A node has a few executors, which divide its
-// shards among them. Each executor has one goroutine. It passes all inputs to the replica groups of
+// shards among them. Each executor has one goroutine. It passes all inputs to the replicas of
 // its shards, and carries out their output. Package dataplane creates the executors.
 //
 // The package decides nothing about the replication protocol: that is the work of package replica.
@@ -14,15 +14,14 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/metrics"
 	"github.com/holdfast-io/holdfast/dataplane/peer"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
-	"github.com/holdfast-io/holdfast/dataplane/storage"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
 // TickInterval is the time between two ticks of the replicas.
 const TickInterval = 25 * time.Millisecond
 
-// Config has what an executor needs from its node. The executor calls the functions on its own
-// goroutine, so they must not block.
+// Config has the parts of a node that an executor uses. The executor calls them on its own goroutine,
+// so their methods must not block.
 type Config struct {
 	// InboxBytes limits the operations that are accepted and not answered yet. Waiting messages and
 	// waiting beacons each have a limit of the same size.
@@ -32,30 +31,49 @@ type Config struct {
 	Links      *peer.Links
 	Published  Published
 
-	// Go runs a function that may wait for the disk. Unlike the others, it is called on any goroutine.
-	Go func(func())
-	// Write appends records to the log, in their order. It calls done when they are synced.
-	Write func(records []entry.Record, done func())
-	// Propose sends a change to the coordinators. It calls dropped if the change was never sent, and
-	// will not be.
-	Propose func(change partition.Change, dropped func())
-	// SendSnapshot sends a snapshot to a learner.
-	SendSnapshot func(replica.SnapshotRequest)
-	// OnFinding counts and logs an observation of a replica.
-	OnFinding func(replica.Finding)
-	// Install publishes the state of a replica whose files a snapshot has replaced.
-	Install func(id partition.ID, state *storage.Partition)
-	// Fenced reports whether the node must not send messages.
-	Fenced func() bool
+	Host         Host
+	Log          Log
+	Coordinators Coordinators
+	Snapshots    SnapshotSender
+	Throttle     Throttle
+}
 
+// Host is the node that an executor runs in.
+type Host interface {
+	// Fenced returns why the node must not send messages, or nil.
+	Fenced() error
 	// Backpressure returns which resources the node is short of.
-	Backpressure func() replica.Backpressure
-	// CatchUpBytes returns how many of the given bytes of old entries the node may send to learners
-	// now. A negative number means no limit.
-	CatchUpBytes func(bytes int) int
-	// LearnerLimit returns how many bytes of its log a primary may keep for one learner alone. A
-	// negative number means no limit.
-	LearnerLimit func() int
+	Backpressure() replica.Backpressure
+	// LearnerLimit returns how many bytes of its log a primary may keep for one learner alone, or
+	// replica.Unlimited.
+	LearnerLimit() int
+	// Report counts and logs an observation of a replica.
+	Report(replica.Finding)
+	// Go starts a goroutine that may wait for the disk. Any goroutine may call Go.
+	Go(func())
+}
+
+// Log is the log that all partitions of a node share.
+type Log interface {
+	// Append appends records in their order, and calls done when the records are synced.
+	Append(records []entry.Record, done func())
+}
+
+// Coordinators decide the changes that primaries propose.
+type Coordinators interface {
+	// ProposeNotify sends a change. It calls dropped if the change was never sent, and will not be.
+	ProposeNotify(change partition.Change, dropped func())
+}
+
+// SnapshotSender sends snapshots to learners.
+type SnapshotSender interface {
+	Send(replica.SnapshotRequest)
+}
+
+// Throttle limits the old entries that a node sends to the incoming replicas of moves.
+type Throttle interface {
+	// TakeEntries returns how many of the given bytes the node may send now, or replica.Unlimited.
+	TakeEntries(bytes int) int
 }
 
 // Executor owns the replicas of some shards. Its goroutine takes all waiting inputs, passes them to
@@ -65,7 +83,7 @@ type Executor struct {
 	Config
 	inbox  *inbox
 	outbox *outbox
-	shards []*shard // by number; nil if another executor owns the shard
+	shards []*ownedShard // by number; nil if another executor owns the shard
 
 	held     atomic.Int64 // bytes of operations that are accepted and not answered
 	answered atomic.Uint64
@@ -75,35 +93,37 @@ type Executor struct {
 	// Only the executor's goroutine uses the fields below.
 	requests requestList
 	large    largeWrites
-	touched  []*shard // had an input in this batch
+	touched  []*ownedShard // had an input in this batch
 	ticks    int
 }
 
-// shard is one replica group with its latest output.
-type shard struct {
+// ownedShard is a shard of this executor, with the shard's latest output.
+type ownedShard struct {
+	*replica.Shard
 	number  int
-	group   *replica.Shard
 	output  replica.Output
 	touched bool
 }
 
 // New returns an executor without shards.
 func New(c Config) *Executor {
-	e := &Executor{Config: c, inbox: newInbox(c.InboxBytes), shards: make([]*shard, replica.Shards), outbox: newOutbox(&c)}
+	e := &Executor{Config: c, inbox: newInbox(c.InboxBytes), shards: make([]*ownedShard, replica.Shards), outbox: newOutbox(&c)}
 	e.requests.init()
 	e.status.Store(&Status{})
 	return e
 }
 
 // AddShard gives a shard to the executor. It must be called before Run.
-func (e *Executor) AddShard(number int, group *replica.Shard) {
-	e.shards[number] = &shard{number: number, group: group}
+func (e *Executor) AddShard(number int, shard *replica.Shard) {
+	e.shards[number] = &ownedShard{Shard: shard, number: number}
 }
 
 // Load adds a replica that storage recovered. It must be called before Run.
-func (e *Executor) Load(c replica.Copy) { e.group(c.Partition).Load(c) }
+func (e *Executor) Load(c replica.Copy) { e.shardOf(c.Partition).Load(c) }
 
-func (e *Executor) group(id partition.ID) *replica.Shard { return e.shards[replica.ShardOf(id)].group }
+func (e *Executor) shardOf(id partition.ID) *replica.Shard {
+	return e.shards[replica.ShardOf(id)].Shard
+}
 
 // Run handles inputs until stop is closed. Then it ends all operations that wait.
 func (e *Executor) Run(stop <-chan struct{}) {

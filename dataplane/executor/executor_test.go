@@ -65,7 +65,7 @@ type testDisk struct {
 	records int
 }
 
-func (d *testDisk) write(records []entry.Record, done func()) {
+func (d *testDisk) Append(records []entry.Record, done func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.records += len(records)
@@ -84,14 +84,29 @@ func (d *testDisk) sync() (n int) {
 	return len(waiting)
 }
 
+// testHost is a node without limits. It puts the functions of Go into reads, and does not run them.
+type testHost struct{ reads chan func() }
+
+func (testHost) Fenced() error                      { return nil }
+func (testHost) Backpressure() replica.Backpressure { return replica.NoBackpressure }
+func (testHost) LearnerLimit() int                  { return replica.Unlimited }
+func (testHost) TakeEntries(int) int                { return replica.Unlimited }
+func (testHost) Report(replica.Finding)             {}
+func (h testHost) Go(read func())                   { h.reads <- read }
+
+// memoryDriver keeps the states of replicas in memory, and publishes nothing.
+type memoryDriver struct{}
+
+func (memoryDriver) Open(partition.ID, uint32) replica.State { return memoryState{} }
+func (memoryDriver) Drop(partition.ID)                       {}
+func (memoryDriver) Publish(partition.ID, *replica.View)     {}
+
 // startExecutor starts the executor of a node that has the only replica of each of 16 partitions.
 func startExecutor(t testing.TB, limit int64, d *testDisk) (e *Executor, stop func()) {
 	t.Helper()
 	e = New(Config{
 		InboxBytes: limit, Now: clock.Now, Metrics: metrics.NewCounters(metrics.NewRegistry(nil), replica.MessageKindNames()), Links: peer.NewLinks(peer.Config{}, nil),
-		Write: d.write, Propose: func(partition.Change, func()) {}, SendSnapshot: func(replica.SnapshotRequest) {}, OnFinding: func(replica.Finding) {},
-		Fenced: func() bool { return false }, Backpressure: func() replica.Backpressure { return 0 },
-		CatchUpBytes: func(int) int { return -1 }, LearnerLimit: func() int { return -1 },
+		Host: testHost{reads: make(chan func(), 2)}, Log: d, Throttle: testHost{},
 	})
 	self := replica.Peer{Node: "n1", Store: 11, Incarnation: partition.Incarnation{Number: 1, ID: 1}}
 	m := &partition.Map{
@@ -106,9 +121,8 @@ func startExecutor(t testing.TB, limit int64, d *testDisk) (e *Executor, stop fu
 	for i := range replica.Shards {
 		e.AddShard(i, replica.NewShard(replica.Config{
 			Self: self, MinInSync: 1, ReplicationFactor: 1, Timings: replica.DefaultTimings(), StartedAt: clock.Now(),
-			Owns:    func(id partition.ID) bool { return replica.ShardOf(id) == i },
-			Open:    func(partition.ID, uint32) replica.State { return memoryState{} },
-			Publish: func(partition.ID, *replica.View) {},
+			Owns:   func(id partition.ID) bool { return replica.ShardOf(id) == i },
+			Driver: memoryDriver{},
 		}))
 	}
 	Set{e}.SetMap(m)
@@ -207,8 +221,8 @@ func TestColdOperationDelaysNoOther(t *testing.T) {
 	t.Parallel()
 	e, stop := startExecutor(t, 10_000, &testDisk{})
 	defer stop()
-	reads := make(chan func(), 2)
-	e.Published, e.Go = make(Published, 1), func(read func()) { reads <- read }
+	reads := e.Host.(testHost).reads
+	e.Published = make(Published, 1)
 	e.Published.Install(0, openStorage(t).CreatePartition(0, 1))
 	submit := func(op replica.Operation) <-chan result {
 		end := make(chan result, 1)

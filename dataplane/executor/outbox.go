@@ -19,7 +19,7 @@ const frameBytes = 256 << 10
 type outbox struct {
 	links   *peer.Links
 	metrics *metrics.Counters
-	fenced  func() bool
+	host    Host
 
 	frames map[partition.NodeID]*frames
 	filled []*frames // those with messages
@@ -36,7 +36,7 @@ type frames struct {
 }
 
 func newOutbox(c *Config) *outbox {
-	return &outbox{links: c.Links, metrics: c.Metrics, fenced: c.Fenced, frames: map[partition.NodeID]*frames{}}
+	return &outbox{links: c.Links, metrics: c.Metrics, host: c.Host, frames: map[partition.NodeID]*frames{}}
 }
 
 // add encodes the messages of a shard.
@@ -100,7 +100,7 @@ func (o *outbox) send(to partition.NodeID, c peer.Class, priority transport.Prio
 	if len(*frame) == 0 {
 		return
 	}
-	if link := o.links.Get(to, c); link == nil || o.fenced() || link.SendPriority(priority, *frame, shared...) != nil {
+	if link := o.links.Get(to, c); link == nil || o.host.Fenced() != nil || link.SendPriority(priority, *frame, shared...) != nil {
 		o.metrics.FramesUnsent.Inc()
 	}
 	if cap(*frame) > 4*frameBytes {

@@ -109,22 +109,21 @@ func TestReadOnSecondary(t *testing.T) {
 	put := func(sequence uint64, key string) *entry.Entry {
 		return &entry.Entry{Position: entry.Position{Sequence: sequence, Epoch: 3}, Kind: entry.Put, Key: []byte(key), Value: []byte("v")}
 	}
-	var view *replica.View
+	driver := &storageDriver{engine: engine}
 	now := replica.Time(time.Hour)
-	group := replica.NewShard(replica.Config{
+	shard := replica.NewShard(replica.Config{
 		Self: replica.Peer{Node: "n1", Store: 1, Incarnation: partition.Incarnation{Number: 1}}, MinInSync: 2, ReplicationFactor: 2, StartedAt: now,
-		Open:    func(id partition.ID, lineage uint32) replica.State { return engine.CreatePartition(id, lineage) },
-		Publish: func(_ partition.ID, v *replica.View) { view = v },
+		Driver: driver,
 	})
 	conf := partition.Configuration{Epoch: 3, Lineage: 7, Primary: "n2", Replicas: []partition.Replica{{Node: "n1", Store: 1}, {Node: "n2", Store: 2}}}
-	group.SetMap(now, &partition.Map{
+	shard.SetMap(now, &partition.Map{
 		Settings:   partition.Settings{Partitions: 1, ReplicationFactor: 2, MinInSync: 2},
 		Nodes:      []partition.Node{{ID: "n1", Store: 1, IncarnationNumber: 1}, {ID: "n2", Store: 2, IncarnationNumber: 1}},
 		Partitions: []partition.Configuration{conf},
 	})
 	primary := replica.Peer{Node: "n2", Store: 2, Incarnation: partition.Incarnation{Number: 1}}
 	beacon := func(id, lastReply uint64) {
-		group.Step(now, primary, &replica.Message{Kind: replica.BeaconMessage, Beacon: &replica.Beacon{
+		shard.Step(now, primary, &replica.Message{Kind: replica.BeaconMessage, Beacon: &replica.Beacon{
 			ID: id, Lease: time.Second, LastReply: lastReply, Claims: []replica.Claim{{Epoch: 3, Grant: 500 * time.Millisecond}},
 		}})
 	}
@@ -133,7 +132,7 @@ func TestReadOnSecondary(t *testing.T) {
 	p := make(Published, 1)
 	p.Install(0, state)
 	read := func(key string) metrics.Read {
-		p.Publish(0, view)
+		p.Publish(0, driver.view)
 		_, result := p.Read(&replica.Operation{Action: replica.Get, Key: []byte(key)}, func() replica.Time { return now })
 		return result
 	}
@@ -148,7 +147,7 @@ func TestReadOnSecondary(t *testing.T) {
 	check("with a grant that follows no reply", "k", metrics.ReadForwarded)
 	beacon(2, 1)
 	check("with a grant", "k", metrics.ReadLocal)
-	group.Step(now, primary, &replica.Message{Kind: replica.Append, Epoch: 3, Entries: []*entry.Entry{put(1, "dirty")}})
+	shard.Step(now, primary, &replica.Message{Kind: replica.Append, Epoch: 3, Entries: []*entry.Entry{put(1, "dirty")}})
 	check("dirty key", "dirty", metrics.ReadDirty)
 	check("clean key, while another one is dirty", "k", metrics.ReadLocal)
 	expiring := put(2, "expiring")
@@ -186,3 +185,16 @@ func TestServes(t *testing.T) {
 		t.Error("Serves returned true without a replica")
 	}
 }
+
+// storageDriver keeps the states of replicas in an engine, and remembers the last view.
+type storageDriver struct {
+	memoryDriver
+	engine *storage.Engine
+	view   *replica.View
+}
+
+func (d *storageDriver) Open(id partition.ID, lineage uint32) replica.State {
+	return d.engine.CreatePartition(id, lineage)
+}
+
+func (d *storageDriver) Publish(_ partition.ID, view *replica.View) { d.view = view }

@@ -47,7 +47,7 @@ func (e *Executor) submit(op replica.Operation, r *request) {
 		r.rejectOverloaded(&op)
 	case e.Published.IsCold(&op):
 		cold := op // so that op stays on the stack
-		e.Go(func() {
+		e.Host.Go(func() {
 			e.Published.warm(&cold)
 			e.enqueue(&cold, r)
 		})

@@ -18,10 +18,10 @@ func (s Set) Index(shard int) int { return shard % len(s) }
 // Of returns the executor that owns a partition.
 func (s Set) Of(id partition.ID) *Executor { return s[s.Index(replica.ShardOf(id))] }
 
-// forEachGroup calls f with every group, on the goroutine of its executor.
-func (s Set) forEachGroup(f func(g *replica.Shard, now replica.Time)) {
+// forEachShard calls f with every shard, on the goroutine of its executor.
+func (s Set) forEachShard(f func(shard *replica.Shard, now replica.Time)) {
 	for _, e := range s {
-		e.inbox.addEvent(func(t replica.Time) { e.each(func(g *replica.Shard) { f(g, t) }) })
+		e.inbox.addEvent(func(t replica.Time) { e.each(func(shard *replica.Shard) { f(shard, t) }) })
 	}
 }
 
@@ -30,7 +30,7 @@ func (s Set) SetMap(m *partition.Map) {
 	stamp := m.Stamp()
 	for _, e := range s {
 		e.inbox.addEvent(func(t replica.Time) {
-			e.each(func(g *replica.Shard) { g.SetMap(t, m) })
+			e.each(func(shard *replica.Shard) { shard.SetMap(t, m) })
 			e.stamp.Store(&stamp)
 		})
 	}
@@ -53,16 +53,16 @@ func (s Set) MapStamp() (oldest partition.Stamp) {
 
 // SetConnected reports that the data link to a node went up or down.
 func (s Set) SetConnected(node partition.NodeID, up bool) {
-	s.forEachGroup(func(g *replica.Shard, t replica.Time) { g.SetConnected(t, node, up) })
+	s.forEachShard(func(shard *replica.Shard, t replica.Time) { shard.SetConnected(t, node, up) })
 }
 
 // Fence fences all replicas (F1): see replica.Shard.Fence.
-func (s Set) Fence() { s.forEachGroup(func(g *replica.Shard, t replica.Time) { g.Fence(t) }) }
+func (s Set) Fence() { s.forEachShard(func(shard *replica.Shard, t replica.Time) { shard.Fence(t) }) }
 
 // BeginShutdown prepares the replicas for the end of the process: they return their read grants
 // (L4).
 func (s Set) BeginShutdown() {
-	s.forEachGroup(func(g *replica.Shard, t replica.Time) { g.BeginShutdown(t) })
+	s.forEachShard(func(shard *replica.Shard, t replica.Time) { shard.BeginShutdown(t) })
 }
 
 // GrantsSettled reports whether no other node has to wait for a read grant when this process ends.
@@ -73,7 +73,7 @@ func (s Set) GrantsSettled() bool {
 		ok := e.inbox.addEvent(func(t replica.Time) {
 			settled := true
 			for _, shard := range e.shards {
-				settled = settled && (shard == nil || shard.group.GrantsSettled(t))
+				settled = settled && (shard == nil || shard.GrantsSettled(t))
 			}
 			results <- settled
 		})
@@ -117,7 +117,7 @@ func (e *Executor) replicas(frozenUpTo uint64) (all []cluster.StoredReplica) {
 		if shard == nil {
 			continue
 		}
-		shard.group.Copies(func(c replica.Copy) {
+		shard.Copies(func(c replica.Copy) {
 			all = append(all, cluster.StoredReplica{Partition: c.Partition, Epoch: c.Adopted, Lineage: c.Lineage, Configuration: c.Configuration})
 		})
 	}
@@ -129,7 +129,7 @@ func (e *Executor) replicas(frozenUpTo uint64) (all []cluster.StoredReplica) {
 func (e *Executor) Freeze(version uint64) {
 	for _, shard := range e.shards {
 		if shard != nil {
-			shard.group.Freeze(version)
+			shard.Freeze(version)
 		}
 	}
 }

@@ -55,8 +55,8 @@ func (e *Executor) publishStatus() {
 		if shard == nil {
 			continue
 		}
-		shard.group.Statuses(func(r replica.Status) { s.add(&r) })
-		s.SlowNodes = append(s.SlowNodes, shard.group.SlowNodes()...)
+		shard.Statuses(func(r replica.Status) { s.add(&r) })
+		s.SlowNodes = append(s.SlowNodes, shard.SlowNodes()...)
 	}
 	e.status.Store(&s)
 }

@@ -45,12 +45,12 @@ func (e *Executor) step(b *batch, tick bool) {
 
 // tick lets all shards check their timers, and sets their limits.
 func (e *Executor) tick(t replica.Time) {
-	pressure, limit := e.Backpressure(), e.LearnerLimit()
-	e.each(func(g *replica.Shard) {
-		g.SetBackpressure(t, pressure)
-		g.SetLearnerLogLimit(t, limit)
-		g.Tick(t)
-		g.AllowCatchUp(t, e.CatchUpBytes(g.CatchUpBacklog()))
+	pressure, limit := e.Host.Backpressure(), e.Host.LearnerLimit()
+	e.each(func(shard *replica.Shard) {
+		shard.SetBackpressure(t, pressure)
+		shard.SetLearnerLogLimit(t, limit)
+		shard.Tick(t)
+		shard.AllowCatchUp(t, e.Throttle.TakeEntries(shard.CatchUpBacklog()))
 	})
 	if e.ticks++; e.ticks%ticksPerStatus == 0 {
 		e.publishStatus()
@@ -62,17 +62,17 @@ func (e *Executor) propose(t replica.Time, op *replica.Operation) {
 	e.touch(replica.ShardOf(op.Partition)).Propose(t, *op)
 }
 
-// touch returns a shard's group for an input. The shard's output is handled after this batch.
+// touch returns a shard for an input. The shard's output is handled after this batch.
 func (e *Executor) touch(number int) *replica.Shard {
 	s := e.shards[number]
 	if !s.touched {
 		s.touched = true
 		e.touched = append(e.touched, s)
 	}
-	return s.group
+	return s.Shard
 }
 
-// each calls f with every group of the executor.
+// each calls f with every shard of the executor.
 func (e *Executor) each(f func(*replica.Shard)) {
 	for i, s := range e.shards {
 		if s != nil {
@@ -85,7 +85,7 @@ func (e *Executor) each(f func(*replica.Shard)) {
 // answers, then the rest.
 func (e *Executor) handleOutput() {
 	for _, s := range e.touched {
-		s.group.TakeOutput(&s.output)
+		s.TakeOutput(&s.output)
 		if len(s.output.Records) > 0 {
 			e.write(s)
 		}
@@ -111,7 +111,7 @@ func (e *Executor) handleOutput() {
 
 // write appends a shard's records to the log. The log reads the slice until the records are synced,
 // so the shard gets another slice for its next records.
-func (e *Executor) write(s *shard) {
+func (e *Executor) write(s *ownedShard) {
 	number, last, records := s.number, s.output.LastRecord, s.output.Records
 	before := last - uint64(len(records))
 	s.output.Records = nil
@@ -119,7 +119,7 @@ func (e *Executor) write(s *shard) {
 		s.output.Records = *spare
 	}
 	e.Metrics.Records.Add(float64(len(records)))
-	e.Write(records, func() {
+	e.Log.Append(records, func() {
 		e.inbox.addSynced(number, before, last)
 		records = emptied(records)
 		recordsPool.Put(&records)
@@ -150,12 +150,12 @@ func (e *Executor) answer(t replica.Time, a *replica.Answer) {
 // passOn passes findings, proposals and snapshot requests to the node.
 func (e *Executor) passOn(o *replica.Output) {
 	for _, f := range o.Findings {
-		e.OnFinding(f)
+		e.Host.Report(f)
 	}
 	for _, change := range o.Changes {
-		e.Propose(change, func() { e.changeNotSent(change) })
+		e.Coordinators.ProposeNotify(change, func() { e.changeNotSent(change) })
 	}
 	for _, s := range o.SnapshotRequests {
-		e.SendSnapshot(s)
+		e.Snapshots.Send(s)
 	}
 }

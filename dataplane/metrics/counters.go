@@ -21,7 +21,7 @@ type Counters struct {
 	ReplicasCorrupted prometheus.Counter // the replicas that were quarantined
 	HashesEqual       prometheus.Counter
 	HashesDiffer      prometheus.Counter
-	Snapshots         *prometheus.CounterVec // the labels are direction and outcome
+	snapshots         *prometheus.CounterVec // the labels are direction and outcome
 
 	CoordinatorConnected *prometheus.GaugeVec // the label is the coordinator's address
 }
@@ -67,7 +67,7 @@ func NewCounters(r *Registry, messageKinds []string) *Counters {
 		LearnersGivenUp:     r.Counter("learners_given_up_total", "How often a learner was paused because it was slower than the writes."),
 		ReplicasDeleted:     r.Counter("replicas_deleted_total", "Replicas deleted because their partition moved to another node."),
 		ReplicasCorrupted:   r.Counter("replicas_quarantined_total", "Corrupt replicas that were quarantined, to be copied from another node."),
-		Snapshots:           r.CounterVec("snapshots_total", "Snapshots of partitions, by direction (in, out) and outcome.", "direction", "outcome"),
+		snapshots:           r.CounterVec("snapshots_total", "Snapshots of partitions, by direction (in, out) and outcome.", "direction", "outcome"),
 		CoordinatorConnected: r.GaugeVec("coordinator_connected",
 			"1 if this node is connected to the coordinator at that address, otherwise 0.", "addr"),
 	}
@@ -94,4 +94,9 @@ func NewCounters(r *Registry, messageKinds []string) *Counters {
 	checks := r.CounterVec("hash_checks_total", "Comparisons of the hashes of a partition's replicas, by result.", "result")
 	n.HashesEqual, n.HashesDiffer = checks.WithLabelValues("equal"), checks.WithLabelValues("different")
 	return n
+}
+
+// CountSnapshot counts a snapshot by its direction and outcome.
+func (n *Counters) CountSnapshot(direction, outcome string) {
+	n.snapshots.WithLabelValues(direction, outcome).Inc()
 }

@@ -129,7 +129,7 @@ func (r *replica) persistAdoption() {
 func (r *replica) openState() {
 	if r.state == nil {
 		r.lineage = r.conf.Lineage
-		r.state = r.g.cfg.Open(r.id, r.lineage)
+		r.state = r.g.cfg.Driver.Open(r.id, r.lineage)
 	}
 }
 

@@ -14,6 +14,8 @@ const (
 	// LargeValuePressure means that there is no memory for more large values.
 	LargeValuePressure
 
+	// NoBackpressure means that the node lacks nothing.
+	NoBackpressure Backpressure = 0
 	// AllBackpressure has all bits set.
 	AllBackpressure = MemoryPressure | DiskPressure | LargeValuePressure
 )

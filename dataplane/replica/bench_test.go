@@ -12,10 +12,10 @@ import (
 // BenchmarkWrite measures a write on a primary with two secondaries, from Propose to the answer, in
 // batches of 64 writes.
 func BenchmarkWrite(b *testing.B) {
-	state := newTestState()
+	node := &testNode{}
 	g := NewShard(Config{
 		Self: Peer{Node: "n1", Store: 1, Incarnation: partition.Incarnation{Number: 1}}, MinInSync: 2, ReplicationFactor: 3,
-		Open: func(partition.ID, uint32) State { return state },
+		Driver: node,
 	})
 	m := &partition.Map{Version: 1, Settings: partition.Settings{Partitions: 1}}
 	conf := partition.Configuration{Epoch: 1, Primary: "n1"}
@@ -65,7 +65,7 @@ func BenchmarkWrite(b *testing.B) {
 			})
 		}
 		pump()
-		clear(state.requests)
+		clear(node.state.requests)
 		g.Trim(0, counter)
 	}
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(counter), "ns/write")

@@ -32,7 +32,7 @@ func DefaultTimings() Timings {
 	}
 }
 
-// Config configures a Shard. Self, MinInSync, ReplicationFactor and Open are required.
+// Config configures a Shard. Self, MinInSync, ReplicationFactor and Driver are required.
 type Config struct {
 	Self                 Peer
 	MinInSync            int
@@ -50,14 +50,24 @@ type Config struct {
 	// EarlierPromise is the longest promise that an earlier incarnation may have given; zero for a
 	// new store (L2, L5).
 	EarlierPromise time.Duration
-	// Open returns the empty state of a new replica. It must not block.
-	Open func(id partition.ID, lineage uint32) State
-	// Drop deletes a replica's data, so that the next Open starts empty. It must not block. The
-	// deletion may reach the disk later, in the order of what is written.
-	Drop func(id partition.ID)
-	// Publish is called when a replica's view changes. It must not block or call the group.
-	Publish func(id partition.ID, view *View)
+	// Driver keeps the states of the replicas, and gets their views.
+	Driver Driver
 }
+
+// Driver is the part of a shard's driver that the shard calls during an input. All other work is in the
+// Output. The methods must not block, and must not call the shard.
+type Driver interface {
+	// Open returns the empty state of a new replica.
+	Open(id partition.ID, lineage uint32) State
+	// Drop deletes a replica's data, so that the next Open starts empty. The deletion may reach the disk
+	// later, but before the records that follow it.
+	Drop(id partition.ID)
+	// Publish hands readers the new view of a replica.
+	Publish(id partition.ID, view *View)
+}
+
+// Unlimited is a number of bytes that sets no limit: see SetLearnerLogLimit and AllowCatchUp.
+const Unlimited = -1
 
 func (c *Config) setDefaults() {
 	if c.Timings == (Timings{}) {
@@ -85,10 +95,4 @@ func (c *Config) setDefaults() {
 		c.LogRetention = 64 << 20
 	}
 	c.DegradedLogRetention = max(c.DegradedLogRetention, c.LogRetention)
-	if c.Drop == nil {
-		c.Drop = func(partition.ID) {}
-	}
-	if c.Publish == nil {
-		c.Publish = func(partition.ID, *View) {}
-	}
 }

@@ -16,7 +16,7 @@ func (r *replica) tryDrop() {
 			return // its last records are still on the way to the disk
 		}
 	}
-	r.g.cfg.Drop(r.id)
+	r.g.cfg.Driver.Drop(r.id)
 	r.clearDirtyKeys(r.applied + 1)
 	r.log.reset(entry.Position{})
 	r.state, r.lineage, r.invalid, r.corruptReason, r.foreign = nil, 0, false, "", false

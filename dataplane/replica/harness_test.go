@@ -85,13 +85,24 @@ func (c *cluster) sorted() []*testNode {
 	return out
 }
 
+// Open implements Driver.
+func (n *testNode) Open(partition.ID, uint32) State {
+	n.state = newTestState()
+	return n.state
+}
+
+// Drop implements Driver.
+func (n *testNode) Drop(partition.ID) {}
+
+// Publish implements Driver.
+func (n *testNode) Publish(_ partition.ID, v *View) { n.view = v }
+
 // start starts a new group from the node's disk.
 func (n *testNode) start(earlierPromise time.Duration) {
 	n.down, n.pending, n.lastRecord, n.view = false, nil, 0, nil
 	n.g = NewShard(Config{
 		Self: n.self, MinInSync: 2, ReplicationFactor: 3, StartedAt: n.c.now, EarlierPromise: earlierPromise,
-		Open:    func(partition.ID, uint32) State { n.state = newTestState(); return n.state },
-		Publish: func(_ partition.ID, v *View) { n.view = v },
+		Driver: n,
 	})
 	if len(n.disk) > 0 {
 		cp := Copy{Lineage: n.disk[0].Lineage, State: newTestState()}

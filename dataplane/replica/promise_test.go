@@ -135,7 +135,7 @@ func TestPromiseLengthFollowsLease(t *testing.T) { // L2
 	timings.Lease, timings.Promise = 20*time.Second, 25*time.Second
 	g := NewShard(Config{
 		Self: c.nodes["n2"].self, MinInSync: 2, ReplicationFactor: 3, Timings: timings, StartedAt: c.now,
-		Open: func(partition.ID, uint32) State { return newTestState() },
+		Driver: &testNode{},
 	})
 	g.SetMap(c.now, c.m)
 	for id, lease := range []time.Duration{20 * time.Second, time.Second + 1, 21 * time.Second} {

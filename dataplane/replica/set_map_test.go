@@ -128,7 +128,7 @@ func TestReplicasRetainNoOldMap(t *testing.T) {
 	m := manyPartitions(partitions)
 	g := NewShard(Config{
 		Self: Peer{Node: "n1", Store: 101, Incarnation: partition.Incarnation{Number: 1}}, MinInSync: 2, ReplicationFactor: 3,
-		Open: func(partition.ID, uint32) State { return newTestState() },
+		Driver: &testNode{},
 	})
 	now := Time(time.Hour)
 	var out Output

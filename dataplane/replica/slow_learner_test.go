@@ -69,7 +69,7 @@ func TestLogRetainedForSlowLearnerIsBounded(t *testing.T) { // K1
 // The time without progress counts from the start of replication, not from the start of the clock.
 func TestLearnerIsNotPausedAtOnce(t *testing.T) { // K1
 	t.Parallel()
-	c := clusterWithStalledLearner(t, -1, 100)
+	c := clusterWithStalledLearner(t, Unlimited, 100)
 	if found := c.nodes["n1"].pausedLearners(); len(found) > 0 {
 		t.Errorf("got findings %+v, want none", found)
 	}
@@ -99,7 +99,7 @@ func TestPausedLearnerCancelsSnapshot(t *testing.T) { // K1
 
 func TestLearnerWithoutProgressIsPaused(t *testing.T) { // K1
 	t.Parallel()
-	c := clusterWithStalledLearner(t, -1, 3)
+	c := clusterWithStalledLearner(t, Unlimited, 3)
 	// The learner gets one message at a time, and more is written meanwhile.
 	n1 := c.nodes["n1"]
 	n1.g.cfg.MaxInflightBytes, n1.g.cfg.MaxAppendBytes = 1, 1

@@ -3,7 +3,7 @@ package replica
 import "github.com/holdfast-io/holdfast/partition"
 
 // View is what readers outside the executor may know of a replica. It is immutable. A replica
-// publishes a new View for each change (Config.Publish).
+// publishes a new View for each change (Driver.Publish).
 type View struct {
 	Epoch       partition.Epoch
 	Lineage     uint32
@@ -49,6 +49,6 @@ func (r *replica) publish() {
 	}
 	if r.view == nil || *r.view != v {
 		r.view = &v
-		r.g.cfg.Publish(r.id, r.view)
+		r.g.cfg.Driver.Publish(r.id, r.view)
 	}
 }

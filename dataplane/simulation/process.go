@@ -112,22 +112,22 @@ func (p *process) throttleLearners(g *replica.Shard, now replica.Time) {
 	}
 	allowed := w.profile.backlogPerTick
 	if w.healed || allowed == 0 || w.chance(0.001) {
-		g.AllowCatchUp(now, -1)
+		g.AllowCatchUp(now, replica.Unlimited)
 		return
 	}
 	g.AllowCatchUp(now, min(allowed, backlog))
 }
 
-// open implements replica.Config.Open.
-func (p *process) open(id partition.ID, lineage uint32) replica.State {
+// Open implements replica.Driver.
+func (p *process) Open(id partition.ID, lineage uint32) replica.State {
 	p.n.disk.openCopy(id, lineage)
 	t := &replicaState{w: p.n.w, owner: p, id: id, lineage: lineage, history: p.watches.log.Begin(0)}
 	p.states[id] = t
 	return t
 }
 
-// drop implements replica.Config.Drop.
-func (p *process) drop(id partition.ID) {
+// Drop implements replica.Driver.
+func (p *process) Drop(id partition.ID) {
 	p.n.w.coverage[copiesDropped]++
 	p.n.w.logf("%s deletes its copy of %s", p.n.id, id)
 	if c, placed := p.n.w.raft.machine.Map().Partition(id); placed && !p.n.w.restore.mapBehind && p.n.isLatestIn(p.n.w.raft.machine.Map()) && slices.Contains(slices.Concat(c.Replicas, c.Eligible), partition.Replica{Node: p.n.id, Store: p.self.Store}) {
@@ -143,8 +143,8 @@ func (p *process) drop(id partition.ID) {
 	p.states[id] = nil
 }
 
-// publish implements replica.Config.Publish.
-func (p *process) publish(id partition.ID, view *replica.View) {
+// Publish implements replica.Driver.
+func (p *process) Publish(id partition.ID, view *replica.View) {
 	w := p.n.w
 	old := p.views[id]
 	p.views[id] = view

@@ -36,7 +36,7 @@ func (p *process) newShard(number int, heldPromise time.Duration) *shard {
 	s.group = replica.NewShard(replica.Config{
 		Self: p.self, MinInSync: w.settings.MinInSync, ReplicationFactor: w.settings.ReplicationFactor,
 		Timings: w.timings, MaxAppendBytes: w.profile.maxAppendBytes, MaxInflightBytes: w.profile.maxUnackedBytes, LogRetention: w.profile.logRetention, DegradedLogRetention: degradedRetentionFactor * w.profile.logRetention,
-		StartedAt: p.now(), EarlierPromise: heldPromise, Open: p.open, Drop: p.drop, Publish: p.publish,
+		StartedAt: p.now(), EarlierPromise: heldPromise, Driver: p,
 		Owns: func(id partition.ID) bool { return p.shard(id) == s },
 	})
 	return s

@@ -78,7 +78,7 @@ func (n *node) learnerDelay(m *replica.Message) time.Duration {
 func (p *process) setLearnerLimit(g *replica.Shard, now replica.Time) {
 	limit := p.n.w.profile.learnerLogLimit
 	if p.n.w.healed || limit == 0 {
-		limit = -1
+		limit = replica.Unlimited
 	}
 	g.SetLearnerLogLimit(now, limit)
 }

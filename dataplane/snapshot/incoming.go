@@ -75,10 +75,13 @@ func (r *Receiver) receive(in *incoming) error {
 func (r *Receiver) handlePart(in *incoming, p incomingPart) (err error) {
 	switch {
 	case p.kind == partBegin && in.files == nil:
-		if !ask(r.IsWanted, in.meta) {
+		if !r.Learners.WantsSnapshot(in.meta) {
 			return errUnwanted
 		}
-		if in.files, err = r.Create(in.meta.Partition, in.meta.Lineage, in.meta.Applied); err != nil {
+		if r.Destination.DiskFull() {
+			return errDiskFull
+		}
+		if in.files, err = r.Destination.Receive(in.meta.Partition, in.meta.Lineage, in.meta.Applied); err != nil {
 			return fmt.Errorf("receive: %w", err)
 		}
 		return nil
@@ -87,7 +90,7 @@ func (r *Receiver) handlePart(in *incoming, p incomingPart) (err error) {
 	case p.kind == partChunk:
 		return r.write(in, p.body)
 	case p.kind == partResume:
-		if !ask(r.IsWanted, in.meta) {
+		if !r.Learners.WantsSnapshot(in.meta) {
 			return errUnwanted
 		}
 		return nil
@@ -111,18 +114,16 @@ func (r *Receiver) write(in *incoming, body []byte) error {
 
 // install replaces the learner's files with the received ones.
 func (r *Receiver) install(in *incoming) error {
-	if !ask(r.StartInstall, in.meta) {
+	if !r.Learners.StartSnapshotInstall(in.meta) {
 		return errUnwanted
 	}
 	state, err := in.files.Commit()
 	in.files = nil
 	if err != nil {
-		r.AbortInstall(in.meta)
+		r.Learners.AbortSnapshotInstall(in.meta)
 		return fmt.Errorf("commit: %w", err)
 	}
-	done := make(chan struct{})
-	r.FinishInstall(in.meta, state, func() { close(done) })
-	<-done
+	r.Learners.FinishSnapshotInstall(in.meta, state)
 	return nil
 }
 
@@ -145,11 +146,4 @@ func (in *incoming) answerLate(err error) {
 		}
 		in.answer(p, err)
 	}
-}
-
-// ask waits for the result of a function with a done parameter.
-func ask(f func(replica.SnapshotMeta, func(bool)), meta replica.SnapshotMeta) bool {
-	result := make(chan bool, 1)
-	f(meta, func(yes bool) { result <- yes })
-	return <-result
 }

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -36,8 +37,16 @@ type pair struct {
 	receiver *Receiver
 	source   *storage.Engine
 	dir      string        // of the receiver's storage
-	finished chan error    // the error of each Finish
+	finished chan error    // the error of each request for n2
 	received chan struct{} // closed when the receiver has installed a snapshot
+
+	// A test sets these fields before it sends a request.
+	link         func(to partition.NodeID) transport.Link
+	outdatedUpTo uint64          // the primary refuses requests up to this ID
+	isUnwanted   bool            // the learner refuses the snapshot
+	mayInstall   <-chan struct{} // the learner waits for this channel before the installation; nil: it does not wait
+
+	opened atomic.Pointer[storage.Snapshot] // the last snapshot that the sender opened
 
 	mu        sync.Mutex
 	session   *peer.Session
@@ -51,11 +60,49 @@ type pair struct {
 	outcomes  []string
 }
 
-func (p *pair) count(outcome string) {
+func (p *pair) CountSnapshot(direction, outcome string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.outcomes = append(p.outcomes, outcome)
+	p.outcomes = append(p.outcomes, direction+" "+outcome)
+	if direction == "in" && outcome == "done" {
+		close(p.received)
+	}
 }
+
+func (p *pair) Get(to partition.NodeID, _ peer.Class) transport.Link { return p.link(to) }
+
+func (p *pair) Snapshot(id partition.ID) (*storage.Snapshot, error) {
+	snapshot, err := p.source.Snapshot(id)
+	p.opened.Store(snapshot)
+	return snapshot, err
+}
+
+func (p *pair) StartSnapshotSend(r replica.SnapshotRequest) bool { return r.ID > p.outdatedUpTo }
+
+func (p *pair) IsSnapshotSendActive(replica.SnapshotRequest) bool { return true }
+
+func (p *pair) FinishSnapshotSend(r replica.SnapshotRequest, err error) {
+	if r.To == "n2" {
+		p.finished <- err
+	}
+}
+
+func (p *pair) WantsSnapshot(replica.SnapshotMeta) bool { return !p.isUnwanted }
+
+func (p *pair) StartSnapshotInstall(replica.SnapshotMeta) bool {
+	if p.mayInstall != nil {
+		<-p.mayInstall
+	}
+	return true
+}
+
+func (p *pair) FinishSnapshotInstall(_ replica.SnapshotMeta, state *storage.Partition) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.installed = state
+}
+
+func (p *pair) AbortSnapshotInstall(replica.SnapshotMeta) {}
 
 // pairLink is the sender's end of the connection.
 type pairLink struct {
@@ -139,31 +186,12 @@ func newPair(t *testing.T) *pair {
 	p := &pair{t: t, source: source, dir: dir, finished: make(chan error, 1), received: make(chan struct{}), breakAt: -1}
 	p.session = &peer.Session{Peer: replica.Peer{Node: "n1", Store: 1, Incarnation: partition.Incarnation{Number: 1}}}
 	ctx, cancel := context.WithCancel(context.Background())
+	p.link = func(partition.NodeID) transport.Link { return pairLink{pair: p} }
 	p.sender = NewSender(ctx, SenderConfig{
-		Start: func(replica.SnapshotRequest) bool { return true },
-		Open:  source.Snapshot, Link: func(partition.NodeID) transport.Link { return pairLink{pair: p} },
-		Finish: func(_ replica.SnapshotRequest, err error) { p.finished <- err },
-		Count:  func(outcome string) { p.count("out " + outcome) }, Logger: slog.New(slog.DiscardHandler),
-		Compressor: newTestCompressor(t), Throttle: NewThrottle(),
+		Primaries: p, Source: p, Links: p, Counter: p,
+		Compressor: newTestCompressor(t), Throttle: NewThrottle(), Logger: slog.New(slog.DiscardHandler),
 	})
-	p.receiver = NewReceiver(ReceiverConfig{
-		Partitions: 8, Compressor: p.sender.Compressor, Create: target.Receive,
-		IsWanted:     func(_ replica.SnapshotMeta, done func(bool)) { done(true) },
-		StartInstall: func(_ replica.SnapshotMeta, done func(bool)) { done(true) },
-		AbortInstall: func(replica.SnapshotMeta) {},
-		FinishInstall: func(_ replica.SnapshotMeta, state *storage.Partition, done func()) {
-			p.mu.Lock()
-			p.installed = state
-			p.mu.Unlock()
-			done()
-		},
-		Count: func(outcome string) {
-			p.count("in " + outcome)
-			if outcome == "done" {
-				close(p.received)
-			}
-		},
-	})
+	p.receiver = NewReceiver(ReceiverConfig{Partitions: 8, Learners: p, Destination: target, Counter: p, Compressor: p.sender.Compressor})
 	t.Cleanup(func() {
 		cancel()
 		p.sender.Wait()

@@ -1,6 +1,6 @@
 // Package snapshot sends the state of a partition to learners on other nodes, and receives it
 // there. Package dataplane creates one Sender and one Receiver for each node. They reach replicas,
-// storage and connections only through the functions in their configurations.
+// storage and connections only through the interfaces in their configurations.
 //
 // The package decides neither when a learner needs a snapshot, nor whether it may use one: package
 // replica does. DESIGN.md describes the protocol between sender and receiver.
@@ -56,12 +56,10 @@ var (
 	errUnknown   = errors.New("the receiver has no such transfer")
 	errEnded     = errors.New("the receiver ended the transfer: a newer one began, its connection did not come back, or the node is closing")
 	errTooMany   = errors.New("the node receives too many snapshots already")
+	errDiskFull  = errors.New("the disk is nearly full; the node receives no snapshots")
 	errNoLink    = errors.New("no connection")
 	errClosing   = errors.New("the node is closing")
 )
-
-// ErrDiskFull is the reason why a node without enough disk space receives no snapshot.
-var ErrDiskFull = errors.New("the disk is nearly full; the node receives no snapshots")
 
 // transferID identifies a transfer among those of one sender's incarnation.
 type transferID struct {
@@ -153,6 +151,12 @@ func decodeResumeAnswer(b []byte) (received uint64, err error) {
 		return 0, err
 	}
 	return 0, fmt.Errorf("snapshot answer: %w", errMalformed)
+}
+
+// Counter counts the transfers of a node.
+type Counter interface {
+	// CountSnapshot counts a transfer that has ended or "resumed". The direction is "in" or "out".
+	CountSnapshot(direction, outcome string)
 }
 
 // outcomeOf returns the metrics label for the end of a transfer.

@@ -20,25 +20,33 @@ const maxReceived = 32
 // a resume from each connection after it.
 const maxWaitingParts = 4
 
-// ReceiverConfig has what a Receiver needs from its node. The functions with a done parameter do
-// not block. They call done once, on any goroutine.
+// ReceiverConfig has the parts of a node that a Receiver uses.
 type ReceiverConfig struct {
-	Partitions int // of the cluster
-	Compressor *Compressor
+	Partitions  int // of the cluster
+	Learners    Learners
+	Destination Destination
+	Counter     Counter
+	Compressor  *Compressor
+}
 
-	// IsWanted calls done with true if the learner can use the snapshot.
-	IsWanted func(meta replica.SnapshotMeta, done func(bool))
-	// Create creates the files for a new replica.
-	Create func(id partition.ID, lineage uint32, applied entry.Position) (*storage.Receiver, error)
-	// StartInstall calls done with true if the learner's files may be replaced. Then the learner
-	// ignores messages until FinishInstall or AbortInstall.
-	StartInstall func(meta replica.SnapshotMeta, done func(bool))
-	// FinishInstall reports that the learner's files were replaced.
-	FinishInstall func(meta replica.SnapshotMeta, state *storage.Partition, done func())
-	// AbortInstall reports that the learner's files were not replaced.
-	AbortInstall func(meta replica.SnapshotMeta)
-	// Count counts a transfer that has ended, by its outcome.
-	Count func(outcome string)
+// Learners are the replicas on this node that snapshots replace. The methods may block.
+type Learners interface {
+	// WantsSnapshot reports whether the learner can use the snapshot.
+	WantsSnapshot(meta replica.SnapshotMeta) bool
+	// StartSnapshotInstall reports whether the learner's files may be replaced. If so, the learner
+	// ignores messages until one of the next two methods is called.
+	StartSnapshotInstall(meta replica.SnapshotMeta) bool
+	// FinishSnapshotInstall reports that the learner's files were replaced.
+	FinishSnapshotInstall(meta replica.SnapshotMeta, state *storage.Partition)
+	// AbortSnapshotInstall reports that the learner's files were not replaced.
+	AbortSnapshotInstall(meta replica.SnapshotMeta)
+}
+
+// Destination is the storage that snapshots are written to.
+type Destination interface {
+	DiskFull() bool
+	// Receive creates the files of a new replica.
+	Receive(id partition.ID, lineage uint32, applied entry.Position) (*storage.Receiver, error)
 }
 
 // Receiver receives the snapshots that primaries send to the learners on this node. Each transfer
@@ -174,7 +182,7 @@ func (r *Receiver) start(key incomingKey, in *incoming) {
 		err := r.receive(in)
 		r.remove(key, in, done)
 		in.answerLate(err)
-		r.Count(outcomeOf(err))
+		r.Counter.CountSnapshot("in", outcomeOf(err))
 	})
 }
 

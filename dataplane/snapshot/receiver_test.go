@@ -18,14 +18,27 @@ import (
 // newTestReceiver returns a receiver for a cluster of eight partitions. It writes no files.
 func newTestReceiver(t *testing.T) *Receiver {
 	t.Helper()
-	return NewReceiver(ReceiverConfig{
-		Partitions: 8, Compressor: newTestCompressor(t),
-		IsWanted:     func(_ replica.SnapshotMeta, done func(bool)) { done(true) },
-		StartInstall: func(_ replica.SnapshotMeta, done func(bool)) { done(true) },
-		AbortInstall: func(replica.SnapshotMeta) {},
-		Create:       func(partition.ID, uint32, entry.Position) (*storage.Receiver, error) { return &storage.Receiver{}, nil },
-		Count:        func(string) {},
-	})
+	p := &pair{received: make(chan struct{})}
+	return NewReceiver(ReceiverConfig{Partitions: 8, Learners: p, Destination: noFiles{}, Counter: p, Compressor: newTestCompressor(t)})
+}
+
+// noFiles is a destination that creates no files.
+type noFiles struct{ isFull bool }
+
+func (d noFiles) DiskFull() bool { return d.isFull }
+
+func (noFiles) Receive(partition.ID, uint32, entry.Position) (*storage.Receiver, error) {
+	return &storage.Receiver{}, nil
+}
+
+func TestFullDiskReceivesNoSnapshot(t *testing.T) {
+	t.Parallel()
+	r := newTestReceiver(t)
+	defer r.Close()
+	r.Destination = noFiles{isFull: true}
+	if err := r.send(&peer.Session{}, partBegin, 0); !errors.Is(err, errFailed) {
+		t.Errorf("got %v, want %v", err, errFailed)
+	}
 }
 
 // send sends a part of a partition's snapshot, and waits for the answer.
@@ -73,13 +86,21 @@ func TestUnknownPartitionIsRefused(t *testing.T) {
 	}
 }
 
+// abortRecorder records the partitions whose installation was aborted.
+type abortRecorder struct {
+	Learners
+	aborted chan<- partition.ID
+}
+
+func (a abortRecorder) AbortSnapshotInstall(meta replica.SnapshotMeta) { a.aborted <- meta.Partition }
+
 // The replica ignores messages until it learns that its files stay.
 func TestFailedInstallIsReported(t *testing.T) {
 	t.Parallel()
 	r := newTestReceiver(t)
 	defer r.Close()
 	aborted := make(chan partition.ID, 1)
-	r.AbortInstall = func(meta replica.SnapshotMeta) { aborted <- meta.Partition }
+	r.Learners = abortRecorder{r.Learners, aborted}
 	from := &peer.Session{}
 	if err := r.send(from, partBegin, 5); err != nil {
 		t.Fatal(err)
@@ -90,10 +111,10 @@ func TestFailedInstallIsReported(t *testing.T) {
 	select {
 	case id := <-aborted:
 		if id != 5 {
-			t.Errorf("AbortInstall: got %v, want partition 5", id)
+			t.Errorf("AbortSnapshotInstall: got %v, want partition 5", id)
 		}
 	default:
-		t.Error("AbortInstall was not called")
+		t.Error("AbortSnapshotInstall was not called")
 	}
 }
 
@@ -150,24 +171,34 @@ func TestEarlierRequestDoesNotEndLaterTransfer(t *testing.T) {
 	}
 }
 
+// slowInstaller refuses each installation, but not before proceed is closed.
+type slowInstaller struct {
+	Learners
+	noFiles
+	proceed chan struct{}
+	events  []string
+}
+
+func (s *slowInstaller) StartSnapshotInstall(replica.SnapshotMeta) bool {
+	<-s.proceed
+	s.events = append(s.events, "first ended")
+	return false
+}
+
+func (s *slowInstaller) Receive(partition.ID, uint32, entry.Position) (*storage.Receiver, error) {
+	s.events = append(s.events, "created")
+	return &storage.Receiver{}, nil
+}
+
 // The connection breaks while the receiver installs a snapshot, and another snapshot of the
 // partition begins. If its files were created at once, the first install would fail on disk, but
 // not in memory.
 func TestTransferWaitsForPreviousOne(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		var events []string
-		proceed := make(chan struct{})
 		r := newTestReceiver(t)
-		r.StartInstall = func(_ replica.SnapshotMeta, done func(bool)) {
-			<-proceed
-			events = append(events, "first ended")
-			done(false)
-		}
-		r.Create = func(partition.ID, uint32, entry.Position) (*storage.Receiver, error) {
-			events = append(events, "created")
-			return &storage.Receiver{}, nil
-		}
+		node := &slowInstaller{Learners: r.Learners, proceed: make(chan struct{})}
+		r.Learners, r.Destination = node, node
 		request := func(from *peer.Session, kind partKind, id uint64, meta []byte) {
 			r.Request(from, append(appendPart(nil, kind, transferID{partition: 5, number: id}), meta...), func([]byte) {})
 			synctest.Wait()
@@ -178,11 +209,11 @@ func TestTransferWaitsForPreviousOne(t *testing.T) {
 		request(first, partEnd, 1, nil)
 		r.SessionEnded(first)
 		request(second, partBegin, 1, meta)
-		close(proceed)
+		close(node.proceed)
 		synctest.Wait()
 		r.Close()
-		if want := []string{"created", "first ended", "created"}; !slices.Equal(events, want) {
-			t.Fatalf("got %q, want %q", events, want)
+		if want := []string{"created", "first ended", "created"}; !slices.Equal(node.events, want) {
+			t.Fatalf("got %q, want %q", node.events, want)
 		}
 	})
 }

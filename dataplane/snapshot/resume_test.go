@@ -64,10 +64,7 @@ func TestSenderLearnsOfInstallOnNextConnection(t *testing.T) {
 	p.breakAt, p.breakHow = 5, partUnderWay
 	resumed := make(chan struct{})
 	p.resumed = resumed
-	p.receiver.StartInstall = func(_ replica.SnapshotMeta, done func(bool)) {
-		<-resumed
-		done(true)
-	}
+	p.mayInstall = resumed
 	p.sender.Send(replica.SnapshotRequest{Partition: 5, To: "n2", Epoch: 1, ID: 1})
 	if err := <-p.finished; err != nil {
 		t.Fatal(err)
@@ -87,7 +84,7 @@ func TestTransferEndsWithoutNewConnection(t *testing.T) {
 		p.breakAt, p.breakHow = 3, partLost
 		first := p.session
 		began := time.Now()
-		p.sender.Link = func(partition.NodeID) transport.Link {
+		p.link = func(partition.NodeID) transport.Link {
 			p.mu.Lock()
 			p.down = p.session != first
 			p.mu.Unlock()
@@ -212,16 +209,11 @@ func TestResumedTransferDoesNotWaitForOthers(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
 	p.breakAt, p.breakHow = 2, partLost
-	p.sender.Link = func(to partition.NodeID) transport.Link {
+	p.link = func(to partition.NodeID) transport.Link {
 		if to != "n2" {
 			return silentLink{}
 		}
 		return pairLink{pair: p}
-	}
-	p.sender.Finish = func(r replica.SnapshotRequest, err error) {
-		if r.To == "n2" {
-			p.finished <- err
-		}
 	}
 	for i, to := range []partition.NodeID{"n2", "n3", "n4", "n5"} {
 		p.sender.Send(replica.SnapshotRequest{Partition: 5, To: to, Epoch: 1, ID: uint64(i + 1)})
@@ -252,7 +244,7 @@ func (l receivedLink) Call(_ []byte, _ time.Duration, done func([]byte, error)) 
 func TestInterruptedTransfersGoFirst(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
-	p.sender.Link = func(partition.NodeID) transport.Link { return receivedLink{parts: 2} }
+	p.link = func(partition.NodeID) transport.Link { return receivedLink{parts: 2} }
 	p.sender.workers = maxSenders + maxResumed // none may start
 	p.sender.Send(replica.SnapshotRequest{Partition: 5, ID: 1})
 	for id := uint64(2); id <= 3; id++ {

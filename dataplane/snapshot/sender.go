@@ -12,6 +12,7 @@ import (
 
 	"github.com/cenkalti/backoff/v5"
 
+	"github.com/holdfast-io/holdfast/dataplane/peer"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/dataplane/storage"
 	"github.com/holdfast-io/holdfast/partition"
@@ -37,25 +38,38 @@ const (
 	maxStops = 20
 )
 
-// SenderConfig has what a Sender needs from its node.
+// SenderConfig has the parts of a node that a Sender uses.
 type SenderConfig struct {
-	// Start reports whether a request is still valid. If it is, the replica keeps the log for the
-	// learner from now on.
-	Start func(r replica.SnapshotRequest) bool
-	// IsActive reports whether a snapshot that is being sent is still wanted; nil: always.
-	IsActive func(r replica.SnapshotRequest) bool
-	// Open opens a snapshot of a partition.
-	Open func(partition.ID) (*storage.Snapshot, error)
-	// Link returns the bulk connection to a node, or nil.
-	Link func(to partition.NodeID) transport.Link
-	// Finish is called once for each request. err is nil if the learner has installed the snapshot.
-	Finish func(r replica.SnapshotRequest, err error)
-	// Count counts a transfer that has ended, by its outcome, or one that has "resumed".
-	Count func(outcome string)
-
+	Primaries  Primaries
+	Source     Source
+	Links      Links
+	Counter    Counter
 	Compressor *Compressor
 	Throttle   *Throttle
 	Logger     *slog.Logger
+}
+
+// Primaries are the replicas on this node that request snapshots.
+type Primaries interface {
+	// StartSnapshotSend reports whether a request is still valid. If so, the primary keeps the log for
+	// the learner from now on.
+	StartSnapshotSend(r replica.SnapshotRequest) bool
+	// IsSnapshotSendActive reports whether a snapshot that is being sent is still wanted.
+	IsSnapshotSendActive(r replica.SnapshotRequest) bool
+	// FinishSnapshotSend is called once for each request. err is nil if the learner has installed the
+	// snapshot.
+	FinishSnapshotSend(r replica.SnapshotRequest, err error)
+}
+
+// Source is the storage that snapshots are read from.
+type Source interface {
+	Snapshot(id partition.ID) (*storage.Snapshot, error)
+}
+
+// Links are the connections to other nodes.
+type Links interface {
+	// Get returns nil if the map does not have the node.
+	Get(node partition.NodeID, c peer.Class) transport.Link
 }
 
 // Sender sends snapshots to learners, as their primaries request them. Up to maxSenders workers
@@ -126,15 +140,15 @@ func (s *Sender) work() {
 
 // sendParts sends the parts of a transfer, from the latest one on.
 func (s *Sender) sendParts(t *transfer) error {
-	link := s.Link(t.request.To)
+	link := s.Links.Get(t.request.To, peer.Bulk)
 	if link == nil {
 		return errNoLink
 	}
 	if t.snapshot == nil {
-		if !s.Start(t.request) {
+		if !s.Primaries.StartSnapshotSend(t.request) {
 			return errUnwanted
 		}
-		if err := t.open(s.Open); err != nil {
+		if err := t.open(s.Source); err != nil {
 			return err
 		}
 	}
@@ -151,11 +165,10 @@ func (s *Sender) sendParts(t *transfer) error {
 		if t.isLast {
 			return nil
 		}
-		if s.IsActive != nil && t.parts%partsPerCheck == 0 && !s.IsActive(t.request) {
+		if t.parts%partsPerCheck == 0 && !s.Primaries.IsSnapshotSendActive(t.request) {
 			return errUnwanted
 		}
-		// The throttle counts bytes before compression, because it also protects the receiver's disk.
-		if err := t.next(s.Compressor, func(bytes int) error { return s.Throttle.wait(s.ctx, bytes) }); err != nil {
+		if err := t.next(s.ctx, s.Compressor, s.Throttle); err != nil {
 			return err
 		}
 	}
@@ -178,7 +191,7 @@ func (s *Sender) resume(t *transfer) {
 		s.finish(t, err)
 		return
 	}
-	s.Count("resumed")
+	s.Counter.CountSnapshot("out", "resumed")
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	at := slices.IndexFunc(s.waiting, func(other *transfer) bool { return other.parts == 0 })
@@ -195,7 +208,7 @@ func newResumeBackOff() backoff.BackOff {
 
 // queryReceived asks the receiver how many parts of a transfer it has.
 func (s *Sender) queryReceived(t *transfer) (uint64, error) {
-	link := s.Link(t.request.To)
+	link := s.Links.Get(t.request.To, peer.Bulk)
 	if link == nil {
 		return 0, errNoLink
 	}
@@ -227,15 +240,15 @@ func (s *Sender) call(link transport.Link, body []byte) ([]byte, error) {
 // finish ends a transfer. If it failed, finish asks the receiver to delete the received parts.
 func (s *Sender) finish(t *transfer, err error) {
 	t.close()
-	if link := s.Link(t.request.To); err != nil && t.parts > 0 && link != nil {
+	if link := s.Links.Get(t.request.To, peer.Bulk); err != nil && t.parts > 0 && link != nil {
 		link.Call(appendPart(nil, partAbort, t.id()), partTimeout, func([]byte, error) {})
 	}
 	if err != nil {
 		err = fmt.Errorf("snapshot of %v: %w", t.request.Partition, err)
 	}
 	s.logFailure(t.request, err)
-	s.Count(outcomeOf(err))
-	s.Finish(t.request, err)
+	s.Counter.CountSnapshot("out", outcomeOf(err))
+	s.Primaries.FinishSnapshotSend(t.request, err)
 }
 
 // logFailure logs a broken connection only at debug level, because it is normal.

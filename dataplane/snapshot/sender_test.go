@@ -5,7 +5,6 @@ import (
 	"io"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -55,7 +54,7 @@ func TestTransferWithoutProgressEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newPair(t)
 		link := &smallOnlyLink{pair: p}
-		p.sender.Link = func(partition.NodeID) transport.Link { return link }
+		p.link = func(partition.NodeID) transport.Link { return link }
 		began := time.Now()
 		p.sender.Send(replica.SnapshotRequest{Partition: 5, To: "n2", Epoch: 1, ID: 1})
 		err := <-p.finished
@@ -98,7 +97,7 @@ func TestStopsAtOnePartAreLimited(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
 	link := &forgetfulLink{}
-	p.sender.Link = func(partition.NodeID) transport.Link { return link }
+	p.link = func(partition.NodeID) transport.Link { return link }
 	p.sender.Send(replica.SnapshotRequest{Partition: 5, To: "n2", Epoch: 1, ID: 1})
 	if err := <-p.finished; !errors.Is(err, errUnknown) || link.chunks != maxStops+1 {
 		t.Errorf("got %v after %d attempts, want %v after %d", err, link.chunks, errUnknown, maxStops+1)
@@ -109,7 +108,7 @@ func TestStopsAtOnePartAreLimited(t *testing.T) {
 func TestOutdatedRequestIsNotSent(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
-	p.sender.Start = func(r replica.SnapshotRequest) bool { return r.ID > 1 }
+	p.outdatedUpTo = 1
 	p.sender.Send(replica.SnapshotRequest{Partition: 5, To: "n2", Epoch: 1, ID: 1})
 	if err := <-p.finished; outcomeOf(err) != "unwanted" {
 		t.Errorf("outdated request: got %v, want %v", err, errUnwanted)
@@ -131,21 +130,12 @@ func TestSnapshotIsClosedAfterTransfer(t *testing.T) {
 	t.Parallel()
 	for name, fails := range map[string]bool{"complete": false, "refused": true} {
 		p := newPair(t)
-		var opened atomic.Pointer[storage.Snapshot]
-		open := p.sender.Open
-		p.sender.Open = func(id partition.ID) (*storage.Snapshot, error) {
-			snapshot, err := open(id)
-			opened.Store(snapshot)
-			if fails && err == nil {
-				p.receiver.IsWanted = func(_ replica.SnapshotMeta, done func(bool)) { done(false) }
-			}
-			return snapshot, err
-		}
+		p.isUnwanted = fails
 		p.sender.Send(replica.SnapshotRequest{Partition: 5, To: "n2", Epoch: 1, ID: 1})
 		if err := <-p.finished; (err != nil) != fails {
 			t.Errorf("%s transfer: got error %v", name, err)
 		}
-		if _, err := opened.Load().Next(); !errors.Is(err, storage.ErrClosed) && (fails || !errors.Is(err, io.EOF)) {
+		if _, err := p.opened.Load().Next(); !errors.Is(err, storage.ErrClosed) && (fails || !errors.Is(err, io.EOF)) {
 			t.Errorf("%s transfer: got %v from the snapshot, want it closed", name, err)
 		}
 	}
@@ -167,10 +157,10 @@ func TestFailedTransferIsAborted(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
 	var kinds []partKind
-	link := p.sender.Link
-	p.sender.Link = func(to partition.NodeID) transport.Link { return recordingLink{link(to), &kinds} }
+	link := p.link
+	p.link = func(to partition.NodeID) transport.Link { return recordingLink{link(to), &kinds} }
 	failed := &transfer{request: replica.SnapshotRequest{Partition: 5, To: "n2", Epoch: 1, ID: 1}}
-	if err := failed.open(p.sender.Open); err != nil {
+	if err := failed.open(p); err != nil {
 		t.Fatal(err)
 	}
 	p.sender.finish(failed, storage.ErrCorrupt)

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"golang.org/x/time/rate"
+
+	"github.com/holdfast-io/holdfast/dataplane/replica"
 )
 
 const (
@@ -76,7 +78,7 @@ func (t *Throttle) wait(ctx context.Context, bytes int) error {
 func (t *Throttle) TakeEntries(bytes int) int {
 	limit := t.rate.Load()
 	if limit <= 0 {
-		return -1
+		return replica.Unlimited
 	}
 	now := time.Now()
 	n := min(bytes, int(t.limiter.TokensAt(now))+burstBytes(limit), t.limiter.Burst())

@@ -1,13 +1,13 @@
 package snapshot
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
 
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/dataplane/storage"
-	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
 )
 
@@ -32,8 +32,8 @@ func (t *transfer) id() transferID {
 }
 
 // open opens the snapshot, and encodes the first part.
-func (t *transfer) open(open func(partition.ID) (*storage.Snapshot, error)) (err error) {
-	if t.snapshot, err = open(t.request.Partition); err != nil {
+func (t *transfer) open(source Source) (err error) {
+	if t.snapshot, err = source.Snapshot(t.request.Partition); err != nil {
 		return err
 	}
 	t.meta = replica.SnapshotMeta{
@@ -49,9 +49,9 @@ func (t *transfer) metaPart(kind partKind) []byte {
 	return appendMeta(appendPart(nil, kind, t.id()), &t.meta)
 }
 
-// next encodes the next part: a chunk, or the end. It calls throttle with the size of a chunk
-// before it compresses the chunk.
-func (t *transfer) next(c *Compressor, throttle func(bytes int) error) error {
+// next encodes the next part: a chunk, or the end. The throttle counts a chunk before its compression,
+// because the throttle also protects the receiver's disk.
+func (t *transfer) next(ctx context.Context, c *Compressor, throttle *Throttle) error {
 	chunk, err := t.snapshot.Next()
 	switch {
 	case errors.Is(err, io.EOF):
@@ -59,7 +59,7 @@ func (t *transfer) next(c *Compressor, throttle func(bytes int) error) error {
 	case err != nil:
 		return fmt.Errorf("read: %w", err)
 	default:
-		if err := throttle(len(chunk)); err != nil {
+		if err := throttle.wait(ctx, len(chunk)); err != nil {
 			return err
 		}
 		t.part = c.compress(appendPart(t.part[:0], partChunk, t.id()), chunk)
