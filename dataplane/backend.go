@@ -2,18 +2,23 @@ package dataplane
 
 import (
 	"context"
+	"math/bits"
+	"runtime"
+	"sync"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/dataplane/gateway"
+	"github.com/holdfast-io/holdfast/dataplane/listing"
 	"github.com/holdfast-io/holdfast/dataplane/metrics"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/dataplane/routing"
+	"github.com/holdfast-io/holdfast/dataplane/storage"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
-// backend is the node as its gateway uses it. The embedded DataNode has the method Fenced. The gateway
-// runs before the node has joined. Until then the backend has no map, and serves nothing.
+// backend is the part of the node that the gateway uses. The embedded DataNode has the method Fenced.
+// The gateway runs before the node has joined. Until then the backend has no map, and serves nothing.
 type backend struct{ *DataNode }
 
 var _ gateway.Backend = backend{}
@@ -24,8 +29,8 @@ func (b backend) Self() partition.NodeID { return b.cfg.NodeID }
 // Now implements gateway.Backend.
 func (b backend) Now() replica.Time { return b.cfg.Clock() }
 
-// Map implements gateway.Backend. It returns nil for a fenced node, because the state of the node
-// in the map is that of another incarnation.
+// Map implements gateway.Backend. It returns nil for a fenced node, because the map describes another
+// incarnation of the node.
 func (b backend) Map() *partition.Map {
 	if !b.ready.Load() || b.Fenced() != nil {
 		return nil
@@ -111,4 +116,147 @@ func (b backend) NodeState(id partition.NodeID) string {
 		return "live"
 	}
 	return "unreachable"
+}
+
+// newListSlots limits the pages that a node makes at the same time. More pages at a time would only
+// slow each other down.
+func newListSlots() chan struct{} { return make(chan struct{}, 2*runtime.GOMAXPROCS(0)) }
+
+// listReplicas returns a page of the partitions that this node's replicas can serve, and the other
+// partitions.
+func (n *DataNode) listReplicas(ctx context.Context, q *listing.Query, partitions []partition.ID) (listing.Page, []partition.ID) {
+	select {
+	case n.lists <- struct{}{}:
+		defer func() { <-n.lists }()
+	case <-ctx.Done():
+		return listing.Page{}, partitions
+	}
+	if !n.ready.Load() {
+		return listing.Page{}, partitions
+	}
+	page, others := n.published.List(q, partitions, n.cfg.Clock)
+	if n.Fenced() != nil { // the fence is checked after the read, like the lease
+		return listing.Page{}, partitions
+	}
+	return page, others
+}
+
+// List implements gateway.Backend.
+func (b backend) List(ctx context.Context, node partition.NodeID, q *listing.Query, partitions []partition.ID) (listing.Page, []partition.ID) {
+	if node == b.cfg.NodeID {
+		return b.listReplicas(ctx, q, partitions)
+	}
+	return b.links.List(ctx, node, q, partitions)
+}
+
+// requestIDs numbers the requests that this incarnation of the node receives, and knows the lowest
+// number that is still open (Q3; RIFL, Lee et al., 2015). It has a counter and a ring of bits, with
+// one bit for each number from the lowest open one to the newest. So a slow request costs one bit
+// for each request that overtakes it. It is safe for concurrent use.
+type requestIDs struct {
+	origin      partition.StoreID
+	incarnation partition.Incarnation
+
+	mu     sync.Mutex
+	newest uint64   // the last number that open returned
+	lowest uint64   // the lowest open number, or newest+1
+	closed []uint64 // the ring has a set bit for each closed number from lowest on
+}
+
+// ringWords is the first length of the ring. Each word has the bits of 64 numbers.
+const ringWords = 64
+
+func newRequestIDs(origin partition.StoreID, incarnation partition.Incarnation) *requestIDs {
+	return &requestIDs{origin: origin, incarnation: incarnation, lowest: 1, closed: make([]uint64, ringWords)}
+}
+
+// open returns the ID of a new request, and the lowest open number.
+func (r *requestIDs) open() (id entry.RequestID, lowestOpen uint64) {
+	r.mu.Lock()
+	r.newest++
+	if r.newest/64-r.lowest/64 >= uint64(len(r.closed)) {
+		r.grow()
+	}
+	id = entry.RequestID{Origin: r.origin, Incarnation: r.incarnation.Number, IncarnationID: r.incarnation.ID, Counter: r.newest}
+	lowestOpen = r.lowest
+	r.mu.Unlock()
+	return id, lowestOpen
+}
+
+// close closes the request with that number. It must be called once, after the last attempt.
+// Replicas refuse an attempt that arrives later.
+func (r *requestIDs) close(number uint64) {
+	r.mu.Lock()
+	word, bit := r.bit(number)
+	r.closed[word] |= bit
+	if number == r.lowest {
+		r.advance()
+	}
+	r.mu.Unlock()
+}
+
+func (r *requestIDs) bit(number uint64) (word int, bit uint64) {
+	return int(number / 64 % uint64(len(r.closed))), 1 << (number % 64)
+}
+
+// advance moves lowest to the next open number, and clears the bits of the lower numbers. The caller
+// holds mu.
+func (r *requestIDs) advance() {
+	for r.lowest <= r.newest {
+		word, _ := r.bit(r.lowest)
+		from := r.lowest % 64
+		run := uint64(bits.TrailingZeros64(^(r.closed[word] >> from)))
+		run = min(run, 64-from)
+		if run == 0 {
+			return
+		}
+		r.closed[word] &^= (1<<run - 1) << from
+		r.lowest += run
+		if run < 64-from {
+			return
+		}
+	}
+}
+
+// grow doubles the ring. The caller holds mu.
+func (r *requestIDs) grow() {
+	old := r.closed
+	r.closed = make([]uint64, 2*len(old))
+	// Each old word has the bits of one group of 64 numbers, so the word can be copied whole.
+	for word := r.lowest / 64; word <= (r.newest-1)/64; word++ {
+		r.closed[word%uint64(len(r.closed))] = old[word%uint64(len(old))]
+	}
+}
+
+// storageAdmin is the part of the node's storage that the gateway uses.
+type storageAdmin struct{ engine *storage.Engine }
+
+var _ gateway.StorageAdmin = storageAdmin{}
+
+// Compact implements gateway.StorageAdmin.
+func (a storageAdmin) Compact() gateway.CompactionStatus {
+	return gateway.CompactionStatus(a.engine.Compact())
+}
+
+// CompactionStatus implements gateway.StorageAdmin.
+func (a storageAdmin) CompactionStatus() gateway.CompactionStatus {
+	return gateway.CompactionStatus(a.engine.CompactionStatus())
+}
+
+// QuarantinedFiles implements gateway.StorageAdmin.
+func (a storageAdmin) QuarantinedFiles() ([]gateway.QuarantinedFile, error) {
+	return convertFiles(a.engine.QuarantinedFiles())
+}
+
+// EmptyQuarantine implements gateway.StorageAdmin.
+func (a storageAdmin) EmptyQuarantine() ([]gateway.QuarantinedFile, error) {
+	return convertFiles(a.engine.EmptyQuarantine())
+}
+
+func convertFiles(files []storage.QuarantinedFile, err error) ([]gateway.QuarantinedFile, error) {
+	out := make([]gateway.QuarantinedFile, len(files))
+	for i, f := range files {
+		out[i] = gateway.QuarantinedFile(f)
+	}
+	return out, err
 }

@@ -4,8 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/dataplane/peer"
@@ -27,18 +29,18 @@ type clusterClient interface {
 
 // clusterState has what the node knows about its cluster. It implements peer.Cluster.
 type clusterState struct {
-	joined       atomic.Pointer[clusterClient] // nil until the node has joined
+	joined       atomic.Pointer[clusterClient] // the pointer is nil until the node has joined
 	acceptsPeers atomic.Bool                   // the replicas run, so other nodes may connect
 	newest       atomic.Pointer[partition.Map]
 
-	// coordinators says for each coordinator whether the node is connected to it. It is set from the
-	// start of join on.
+	// coordinators says which coordinators the node is connected to. The field is set from the start of
+	// join on.
 	coordinators atomic.Pointer[[]cluster.CoordinatorStatus]
 	// refused is the latest temporary refusal of the coordinators, or nil.
 	refused atomic.Pointer[cluster.RefusedError]
 
 	mu    sync.Mutex
-	onMap func(m *partition.Map) // nil until follow
+	onMap func(m *partition.Map) // follow sets the function
 }
 
 // client returns the coordinators' client, or nil if the node has not joined.
@@ -60,7 +62,7 @@ func (s *clusterState) ID() string {
 // Map implements peer.Cluster.
 func (s *clusterState) Map() *partition.Map { return s.newest.Load() }
 
-// setMap stores the next map, and passes it on. The coordinators' client calls it with the maps in
+// setMap stores the next map, and passes it on. The coordinators' client calls setMap with the maps in
 // order, also before join returns.
 func (s *clusterState) setMap(m *partition.Map) {
 	s.mu.Lock()
@@ -96,11 +98,10 @@ func (s *clusterState) unreachable() error {
 	return errors.Join(errs...)
 }
 
-// setCoordinatorStatus stores which coordinators are connected. The coordinators' client calls it
-// for each change.
+// setCoordinatorStatus stores which coordinators are connected. The coordinators' client reports each change.
 func (n *DataNode) setCoordinatorStatus(all []cluster.CoordinatorStatus) {
 	n.cluster.coordinators.Store(&all)
-	n.metrics.CoordinatorConnected.Reset() // removes coordinators that are gone
+	n.metrics.CoordinatorConnected.Reset() // the metric forgets coordinators that are gone
 	for _, c := range all {
 		up := 0.0
 		if c.Connected {
@@ -110,7 +111,7 @@ func (n *DataNode) setCoordinatorStatus(all []cluster.CoordinatorStatus) {
 	}
 }
 
-// setMap gives a new map to the links, the throttle and the replicas. A fenced node ignores it.
+// setMap gives a new map to the links, the throttle and the replicas. A fenced node ignores the map.
 func (n *DataNode) setMap(m *partition.Map) {
 	if n.Fenced() != nil {
 		n.checkAccepted()
@@ -122,8 +123,8 @@ func (n *DataNode) setMap(m *partition.Map) {
 	n.executors.SetMap(m)
 }
 
-// coordinatorStatus returns the latest status of the coordinators. It is empty until the node is
-// ready.
+// coordinatorStatus returns the latest status of the coordinators. The status is empty until the node
+// is ready.
 func (n *DataNode) coordinatorStatus() cluster.Status {
 	if !n.ready.Load() {
 		return cluster.Status{}
@@ -135,4 +136,106 @@ func (n *DataNode) coordinatorStatus() cluster.Status {
 func (n *DataNode) isConnected(id partition.NodeID) bool {
 	link := n.links.Get(id, peer.Beacon)
 	return link != nil && link.Connected()
+}
+
+// fence records that this incarnation must not serve (F1, F3): the map names another one, or the
+// coordinators refuse this one. The data of a fenced node stays as it is.
+type fence struct {
+	reason atomic.Pointer[error] // the pointer is nil while the node is not fenced
+	ctx    context.Context       // the context ends when the node is fenced or closes
+	cancel context.CancelFunc
+
+	replicasOnce sync.Once // see fenceReplicas
+	failOnce     sync.Once // see failSoon
+}
+
+// fenceLinger is how long a fenced node answers 503 with the reason before it fails, so that
+// clients and load balancers notice.
+const fenceLinger = 2 * time.Second
+
+var (
+	errFenced = errors.New("this process is fenced")
+	// errAcceptedAgain ends a fenced process that the coordinators accept again, because its replicas
+	// have missed maps.
+	errAcceptedAgain = errors.New("the map named another incarnation of this node for a while; the process must restart")
+)
+
+// Fenced returns nil, or the reason why this incarnation no longer acts for its node: the map names
+// another one, or the coordinators refuse this one for good. A fenced node serves no requests, and
+// its replicas answer no other node.
+func (n *DataNode) Fenced() error {
+	if reason := n.fence.reason.Load(); reason != nil {
+		return *reason
+	}
+	return nil
+}
+
+// setFenced fences the node at once. It does not block. The coordinators' client calls setFenced before
+// the client shows the map that names another incarnation, and again when the coordinators have
+// confirmed the reason.
+func (n *DataNode) setFenced(reason error) {
+	reason = fmt.Errorf("%w: %w", errFenced, reason)
+	if n.fence.reason.Swap(&reason) != nil {
+		return // the node was fenced before; only the reason is new
+	}
+	n.cfg.Logger.Warn("node is fenced: it serves nothing and answers no other node; its data stays on disk",
+		slog.String("node", string(n.cfg.NodeID)), slog.Any("err", reason))
+	n.fence.cancel()
+	n.gateway.DisableKeepAlives()
+	if n.ready.Load() {
+		n.fenceReplicas()
+	}
+}
+
+// fenceReplicas fences the replicas, and closes the connections from other nodes. If the node is fenced
+// before its replicas run, startReplicas calls fenceReplicas.
+func (n *DataNode) fenceReplicas() {
+	n.fence.replicasOnce.Do(func() {
+		n.executors.Fence()
+		n.background.Go(func() {
+			if err := n.closeListener(); err != nil {
+				n.cfg.Logger.Warn("peer listener of the fenced node not closed; its replicas answer nothing anyway", slog.Any("err", err))
+			}
+		})
+	})
+}
+
+// onRefused handles a refusal of the coordinators. If the refusal is temporary, the node is not ready, and
+// the coordinators' client tries again. Otherwise the node fails.
+func (n *DataNode) onRefused(refused *cluster.RefusedError) {
+	if refused.HighestIncarnation > 0 {
+		if err := n.storage.AdvanceIncarnation(refused.HighestIncarnation); err != nil {
+			n.cfg.Logger.Error("incarnation number not raised; the next start may be refused as well", slog.Any("err", err))
+		}
+	}
+	if refused.Temporary {
+		n.cluster.refused.Store(refused)
+		n.endJoinWait()
+		return
+	}
+	n.setFenced(refused)
+	n.failSoon(refused)
+}
+
+// failSoon fails the node after fenceLinger. Only the first call counts.
+func (n *DataNode) failSoon(err error) {
+	n.fence.failOnce.Do(func() {
+		n.background.Go(func() {
+			linger := time.NewTimer(fenceLinger)
+			defer linger.Stop()
+			select {
+			case <-linger.C:
+				n.fail(err)
+			case <-n.ctx.Done(): // the node is being closed
+			}
+		})
+	})
+}
+
+// checkAccepted fails a fenced node that the coordinators accept again. It asks the coordinators'
+// client, because an older map may arrive after the fence.
+func (n *DataNode) checkAccepted() {
+	if n.cluster.client().Err() == nil {
+		n.failSoon(errAcceptedAgain)
+	}
 }

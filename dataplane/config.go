@@ -13,7 +13,9 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
+	"net/netip"
 	"runtime"
+	"strconv"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -63,8 +65,8 @@ type Config struct {
 	HTTPAddr, PeerAddr string
 	// The advertised addresses are those that others connect to. Default: HTTPAddr and PeerAddr.
 	AdvertiseHTTPAddr, AdvertisePeerAddr string
-	// Coordinators are peer addresses of coordinators. The node learns the others from one that
-	// answers.
+	// Coordinators are peer addresses of coordinators. The node learns the other addresses from any
+	// coordinator that answers.
 	Coordinators []string
 	// Application must be the one for which the cluster was created.
 	Application string
@@ -75,8 +77,9 @@ type Config struct {
 	MemtableSize int64
 	// LogRetention limits the log that is kept for replicas that return, in bytes for the whole node.
 	LogRetention int64
-	// LearnerMemory is the number of log bytes in memory above which the node pauses learners that
-	// need them. Default: three times the larger of the two limits above, at least 192 MiB.
+	// LearnerMemory limits the logs in memory, in bytes. Above the limit the node pauses the learners
+	// that keep entries in memory. Default: three times the larger of the two limits above, at least
+	// 192 MiB.
 	LearnerMemory int64
 	// InboxBytes limits the operations that wait for one executor, in bytes. Operations above the
 	// limit are refused before they are logged.
@@ -84,16 +87,16 @@ type Config struct {
 	// WatchHistory limits the newest changes that the node keeps in memory for watches that continue
 	// after a break, in bytes.
 	WatchHistory int64
-	// DiskReserve is the disk space to keep free, in bytes. Below it the node refuses PUTs, until more
-	// than DiskResume is free. Default of DiskResume: 5/4 of DiskReserve.
+	// DiskReserve is the disk space to keep free, in bytes. With less free space the node refuses PUTs,
+	// until more than DiskResume is free. Default of DiskResume: 5/4 of DiskReserve.
 	DiskReserve, DiskResume int64
 	// DiskHeadroom is the share of the node's disk space, in percent, that new replicas must leave free for
-	// writes. That space is what its partitions take, and what is free above DiskReserve.
+	// writes. The node's disk space is the size of its partitions plus the free space above DiskReserve.
 	DiskHeadroom int
 	// ExpiryRate limits how many expired values the node deletes per second in the background. A read
 	// deletes an expired value at once.
 	ExpiryRate int
-	// ScrubRate is how many stored bytes the scrub checks per second. A negative number disables it.
+	// ScrubRate is how many stored bytes the scrub checks per second. A negative number disables the scrub.
 	ScrubRate int64
 	// CompactRate is how many bytes per second compactions write. A negative number disables automatic
 	// compactions.
@@ -105,8 +108,8 @@ type Config struct {
 	AddressSpace int64
 	// FreeSpace returns the free bytes on the disk of a directory. Default: the file system's answer.
 	FreeSpace func(dir string) (int64, error)
-	// LogFiles is the file system of the shared log. Default: the operating system's. Tests use one
-	// with faults.
+	// LogFiles is the file system of the shared log. Default: the operating system's. Tests use a file
+	// system with faults.
 	LogFiles sharedlog.FS
 	// Clock reads the steady clock for leases, promises, grants, logged time and deadlines. It never
 	// goes back, and never returns 0. Default: clock.Now. Tests use clocks that run fast or slow, or
@@ -127,22 +130,22 @@ type Config struct {
 	// same.
 	Timings replica.Timings
 
-	// Certificates secure all connections with TLS. They belong to the node NodeID. The caller closes
-	// them after the node. Without them, all addresses must be loopback addresses, unless Insecure is
-	// set.
+	// Certificates secure all connections with TLS. The certificates belong to the node NodeID. The
+	// caller closes the store after the node. Without certificates, all addresses must be loopback
+	// addresses, unless Insecure is set.
 	Certificates *certs.Store
 	Insecure     bool
 	// Network makes the connections between processes. Default: transport.TCP.
 	Network transport.Network
 	// ListenHTTP opens HTTPAddr. Default: over TCP. Tests use a network in memory.
 	ListenHTTP func(addr string) (net.Listener, error)
-	// Logger and Registerer may be shared by the nodes of a process, if they add the node's ID.
+	// Logger and Registerer may be shared by the nodes of a process, if the caller adds each node's ID.
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer
 	// Gatherer collects the metrics for /metrics.
 	Gatherer prometheus.Gatherer
 	// Failed, if set, is called once when the node cannot continue, for example because its disk
-	// failed. The process should then end. Close waits for Failed, so Failed must not call it.
+	// failed. The process should then end. Close waits for Failed, so Failed must not call Close.
 	Failed func(err error)
 }
 
@@ -252,4 +255,69 @@ func (c *Config) checkSecurity() error {
 		exposed = append(exposed, c.PeerAddr, c.AdvertisePeerAddr)
 	}
 	return transport.CheckExposure(c.Certificates, c.Insecure, exposed...)
+}
+
+// ErrAdvertise means that other processes cannot connect to an address, because it names no host.
+var ErrAdvertise = errors.New("cannot be advertised")
+
+// checkAddress checks that addr is a host and a port.
+func checkAddress(addr string) error {
+	_, port, err := net.SplitHostPort(addr)
+	if err != nil {
+		return fmt.Errorf("address %q: want host:port", addr)
+	}
+	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n > 65535 {
+		return fmt.Errorf("address %q: port %q is not a number up to 65535", addr, port)
+	}
+	return nil
+}
+
+// checkAdvertised checks a listen address and its advertised address. An error names the flag of the
+// wrong address.
+func checkAdvertised(listenFlag, listen, advertiseFlag, advertise string) error {
+	if err := checkAddress(listen); err != nil {
+		return fmt.Errorf("%s: %w", listenFlag, err)
+	}
+	if advertise == "" {
+		if isUnspecified(listen) {
+			return fmt.Errorf("%s: %s listens on every address, which %w; set --%s to an address that others can reach",
+				listenFlag, listen, ErrAdvertise, advertiseFlag)
+		}
+		return nil
+	}
+	if err := checkAddress(advertise); err != nil {
+		return fmt.Errorf("%s: %w", advertiseFlag, err)
+	}
+	if isUnspecified(advertise) {
+		return fmt.Errorf("%s: %s %w; want an address that others can reach", advertiseFlag, advertise, ErrAdvertise)
+	}
+	return nil
+}
+
+// isUnspecified reports whether an address names no host: "", 0.0.0.0 or ::.
+func isUnspecified(addr string) bool {
+	host, _, err := net.SplitHostPort(addr)
+	if err != nil || host == "" {
+		return true
+	}
+	ip, err := netip.ParseAddr(host)
+	return err == nil && ip.Unmap().IsUnspecified()
+}
+
+// advertisedAddr returns the address that others connect to: advertise, or listen if it is empty.
+// Port 0 is replaced by the port of bound, the address that the listener got.
+func advertisedAddr(listen, advertise, bound string) (string, error) {
+	if advertise == "" {
+		advertise = listen
+	}
+	host, port, err := net.SplitHostPort(advertise)
+	if err != nil {
+		return "", fmt.Errorf("advertised address %q: %w", advertise, err)
+	}
+	if port == "0" {
+		if _, port, err = net.SplitHostPort(bound); err != nil {
+			return "", fmt.Errorf("bound address %q: %w", bound, err)
+		}
+	}
+	return net.JoinHostPort(host, port), nil
 }

@@ -2,10 +2,14 @@ package dataplane
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"log/slog"
 	"sync"
+	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
+	"github.com/holdfast-io/holdfast/transport/access"
 )
 
 // joinFunc is joinCluster, or its replacement in tests.
@@ -51,7 +55,7 @@ func (n *DataNode) join(ctx context.Context, join joinFunc) error {
 }
 
 // recoveredReplicas returns the replicas that storage found on disk, for the registration. Lost
-// ones have no lineage.
+// replicas have no lineage.
 func (n *DataNode) recoveredReplicas() []cluster.StoredReplica {
 	var replicas []cluster.StoredReplica
 	for _, r := range n.recovered {
@@ -64,8 +68,8 @@ func (n *DataNode) recoveredReplicas() []cluster.StoredReplica {
 }
 
 // freeze is the map version up to which the replicas must adopt no configuration, because the
-// coordinators were restored from an old backup (see replica.Shard.Freeze). The executors get it when
-// they start.
+// coordinators were restored from an old backup (see replica.Shard.Freeze). The executors get the
+// version when they start.
 type freeze struct {
 	sync.Mutex
 	version          uint64
@@ -73,9 +77,9 @@ type freeze struct {
 }
 
 // currentReplicas returns the replicas for a repeated registration: the coordinators were restored
-// from an old backup, and the replicas may have adopted later epochs. If frozenUpTo is not zero, the
-// replicas adopt nothing from then on until a map above that version. Before the executors run,
-// currentReplicas returns the recovered replicas.
+// from an old backup, and the replicas may have adopted later epochs. Unless frozenUpTo is
+// replica.NotFrozen, the replicas adopt nothing from then on until a map above that version. Before the
+// executors run, currentReplicas returns the recovered replicas.
 func (n *DataNode) currentReplicas(recovered []cluster.StoredReplica, frozenUpTo uint64) []cluster.StoredReplica {
 	n.freeze.Lock()
 	n.freeze.version = max(n.freeze.version, frozenUpTo)
@@ -85,4 +89,46 @@ func (n *DataNode) currentReplicas(recovered []cluster.StoredReplica, frozenUpTo
 		return recovered
 	}
 	return n.executors.Replicas(frozenUpTo, n.ctx.Done())
+}
+
+// loadAccessTable reads the access table from the data directory. So the node can judge requests before
+// it has reached a coordinator. Without a valid table, the node waits for a coordinator's table.
+func (n *DataNode) loadAccessTable() {
+	encoded, err := n.storage.AccessTable()
+	if encoded == nil && err == nil {
+		return
+	}
+	var t *access.Table
+	if err == nil {
+		t, err = access.Decode(encoded)
+	}
+	if err != nil {
+		n.cfg.Logger.Error("stored users and tokens cannot be read; clients get 503 until a coordinator sends them", slog.Any("err", err))
+		return
+	}
+	n.accessTable = t
+}
+
+// setAccessTable gives a newer table to the gateway, and stores the table.
+func (n *DataNode) setAccessTable(t *access.Table) error {
+	n.gateway.SetAccessTable(t) // the gateway gets the table first, so that a full disk keeps no revoked token alive
+	encoded, err := t.Encode()
+	return errors.Join(err, n.storage.SaveAccessTable(encoded))
+}
+
+// confirmAccessTable confirms the table while the node has contact with coordinators that have a leader.
+// Such coordinators send each change of the table at once.
+func (n *DataNode) confirmAccessTable() {
+	ticks := time.NewTicker(time.Second)
+	defer ticks.Stop()
+	for {
+		if status := n.coordinatorStatus(); status.Leader != "" {
+			n.gateway.ConfirmAccessTable(status.LeaderAt)
+		}
+		select {
+		case <-ticks.C:
+		case <-n.ctx.Done():
+			return
+		}
+	}
 }

@@ -26,29 +26,29 @@ type DataNode struct {
 	cfg         Config
 	self        replica.Peer
 	storage     *storage.Engine
-	recovered   []storage.RecoveredReplica // nil once the executors have them
+	recovered   []storage.RecoveredReplica // loadReplicas hands the replicas to the executors, and clears the field
 	cluster     *clusterState
 	requests    *requestIDs
-	accessTable *access.Table // from the data directory; nil if there is none, and without authorization
+	accessTable *access.Table // the table of the data directory; nil if none is stored, or authorization is off
 	metrics     *metrics.Counters
-	history     *history.Log // of all replicas
+	history     *history.Log // the newest changes of all replicas
 	registry    *metrics.Registry
 
 	listener      *peer.Listener
-	closeListener func() error // closes listener once
+	closeListener func() error // the function closes listener once
 	links         *peer.Links
 	snapshots     snapshots
 	gateway       *gateway.Gateway
 	http          net.Listener
 
-	// Set before ready, and not changed afterwards.
+	// startReplicas sets these fields before ready. They do not change afterwards.
 	published executor.Published
 	executors executor.Set
 	watches   *watches
 
-	lists   chan struct{} // has an element for each page that is being made
+	lists   chan struct{} // the channel has an element for each page that is being made
 	ready   atomic.Bool   // the replicas run
-	started chan struct{} // closed when ready is set for the first time
+	started chan struct{} // startReplicas closes the channel after it has set ready
 	freeze  freeze
 	catchUp catchUp
 	leaving leaving
@@ -58,11 +58,11 @@ type DataNode struct {
 	// joinWait ends when requests no longer wait for the node to join.
 	joinWait    context.Context
 	endJoinWait context.CancelFunc
-	ctx         context.Context // ends when the node closes
+	ctx         context.Context // the context ends when the node closes
 	cancel      context.CancelFunc
 
-	stop       chan struct{}  // closed to stop the goroutines of workers
-	workers    sync.WaitGroup // use storage, so they end before it closes
+	stop       chan struct{}  // close stops the workers with this channel
+	workers    sync.WaitGroup // these goroutines use storage, so they end before storage closes
 	background sync.WaitGroup // all other goroutines of the node
 
 	closing  sync.Once
@@ -72,7 +72,7 @@ type DataNode struct {
 // failure records why a node cannot continue.
 type failure struct {
 	once sync.Once
-	done chan struct{} // closed after err is set
+	done chan struct{} // fail closes the channel after it has set err
 	err  error
 }
 
@@ -94,7 +94,7 @@ func (n *DataNode) PeerAddr() string { return n.listener.Addr() }
 // node.
 func (n *DataNode) Done() <-chan struct{} { return n.failure.done }
 
-// Err returns nil until Done is closed, and then the reason. It is a *cluster.RefusedError if the
+// Err returns nil until Done is closed, and then the reason. The reason is a *cluster.RefusedError if the
 // coordinators refuse the node.
 func (n *DataNode) Err() error {
 	select {

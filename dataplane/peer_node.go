@@ -1,12 +1,18 @@
 package dataplane
 
 import (
+	"context"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/listing"
 	"github.com/holdfast-io/holdfast/dataplane/metrics"
 	"github.com/holdfast-io/holdfast/dataplane/peer"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
+	"github.com/holdfast-io/holdfast/dataplane/watch"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
-// peerNode is the node as package peer uses it. The embedded DataNode has the method Fenced.
+// peerNode is the part of the node that package peer uses. The embedded DataNode has the method Fenced.
 type peerNode struct{ *DataNode }
 
 var _ peer.Handler = peerNode{}
@@ -26,7 +32,7 @@ func (n peerNode) Operation(op replica.Operation, reply func(body []byte)) {
 	case op.Action != replica.Get:
 		n.executors.Of(op.Partition).SubmitForwarded(op, reply)
 	case n.published.IsCold(&op):
-		cold := op // so that op stays on the stack
+		cold := op // the copy keeps op on the stack
 		n.workers.Go(func() { n.readForwarded(cold, reply) })
 	default:
 		n.readForwarded(op, reply)
@@ -44,3 +50,91 @@ func (n peerNode) readForwarded(op replica.Operation, reply func(body []byte)) {
 
 // Snapshots implements peer.Handler.
 func (n peerNode) Snapshots() peer.SnapshotReceiver { return n.snapshots.receiver }
+
+// listWait is how long another node's request for a page waits for a slot. The other node then asks
+// again, so abandoned requests do not pile up.
+const listWait = time.Second
+
+// List implements peer.Handler.
+func (n peerNode) List(q *listing.Query, partitions []partition.ID, done func(listing.Page, []partition.ID)) {
+	n.background.Go(func() {
+		ctx, cancel := context.WithTimeout(n.ctx, listWait)
+		defer cancel()
+		done(n.listReplicas(ctx, q, partitions))
+	})
+}
+
+const (
+	// maxPollBytes is roughly the largest answer to a poll.
+	maxPollBytes = 4 << 20
+	// pollCheckInterval is the shortest time between two looks for changes that a poll waits for. Under
+	// load most changes are those of other partitions.
+	pollCheckInterval = 2 * time.Millisecond
+)
+
+// Poll implements peer.Handler.
+func (n peerNode) Poll(p *watch.Poll, done func(*watch.PollResult)) {
+	n.background.Go(func() {
+		ctx, cancel := context.WithTimeout(n.ctx, min(p.Wait, pollInterval))
+		defer cancel()
+		done(n.awaitChanges(ctx, p))
+	})
+}
+
+// awaitChanges waits until a followed partition has changed, or until ctx ends.
+func (n *DataNode) awaitChanges(ctx context.Context, p *watch.Poll) *watch.PollResult {
+	for isFirst := true; ; isFirst = false {
+		changed := n.history.Changed()
+		if isFirst || ctx.Err() != nil || n.hasNews(p) {
+			if r, isNews := n.changesOf(p); isNews || ctx.Err() != nil {
+				return r
+			}
+		}
+		select {
+		case <-time.After(pollCheckInterval):
+		case <-ctx.Done():
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
+}
+
+func (n *DataNode) hasNews(p *watch.Poll) bool {
+	for i := range p.Partitions {
+		if n.published.HasNews(&p.Partitions[i]) {
+			return true
+		}
+	}
+	return false
+}
+
+// changesOf returns what this node's replicas know of followed partitions, and whether any of that
+// knowledge is new.
+func (n *DataNode) changesOf(p *watch.Poll) (r *watch.PollResult, isNews bool) {
+	r = &watch.PollResult{}
+	size := 0
+	for i := range p.Partitions {
+		f := &p.Partitions[i]
+		if size > maxPollBytes {
+			r.Others = append(r.Others, f.Partition)
+			continue
+		}
+		b, ok := n.published.Changes(*f, n.cfg.Clock)
+		if !ok {
+			r.Others = append(r.Others, f.Partition)
+			continue
+		}
+		if b.IsNews(f) {
+			isNews = true
+		} else if b.IsServing {
+			continue
+		}
+		r.Batches = append(r.Batches, b)
+		for _, e := range b.Entries {
+			size += e.Size()
+		}
+	}
+	return r, isNews
+}

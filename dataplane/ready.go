@@ -45,7 +45,7 @@ func (b backend) Ready() error {
 		return errLeaving
 	}
 	m := b.Map()
-	if m == nil { // fenced since the check above
+	if m == nil { // the node was fenced after the check above
 		return errJoining
 	}
 	if !m.Placed() {
@@ -64,7 +64,7 @@ func (b backend) InSync() error {
 	}
 	m, status := b.Map(), b.coordinatorStatus()
 	switch {
-	case m == nil: // fenced since Ready
+	case m == nil: // the node was fenced after Ready returned
 		return errJoining
 	case status.Leader == "":
 		return errNoLeader
@@ -77,9 +77,9 @@ func (n *DataNode) serves(c *partition.Configuration) bool {
 	return n.published.Serves(c, n.cfg.NodeID, n.cfg.Clock())
 }
 
-// catchUp has the partitions that must be in sync before the node is ready: those that it had when
-// it started. A partition is done once it has a primary and enough in-sync replicas, with this
-// node's replica among them. Later events do not matter. Otherwise the failure of one node would
+// catchUp has the partitions that must be in sync before the node is ready: the partitions that the
+// node had at its start. A partition is done once it has a primary and enough in-sync replicas, with
+// this node's replica among them. Later events do not matter. Otherwise the failure of one node would
 // take many nodes out of a load balancer.
 type catchUp struct {
 	mu      sync.Mutex

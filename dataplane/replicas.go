@@ -10,6 +10,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/executor"
 	"github.com/holdfast-io/holdfast/dataplane/peer"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
+	"github.com/holdfast-io/holdfast/dataplane/snapshot"
 	"github.com/holdfast-io/holdfast/dataplane/storage"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -48,9 +49,9 @@ func (n *DataNode) startReplicas(context.Context) error {
 	n.catchUp.begin(client.Map(), n.cfg.NodeID)
 	n.ready.Store(true)
 	if n.cfg.Authorization.TableTimeout > 0 {
-		n.background.Go(n.confirmAccessTable) // now, because it confirms at once only if the node is ready
+		n.background.Go(n.confirmAccessTable) // the node must be ready, or the first confirmation comes a second late
 	}
-	if n.Fenced() != nil { // since join, when there were no replicas to fence
+	if n.Fenced() != nil { // the fence came during join, when no replicas existed yet
 		n.fenceReplicas()
 	}
 	n.cfg.Logger.Info("node started", slog.String("node", string(n.cfg.NodeID)),
@@ -73,7 +74,7 @@ func (n *DataNode) createExecutors(s partition.Settings, earlierPromise time.Dur
 	}
 }
 
-// retainedShare limits the flushed entries that stay in memory for replicas that return. They take
+// retainedShare limits the flushed entries that stay in memory for replicas that return. These entries take
 // at most LogRetention/retainedShare, or LogRetention while a replica is missing. Unflushed entries
 // are in memory in any case, and can take as much again.
 const retainedShare = 4
@@ -120,8 +121,8 @@ func (n *DataNode) runExecutors() {
 	n.freeze.executorsRunning = true
 }
 
-// replicaHost is the node as its executors and their shards use it. The embedded DataNode has the method
-// Fenced.
+// replicaHost is the part of the node that the executors and their shards use. The embedded DataNode
+// has the method Fenced.
 type replicaHost struct{ *DataNode }
 
 // Go implements executor.Host.
@@ -155,4 +156,83 @@ func (n replicaHost) Drop(id partition.ID) {
 				slog.String("partition", id.String()), slog.Any("err", err))
 		}
 	})
+}
+
+// Backpressure implements executor.Host. Primaries on other nodes get the same flags in the replies to
+// their beacons.
+func (n replicaHost) Backpressure() (s replica.Backpressure) {
+	if n.storage.MemoryFull() {
+		s |= replica.MemoryPressure
+	}
+	if n.storage.MemoryNearlyFull() {
+		s |= replica.LargeValuePressure
+	}
+	if n.storage.DiskFull() {
+		s |= replica.DiskPressure
+	}
+	return s
+}
+
+// logBytes returns how many bytes the logs of all replicas take in memory.
+func (n *DataNode) logBytes() int64 {
+	return executor.Sum(n.executors, func(s *executor.Status) int64 { return s.LogBytes })
+}
+
+// LearnerLimit implements executor.Host. There is a limit only while the logs in memory exceed
+// Config.LearnerMemory. The limit is one byte less than the longest log that is kept for a learner, so
+// that this learner is paused first (K1).
+func (n replicaHost) LearnerLimit() int {
+	if n.logBytes() <= n.cfg.LearnerMemory {
+		return replica.Unlimited
+	}
+	return executor.Max(n.executors, func(s *executor.Status) int { return s.LearnerBytes }) - 1
+}
+
+// snapshots has the parts that copy partitions between nodes.
+type snapshots struct {
+	sender     *snapshot.Sender
+	receiver   *snapshot.Receiver
+	throttle   *snapshot.Throttle
+	compressor *snapshot.Compressor
+}
+
+func (n *DataNode) createSnapshots() (err error) {
+	s := &n.snapshots
+	if s.compressor, err = snapshot.NewCompressor(); err != nil {
+		return err
+	}
+	s.throttle = snapshot.NewThrottle()
+	s.sender = snapshot.NewSender(n.fence.ctx, snapshot.SenderConfig{
+		Primaries: n.executors, Source: n.storage, Links: n.links, Counter: n.metrics,
+		Compressor: s.compressor, Throttle: s.throttle, Logger: n.cfg.Logger,
+	})
+	s.receiver = snapshot.NewReceiver(snapshot.ReceiverConfig{
+		Partitions: len(n.published), Learners: n.executors, Destination: n.storage, Counter: n.metrics, Compressor: s.compressor,
+	})
+	return nil
+}
+
+// onCorruption tells a replica that its file is damaged. Storage may call onCorruption before the
+// replicas have started, and must not be blocked.
+func (n *DataNode) onCorruption(id partition.ID, err error) {
+	n.background.Go(func() {
+		select {
+		case <-n.started:
+			n.executors.Of(id).MarkDamaged(id, err.Error())
+		case <-n.stop:
+		}
+	})
+}
+
+// quarantine keeps the file of a corrupt replica, so that an operator can inspect the file after a
+// snapshot has replaced the replica.
+func (n *DataNode) quarantine(id partition.ID) {
+	if n.Fenced() != nil {
+		return // another process may use the data directory
+	}
+	n.metrics.ReplicasCorrupted.Inc()
+	if err := n.storage.Quarantine(id); err != nil {
+		n.cfg.Logger.Warn("file of a corrupt replica not kept in the quarantine; the replica is replaced all the same",
+			slog.String("partition", id.String()), slog.Any("err", err))
+	}
 }

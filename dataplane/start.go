@@ -33,7 +33,7 @@ func start(ctx context.Context, c Config, join joinFunc) (*DataNode, error) {
 	defer n.endJoinWait()
 	for _, step := range []func(context.Context) error{
 		n.openStorage,
-		n.listen, // before join, because the node registers the ports that it got
+		n.listen, // the node listens before it joins, because it registers its actual ports
 		n.serveHTTP,
 		func(ctx context.Context) error { return n.join(ctx, join) },
 		n.startReplicas,
@@ -45,7 +45,7 @@ func start(ctx context.Context, c Config, join joinFunc) (*DataNode, error) {
 	return n, nil
 }
 
-// openStorage opens the data directory, and recovers the replicas in it.
+// openStorage opens the data directory, and recovers its replicas.
 func (n *DataNode) openStorage(context.Context) error {
 	n.metrics = metrics.NewCounters(n.registry, replica.MessageKindNames())
 	if err := n.registry.Err(); err != nil {
@@ -98,7 +98,7 @@ func (n *DataNode) listen(context.Context) (err error) {
 	return nil
 }
 
-// serveHTTP starts the gateway. It answers 503 until the node is ready.
+// serveHTTP starts the gateway. The gateway answers 503 until the node is ready.
 func (n *DataNode) serveHTTP(context.Context) error {
 	var err error
 	if n.http, err = n.cfg.ListenHTTP(n.cfg.HTTPAddr); err != nil {

@@ -32,7 +32,7 @@ func (b backend) Watch(ctx context.Context, q watch.Request, send func(*watch.Co
 		return errNotReady
 	}
 	request := q
-	request.Cursor = nil // it may be long, and the reader does not need it
+	request.Cursor = nil // the cursor may be long, and the reader does not need it
 	r := &watchReader{backend: b, ctx: ctx, request: &request}
 	return b.watches.hub.Run(q, r, send)
 }
@@ -40,7 +40,7 @@ func (b backend) Watch(ctx context.Context, q watch.Request, send func(*watch.Co
 // watchReader reads what a watch needs. It implements watch.Reader.
 type watchReader struct {
 	backend
-	ctx     context.Context // of the watch
+	ctx     context.Context // the context ends with the watch
 	request *watch.Request
 }
 
@@ -89,7 +89,8 @@ func (r *watchReader) Changes(id partition.ID, lineage uint32, after, upTo uint6
 	}
 }
 
-// nodesOf returns the nodes of replicas. The node itself comes first: it can be asked without a message.
+// nodesOf returns the nodes of replicas. This node comes first, because its replica answers without a
+// message.
 func nodesOf(replicas []partition.Replica, self partition.NodeID) (nodes []partition.NodeID) {
 	for _, c := range replicas {
 		if nodes = append(nodes, c.Node); c.Node == self {

@@ -9,15 +9,15 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// watches feeds the watches of this node's clients with changes: those of its own replicas, and those that
-// it gets from other nodes. The goroutine of run owns the fields without another owner.
+// watches feeds the watches of this node's clients with changes: the changes of this node's replicas,
+// and changes from other nodes. The goroutine of run owns sources and asked.
 type watches struct {
 	node      *DataNode
 	hub       *watch.Hub
 	sources   *watch.Sources
 	asked     []bool          // by partition: another node was asked, and has not answered
-	answers   chan pollAnswer // has room for all polls
-	confirmed []atomic.Int64  // by partition: the replica.Time when a serving replica was heard of last
+	answers   chan pollAnswer // the channel has room for the answers to all polls
+	confirmed []atomic.Int64  // by partition: the replica.Time of the last answer from a serving replica
 }
 
 // pollAnswer is the answer of a node to a poll; the result is nil if there is none.
@@ -27,16 +27,17 @@ type pollAnswer struct {
 }
 
 const (
-	// messageInterval is the shortest time between two messages to a watch. Changes in between share one.
+	// messageInterval is the shortest time between two messages to a watch. The changes in between
+	// share one message.
 	messageInterval = 10 * time.Millisecond
-	// busyInterval takes its place after steadyMessages in a row, without a pause between two. Then
-	// most of a watch's cost is that of its messages, not of their changes.
+	// busyInterval replaces messageInterval after steadyMessages messages without a pause. A busy watch
+	// spends most of its time on messages, not on changes.
 	busyInterval   = 25 * time.Millisecond
 	steadyMessages = 10
-	// pollInterval is how often a node that knows nothing new answers a poll. All polls end at the same
-	// multiples of it, so that the next one can have the partitions of several.
+	// pollInterval is how often a node that knows nothing new answers a poll. All polls end at
+	// multiples of the interval, so that the next poll can combine their partitions.
 	pollInterval = 500 * time.Millisecond
-	// confirmedFor is how long a watch is up to date after a serving replica was heard of.
+	// confirmedFor is how long a watch is up to date after an answer from a serving replica.
 	confirmedFor = time.Second
 	// confirmInterval is how often the hub looks at a replica without news.
 	confirmInterval = confirmedFor / 4
@@ -62,11 +63,11 @@ func (w *watches) run() {
 	pace := time.NewTimer(0)
 	defer pace.Stop()
 	var followed []watch.Followed
-	messages := 0 // in a row
+	messages := 0 // the messages in a row
 	for {
 		changed := w.node.history.Changed()
 		if followed = w.hub.Followed(followed[:0]); len(followed) == 0 {
-			changed = nil // so that writes do not wake this goroutine
+			changed = nil // writes need not wake this goroutine
 		}
 		w.feed(followed)
 		interval := pollCheckInterval
@@ -100,7 +101,8 @@ func (w *watches) run() {
 	}
 }
 
-// feed gives the hub the changes of this node's replicas, and asks other nodes for those of the others.
+// feed gives the hub the changes of this node's replicas, and asks other nodes for the changes of the
+// remaining partitions.
 func (w *watches) feed(followed []watch.Followed) {
 	m := w.node.cluster.Map()
 	if len(followed) == 0 || !m.Placed() || w.node.Fenced() != nil {
@@ -188,7 +190,7 @@ func (w *watches) take(a pollAnswer) {
 	}
 }
 
-// behind returns those of some partitions whose newest changes this node may not know.
+// behind returns the partitions of a range whose newest changes this node may not know.
 func (w *watches) behind(first partition.ID, count int) (out []partition.ID) {
 	now := w.node.cfg.Clock()
 	for id := first; int(id) < int(first)+count; id++ {

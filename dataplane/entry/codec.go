@@ -15,7 +15,7 @@ import (
 var ErrCorrupt = errors.New("corrupt")
 
 // The second byte of an encoded entry has these flags. The first two are the values of
-// Entry.Existed and Entry.Refreshed. Each of the others says that an optional field follows.
+// Entry.Existed and Entry.Refreshed. Each other flag says that an optional field follows.
 const (
 	flagExisted = 1 << iota
 	flagRefreshed
@@ -39,7 +39,7 @@ func (e *Entry) AppendTo(dst []byte) []byte {
 }
 
 // AppendWithoutValue is AppendTo without the value. The caller inserts the value at offset
-// in the result, for example when it writes both to a connection. The checksum covers it.
+// in the result, for example while writing to a connection. The checksum covers the value.
 func (e *Entry) AppendWithoutValue(dst []byte) (out []byte, offset int) {
 	start := len(dst)
 	dst = e.appendHead(dst)
@@ -60,7 +60,7 @@ func (e *Entry) appendHead(dst []byte) []byte {
 	if hasRequest {
 		flags |= flagRequest
 	}
-	if e.Expires != 0 {
+	if e.Expires != Never {
 		flags |= flagExpires
 	}
 	if e.Idempotency != nil {
@@ -73,7 +73,7 @@ func (e *Entry) appendHead(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, e.Sequence)
 	dst = binary.AppendUvarint(dst, uint64(e.Epoch))
 	dst = binary.AppendUvarint(dst, uint64(e.LoggedAt))
-	if e.Expires != 0 {
+	if e.Expires != Never {
 		dst = binary.AppendUvarint(dst, uint64(e.Expires))
 	}
 	if e.Idempotency != nil {
@@ -95,9 +95,9 @@ func (e *Entry) appendHead(dst []byte) []byte {
 	return append(dst, e.Key...)
 }
 
-// DecodeEntry decodes the entry at the start of b and returns the bytes after it. The
-// entry's key and value share memory with b. DecodeEntry accepts only encodings that
-// AppendTo can produce. Its errors wrap ErrCorrupt.
+// DecodeEntry decodes the entry at the start of b and returns the remaining bytes. The entry's key and
+// value share memory with b. DecodeEntry accepts only encodings that AppendTo can produce. Its errors
+// wrap ErrCorrupt.
 func DecodeEntry(b []byte) (e Entry, rest []byte, err error) {
 	var r codec.Reader
 	r.Reset("entry", ErrCorrupt, b)
@@ -115,7 +115,7 @@ func DecodeEntry(b []byte) (e Entry, rest []byte, err error) {
 	e.Epoch = partition.Epoch(r.Uvarint("epoch"))
 	e.LoggedAt = LoggedTime(r.Uvarint("logged time"))
 	if flags&flagExpires != 0 {
-		if e.Expires = LoggedTime(r.Uvarint("expiry")); e.Expires == 0 {
+		if e.Expires = LoggedTime(r.Uvarint("expiry")); e.Expires == Never {
 			r.Fail("expiry")
 		}
 	}
@@ -180,5 +180,89 @@ func (e *Entry) decodeRequest(r *codec.Reader) {
 	e.LowestOpen = r.Uvarint("lowest open")
 	if e.Request.IsZero() && e.LowestOpen == 0 {
 		r.Fail("request")
+	}
+}
+
+// minWriteSize is the smallest encoding of a transaction's write, in bytes: kind, flags and lengths.
+const minWriteSize = 4
+
+// NewTransaction returns an entry that changes several keys at one moment. Each write is a Put or a
+// Delete of another key. details is a part of the remembered result: see Result.
+func NewTransaction(details string, writes []Entry) *Entry {
+	size := len(details) + 2*binary.MaxVarintLen64
+	for i := range writes {
+		size += 32 + len(writes[i].Format) + len(writes[i].Key) + len(writes[i].Value)
+	}
+	b := codec.AppendString(make([]byte, 0, size), details)
+	b = binary.AppendUvarint(b, uint64(len(writes)))
+	for i := range writes {
+		b = writes[i].appendWrite(b)
+	}
+	e := &Entry{Kind: Transaction, Value: b}
+	r := codec.NewReader("transaction", ErrCorrupt, b)
+	e.decodeWrites(&r)
+	return e
+}
+
+func (e *Entry) appendWrite(b []byte) []byte {
+	flags := byte(0)
+	if e.Existed {
+		flags |= flagExisted
+	}
+	if e.Refreshed {
+		flags |= flagRefreshed
+	}
+	if e.Expires != Never {
+		flags |= flagExpires
+	}
+	if e.Format != "" {
+		flags |= flagFormat
+	}
+	b = append(b, byte(e.Kind), flags)
+	if e.Expires != Never {
+		b = binary.AppendUvarint(b, uint64(e.Expires))
+	}
+	if e.Format != "" {
+		b = codec.AppendString(b, e.Format)
+	}
+	return codec.AppendString(codec.AppendString(b, e.Key), e.Value)
+}
+
+// decodeWrites reads the value of a Transaction. The writes share memory with that value.
+func (e *Entry) decodeWrites(r *codec.Reader) {
+	e.details = r.String("details")
+	n := r.Count(minWriteSize, "writes")
+	if n == 0 {
+		r.Fail("writes")
+		return
+	}
+	e.writes = make([]Entry, n)
+	for i := range e.writes {
+		e.writes[i].decodeWrite(r)
+	}
+}
+
+func (e *Entry) decodeWrite(r *codec.Reader) {
+	if e.Kind = Kind(r.Byte("kind")); e.Kind != Put && e.Kind != Delete {
+		r.Fail("kind")
+	}
+	flags := r.Byte("flags")
+	if flags&^(flagExisted|flagRefreshed|flagExpires|flagFormat) != 0 || e.Kind != Put && flags&^flagExisted != 0 {
+		r.Fail("flags")
+	}
+	e.Existed, e.Refreshed = flags&flagExisted != 0, flags&flagRefreshed != 0
+	if flags&flagExpires != 0 {
+		if e.Expires = LoggedTime(r.Uvarint("expiry")); e.Expires == Never {
+			r.Fail("expiry")
+		}
+	}
+	if flags&flagFormat != 0 {
+		e.decodeFormat(r)
+	}
+	if e.Key = r.Bytes(r.Uvarint("key length"), "key"); len(e.Key) == 0 {
+		r.Fail("key")
+	}
+	if e.Value = r.Bytes(r.Uvarint("value length"), "value"); len(e.Value) == 0 {
+		e.Value = nil
 	}
 }

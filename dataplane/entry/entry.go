@@ -1,9 +1,10 @@
 // Package entry defines the entries of a partition's log, with their positions, request IDs,
-// results and ETags, and their encoding for disk and wire. The packages replica, storage and
-// wire use it. It does no I/O.
+// results and ETags, and their encoding for disk and wire. The packages replica, storage and wire use
+// package entry, which does no I/O.
 package entry
 
 import (
+	"bytes"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/codec"
@@ -11,7 +12,7 @@ import (
 )
 
 // Position identifies an entry of a partition's log. Two different entries never have the
-// same position. If two logs have the same position, they are equal up to there.
+// same position. Two logs that have the same position are equal up to that position.
 type Position struct {
 	Sequence uint64
 	Epoch    partition.Epoch
@@ -39,14 +40,14 @@ const (
 )
 
 // RequestID identifies a client request: the incarnation of the node that received it, and a
-// counter (RIFL, Lee et al. 2015). It has the incarnation's random ID too, because a copied
+// counter (RIFL, Lee et al. 2015). The ID has the incarnation's random number too, because a copied
 // data directory repeats incarnation numbers. Entries without a client request have the zero
 // value.
 type RequestID struct {
-	Origin        partition.StoreID // of the node that received the request
+	Origin        partition.StoreID // the store of the node that received the request
 	Incarnation   uint64
 	IncarnationID partition.IncarnationID
-	Counter       uint64 // from 1
+	Counter       uint64 // the first request has 1
 }
 
 // IsZero reports whether there is no request ID.
@@ -57,31 +58,99 @@ func (id RequestID) IsZero() bool { return id == RequestID{} }
 type Entry struct {
 	Position
 	Kind    Kind
-	Existed bool // the key had a value before; part of the remembered result
-	// Refreshed means that a Put only changes when the value expires. It has the value again.
+	Existed bool // the key had a value before; the remembered result says so
+	// Refreshed means that a Put only changes when the value expires. The entry has the value again.
 	Refreshed bool
 	Request   RequestID
-	// LowestOpen is the lowest counter of Request's incarnation that is still in use. The
-	// results of all lower ones are dropped (rule Q3).
+	// LowestOpen is the lowest counter of Request's incarnation that is still in use. The results of
+	// all lower counters are dropped (rule Q3).
 	LowestOpen uint64
 	LoggedAt   LoggedTime
-	// Expires is the logged time at which the value of a Put expires; 0: never.
+	// Expires is the logged time at which the value of a Put expires, or Never.
 	Expires LoggedTime
 	// Idempotency is set if the client sent an Idempotency-Key. The result is then
 	// remembered for that key (rule Q2).
 	Idempotency *Idempotency
-	Format      Format // of the value of a Put
+	Format      Format // a Put has the format of its value
 	Key         []byte
-	Value       []byte // of a Transaction: the encoding of its writes
+	Value       []byte // a Transaction has the encoding of its writes here
 
-	writes  []Entry // of a Transaction
-	details string  // of the result of a Transaction
+	writes  []Entry // a Transaction has its decoded writes here
+	details string  // a Transaction has Result.Details here
 }
 
-// LoggedTime is a partition's own clock, in milliseconds since the partition was created. The
-// primary advances it by its steady clock, and the next primary continues it. It stands still
-// while no replica is alive (rule Q5).
+// Size returns the approximate size of the entry in memory and in messages, in bytes.
+func (e *Entry) Size() int {
+	return 136 + 192*len(e.writes) + len(e.Format) + len(e.Key) + len(e.Value)
+}
+
+// Version returns the version of the value that a Put sets.
+func (e *Entry) Version() Version {
+	return Version{Sequence: e.Sequence, Expires: e.Expires, Format: e.Format}
+}
+
+// WriteCount returns how many keys the entry changes.
+func (e *Entry) WriteCount() int {
+	switch e.Kind {
+	case Noop:
+		return 0
+	case Transaction:
+		return len(e.writes)
+	default:
+		return 1
+	}
+}
+
+// Write returns the entry's change of one key: a Put or a Delete at the entry's position. Unless the
+// entry is a Transaction, the change is the entry itself. A Delete without Existed changes nothing.
+func (e *Entry) Write(i int) *Entry {
+	if e.Kind == Transaction {
+		return &e.writes[i]
+	}
+	return e
+}
+
+// Place gives a new entry its position and its time in the log. All other fields must be set before.
+func (e *Entry) Place(at Position, logged LoggedTime) {
+	e.Position, e.LoggedAt = at, logged
+	for i := range e.writes {
+		w := &e.writes[i]
+		w.Position, w.LoggedAt, w.Request = at, logged, e.Request
+	}
+}
+
+// Clone returns an entry that shares no memory with e.
+func (e *Entry) Clone() *Entry {
+	c := *e
+	data := bytes.Join([][]byte{e.Key, e.Value}, nil)
+	k := len(e.Key)
+	c.Key, c.Value = data[:k:k], data[k:]
+	if len(c.Key) == 0 {
+		c.Key = nil
+	}
+	if len(c.Value) == 0 {
+		c.Value = nil
+	}
+	if e.Kind == Transaction {
+		r := codec.NewReader("transaction", ErrCorrupt, c.Value)
+		c.decodeWrites(&r)
+		c.Place(e.Position, e.LoggedAt)
+	}
+	return &c
+}
+
+// Result returns the result of the entry's request.
+func (e *Entry) Result() Result {
+	return Result{Sequence: e.Sequence, Existed: e.Existed, Details: e.details}
+}
+
+// LoggedTime is a partition's own clock, in milliseconds since the partition was created. The primary
+// advances the logged time by the node's steady clock, and the next primary continues from there.
+// Logged time stands still while no replica is alive (rule Q5).
 type LoggedTime uint64
+
+// Never is the expiry time of a value without a time to live.
+const Never LoggedTime = 0
 
 // IdempotencyRetention is how long a result is remembered for an Idempotency-Key: 10 minutes
 // (rule Q2).
@@ -107,27 +176,17 @@ type IdempotencyResult struct {
 	Result      Result
 }
 
-// Size returns the approximate size of the entry in memory and in messages, in bytes.
-func (e *Entry) Size() int {
-	return 136 + 192*len(e.writes) + len(e.Format) + len(e.Key) + len(e.Value)
-}
-
-// Version returns the version of the value that a Put sets.
-func (e *Entry) Version() Version {
-	return Version{Sequence: e.Sequence, Expires: e.Expires, Format: e.Format}
-}
-
 // Version describes a key's current value.
 type Version struct {
-	Sequence uint64     // of the entry that set it; also part of the ETag
-	Expires  LoggedTime // 0: never
+	Sequence uint64     // the entry that set the value; the ETag has this sequence too
+	Expires  LoggedTime // Never if the value has no time to live
 	Format   Format
 }
 
-// TimeLeft returns how long after a logged time the value expires: at least 1 ms, or zero if it
+// TimeLeft returns how long after a logged time the value expires: at least 1 ms, or zero if the value
 // never expires.
 func (v Version) TimeLeft(now LoggedTime) time.Duration {
-	if v.Expires == 0 {
+	if v.Expires == Never {
 		return 0
 	}
 	return time.Duration(max(v.Expires, now+1)-now) * time.Millisecond
@@ -135,7 +194,7 @@ func (v Version) TimeLeft(now LoggedTime) time.Duration {
 
 // Result is the result of an applied request (rule Q1).
 type Result struct {
-	Sequence uint64 // of the request's entry
+	Sequence uint64 // the sequence of the request's entry
 	Existed  bool   // the key had a value before
 	// Details is the rest of a transaction's result, as package transaction encodes it; otherwise
 	// empty.
@@ -153,17 +212,4 @@ type Record struct {
 	// partition's configuration in that epoch.
 	Adopted       partition.Epoch
 	Configuration *partition.Configuration
-}
-
-// ETag identifies one value of a key for ever. The values that a transaction sets have the same one.
-// String returns its text form.
-type ETag struct {
-	Lineage  uint32 // of the partition
-	Sequence uint64 // of the entry that set the value
-}
-
-// Walk encodes or decodes the ETag, as a field of a message.
-func (t *ETag) Walk(w *codec.Walker) {
-	codec.Fixed32(w, &t.Lineage, "lineage")
-	codec.Uint(w, &t.Sequence, "sequence")
 }

@@ -6,14 +6,15 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/peer"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 // inbox has the inputs that wait for an executor. Other goroutines add inputs under a short lock.
 // The executor takes everything at once, so batches grow with the load. Inputs of one kind keep
 // their order. Inputs of different kinds come from different sources, and have no common order.
 type inbox struct {
-	wake  chan struct{} // has a token if there may be something to take
-	limit int64         // bytes of each message queue
+	wake  chan struct{} // the channel has a token if inputs may be waiting
+	limit int64         // the most bytes in each message queue
 
 	mu     sync.Mutex
 	next   batch
@@ -23,17 +24,17 @@ type inbox struct {
 // batch has the inputs that an executor takes from its inbox.
 type batch struct {
 	events     []event
-	beacons    messageQueue // handled first, because leases depend on them
+	beacons    messageQueue // the executor handles beacons first, because leases depend on them
 	messages   messageQueue
 	synced     []syncedRecords
-	operations []replica.Operation // each with a *request as its Tag
+	operations []replica.Operation // each operation has a *request as its Tag
 }
 
 // event is a rare input, such as a map, the state of a connection, or the end of a snapshot.
 type event func(now replica.Time)
 
-// messageQueue has messages with their size in bytes. Beacons have a queue of their own, so that
-// other messages cannot fill their part of the inbox.
+// messageQueue has messages with their size in bytes. Beacons have a queue of their own, so that other
+// messages leave room for beacons.
 type messageQueue struct {
 	list  []peer.Message
 	bytes int64
@@ -61,8 +62,8 @@ func (b *inbox) addEvent(f event) bool {
 	return true
 }
 
-// addMessages returns false if the inbox is closed or full. Senders repeat messages that are not
-// acknowledged, so they may be dropped.
+// addMessages returns false if the inbox is closed or full. The inbox may drop messages, because
+// senders repeat what is not acknowledged.
 func (b *inbox) addMessages(m []peer.Message, bytes int64) bool {
 	return b.add(&b.next.messages, m, bytes)
 }
@@ -117,12 +118,12 @@ func (b *inbox) notify() {
 func (b *inbox) signal() {
 	select {
 	case b.wake <- struct{}{}:
-	default: // it has a token already
+	default: // the channel has a token already
 	}
 }
 
-// take returns all inputs that wait. It empties the previous batch, and uses its memory for the
-// next inputs.
+// take returns all inputs that wait. It empties the previous batch, and reuses that batch's memory for
+// the next inputs.
 func (b *inbox) take(previous batch) batch {
 	previous.reset()
 	b.mu.Lock()
@@ -150,11 +151,44 @@ func (b *batch) reset() {
 	b.operations = emptied(b.operations)
 }
 
-// emptied returns the slice without elements, and clears them, so that it keeps nothing alive. It
-// returns nil if a burst made the slice large.
+// emptied returns the slice without elements, and clears the array, so that the array keeps nothing
+// alive. emptied returns nil if a burst made the slice large.
 func emptied[T any](s []T) []T {
 	if cap(s) > keptCapacity {
 		return nil
 	}
 	return slices.Delete(s, 0, len(s))
+}
+
+// Deliver adds messages that arrived on one connection, with their size in bytes. If the inbox has no
+// room, Deliver drops the messages and returns false.
+func (e *Executor) Deliver(c peer.Class, messages []peer.Message, bytes int64) bool {
+	if c == peer.Beacon {
+		return e.inbox.addBeacons(messages, bytes)
+	}
+	return e.inbox.addMessages(messages, bytes)
+}
+
+// Trim reports that the partition's file has all entries up to sequence.
+func (e *Executor) Trim(id partition.ID, sequence uint64) {
+	e.inbox.addEvent(func(replica.Time) { e.touch(replica.ShardOf(id)).Trim(id, sequence) })
+}
+
+// MarkDamaged reports that storage cannot read a part of the partition's file.
+func (e *Executor) MarkDamaged(id partition.ID, reason string) {
+	e.inbox.addEvent(func(t replica.Time) { e.touch(replica.ShardOf(id)).MarkDamaged(t, id, reason) })
+}
+
+// changeNotSent reports to the replica that no coordinator received its proposal (C1).
+func (e *Executor) changeNotSent(change partition.Change) {
+	e.inbox.addEvent(func(t replica.Time) {
+		e.touch(replica.ShardOf(change.Partition)).ChangeNotSent(t, change)
+	})
+}
+
+// ask calls query on the executor's goroutine, and waits for the result. The result is false if the
+// executor has stopped.
+func (e *Executor) ask(query func(t replica.Time) bool) bool {
+	result := make(chan bool, 1)
+	return e.inbox.addEvent(func(t replica.Time) { result <- query(t) }) && <-result
 }

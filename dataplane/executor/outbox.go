@@ -13,16 +13,15 @@ import (
 // be larger if one message is.
 const frameBytes = 256 << 10
 
-// outbox encodes the messages of an executor's replicas. It sends one frame to each node and
-// connection for each batch of inputs, or several if they are large. Only the executor's goroutine
-// uses it.
+// outbox encodes the messages of an executor's replicas. For each batch of inputs it sends one frame on
+// each connection, or several frames if the messages are large. Only the executor's goroutine uses it.
 type outbox struct {
 	links   *peer.Links
 	metrics *metrics.Counters
 	host    Host
 
 	frames map[partition.NodeID]*frames
-	filled []*frames // those with messages
+	filled []*frames // the frames that have messages
 }
 
 // frames has the encoded messages for one node that are not sent yet.
@@ -56,8 +55,8 @@ func (o *outbox) add(shard int, envelopes []replica.Envelope) {
 	}
 }
 
-// encode appends a message to the frame for its kind. It sends the frame if it is full, or has a
-// large value.
+// encode appends a message to the frame for its kind. A frame that is full, or has a large value, is
+// sent at once.
 func (o *outbox) encode(f *frames, shard int, m *replica.Message) {
 	switch {
 	case m.Kind == replica.BeaconMessage || m.Kind == replica.BeaconReplyMessage:
@@ -94,7 +93,7 @@ func (o *outbox) flush() {
 //
 // On the data connection, acknowledgements go before entries, and entries before forwarded
 // operations. A primary removes a secondary whose acknowledgements are late (C3). Acknowledgements
-// may overtake entries. That is safe, because in one epoch the entries of a partition go in one
+// may overtake entries. This order is safe, because in one epoch the entries of a partition go in one
 // direction only, and replicas ignore messages of other epochs.
 func (o *outbox) send(to partition.NodeID, c peer.Class, priority transport.Priority, frame *[]byte, shared ...transport.Shared) {
 	if len(*frame) == 0 {
@@ -104,7 +103,7 @@ func (o *outbox) send(to partition.NodeID, c peer.Class, priority transport.Prio
 		o.metrics.FramesUnsent.Inc()
 	}
 	if cap(*frame) > 4*frameBytes {
-		*frame = nil // frees the memory after a burst
+		*frame = nil // the memory of a burst is freed
 		return
 	}
 	*frame = (*frame)[:0]

@@ -7,6 +7,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/metrics"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/dataplane/storage"
+	"github.com/holdfast-io/holdfast/dataplane/watch"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -55,7 +56,7 @@ func (p Published) Serves(c *partition.Configuration, self partition.NodeID, now
 }
 
 // Read answers a linearizable read from this node's replica, if a lease or a read grant allows it.
-// The result is then metrics.ReadLocal. Otherwise it is the reason to ask the primary.
+// The result is then metrics.ReadLocal. Any other result is the reason to ask the primary.
 //
 // Read takes these steps, in this order (see replica.View):
 //
@@ -66,7 +67,7 @@ func (p Published) Serves(c *partition.Configuration, self partition.NodeID, now
 //  5. read the clock, and check the lease or the grant
 //
 // Step 4 is for a reader that was paused after step 3. Another node may have been primary in the
-// meantime, and this one may be primary again.
+// meantime, and this node may be primary again.
 func (p Published) Read(op *replica.Operation, now func() replica.Time) (replica.Answer, metrics.Read) {
 	if int(op.Partition) >= len(p) {
 		return replica.Answer{}, metrics.ReadForwarded
@@ -87,7 +88,7 @@ func (p Published) Read(op *replica.Operation, now func() replica.Time) (replica
 	switch {
 	case !ok:
 		return a, metrics.ReadForwarded
-	case version.Expires != 0:
+	case version.Expires != entry.Never:
 		return replica.Answer{}, metrics.ReadTTL
 	}
 	after := p[op.Partition].Load()
@@ -98,8 +99,8 @@ func (p Published) Read(op *replica.Operation, now func() replica.Time) (replica
 	return a, metrics.ReadLocal
 }
 
-// validAfter reports whether a value that was read from p is a linearizable answer. after is what
-// was published after the read, and nil if the replica was removed meanwhile.
+// validAfter reports whether a value that was read from p is a linearizable answer. The parameter after
+// is what was published after the read, and nil if the replica was removed meanwhile.
 func (p *publishedReplica) validAfter(after *publishedReplica, now func() replica.Time) bool {
 	if after == nil || after.state != p.state || after.view == nil || after.view.Epoch != p.view.Epoch {
 		return false
@@ -119,7 +120,7 @@ func (p Published) ReadStale(op *replica.Operation) (replica.Answer, bool) {
 		return replica.Answer{}, false
 	}
 	a, version, ok := lookup(at.state, op)
-	if version.Expires != 0 {
+	if version.Expires != entry.Never {
 		a.ExpiresIn = version.TimeLeft(at.state.LoggedNow())
 	}
 	if at.view != nil {
@@ -145,40 +146,34 @@ func lookup(state *storage.Partition, op *replica.Operation) (a replica.Answer, 
 	return a, entry.Version{}, true
 }
 
-// IsCold reports whether an operation may have to read the partition's file.
-func (p Published) IsCold(op *replica.Operation) bool {
-	state := p.stateOf(op.Partition)
-	return state != nil && (op.Transaction != nil || op.Idempotency != nil || !state.IsInMemory(op.Key))
-}
-
-// warm reads what an operation needs into the page cache, so that the executor does not wait for the disk.
-// It may block. It ignores errors: the executor gets the same ones, and reports them.
-func (p Published) warm(op *replica.Operation) {
-	state := p.stateOf(op.Partition)
-	if state == nil {
-		return
+// Changes returns what this node's replica knows of a followed partition; false if there is none. Applied
+// entries are committed, so no lease is needed.
+func (p Published) Changes(f watch.Followed, now func() replica.Time) (watch.Batch, bool) {
+	if int(f.Partition) >= len(p) {
+		return watch.Batch{}, false
 	}
-	if op.Idempotency != nil {
-		_, _, _ = state.IdempotencyResult(op.Idempotency.ID)
-	}
-	switch {
-	case op.Transaction != nil:
-		for key := range op.Transaction.Keys {
-			_, _, _ = state.Lookup(key)
+	for {
+		before := p[f.Partition].Load()
+		if before == nil || before.view == nil {
+			return watch.Batch{}, false
 		}
-	case op.Action == replica.Get, op.Action == replica.Touch:
-		_, _, _, _, _ = state.GetUpTo(op.Key, op.MaxValueSize)
-	default:
-		_, _, _ = state.Lookup(op.Key)
+		b := watch.ReadBatch(f.Partition, before.view.Lineage, before.state.History(), f.At)
+		after := p[f.Partition].Load()
+		if after == nil || after.view == nil || after.view.Lineage != before.view.Lineage || after.state != before.state {
+			continue // the entries may be those of another lineage
+		}
+		t := now()
+		b.IsServing = after.view.MayRead(t) || after.view.MayReadClean(t)
+		return b, true
 	}
 }
 
-// stateOf returns the state of a replica; nil if there is none.
-func (p Published) stateOf(id partition.ID) *storage.Partition {
-	if int(id) < len(p) {
-		if at := p[id].Load(); at != nil {
-			return at.state
-		}
+// HasNews reports whether Changes may return anything new. HasNews is much cheaper, because it does not
+// read the clock.
+func (p Published) HasNews(f *watch.Followed) bool {
+	if int(f.Partition) >= len(p) {
+		return false
 	}
-	return nil
+	at := p[f.Partition].Load()
+	return at == nil || at.view == nil || !f.IsKnown || f.At.Lineage != at.view.Lineage || at.state.History().Last() > f.At.Sequence
 }

@@ -49,13 +49,13 @@ func (p Published) List(q *listing.Query, partitions []partition.ID, now func() 
 			}
 			return page, others
 		}
-		partitions = valid // the page has keys of the others
+		partitions = valid // the page is made again, because it has keys of the other partitions
 	}
 	return listing.Page{}, others
 }
 
-// validAfter reports for each source whether its keys are a linearizable answer. It reads the clock once:
-// that is a system call.
+// validAfter reports for each source whether its keys are a linearizable answer. It reads the clock
+// only once, because each reading is a system call.
 func (p Published) validAfter(sources []listing.Source, now func() replica.Time) []bool {
 	after := make([]*publishedReplica, len(sources))
 	for i, s := range sources {
@@ -103,14 +103,14 @@ type replicaScan struct {
 	id        partition.ID
 	published *publishedReplica
 	lineage   uint32
-	logged    entry.LoggedTime // when the scan began
+	logged    entry.LoggedTime // the logged time at the start of the scan
 }
 
 // Item implements listing.Source.
 func (s *replicaScan) Item(withValue bool) (listing.Item, error) {
 	i, err := s.Scan.Item(withValue)
 	out := listing.Item{Name: i.Key, ETag: entry.ETag{Lineage: s.lineage, Sequence: i.Version.Sequence}, Format: i.Version.Format, Size: i.Size, Value: i.Value}
-	if expires := i.Version.Expires; expires != 0 {
+	if expires := i.Version.Expires; expires != entry.Never {
 		out.HasTTL = true
 		out.ExpiresIn = time.Duration(max(expires, s.logged)-s.logged) * time.Millisecond
 	}

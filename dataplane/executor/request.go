@@ -1,25 +1,29 @@
 package executor
 
 import (
+	"time"
+
 	"github.com/holdfast-io/holdfast/dataplane/metrics"
 	"github.com/holdfast-io/holdfast/dataplane/peer"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/dataplane/routing"
+	"github.com/holdfast-io/holdfast/dataplane/storage"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
-// request is an operation that an executor has accepted and not answered. It is the operation's
-// Tag, so it comes back with the answer. Either done or reply is set.
+// request is an operation that an executor has accepted and not answered. The request is the
+// operation's Tag, and so comes back with the answer. Either done or reply is set.
 type request struct {
-	done    func(replica.Answer, routing.Delivery) // for an operation of this node's gateway
-	reply   func(body []byte)                      // for an operation that another node forwarded
+	done    func(replica.Answer, routing.Delivery) // this node's gateway sent the operation
+	reply   func(body []byte)                      // another node forwarded the operation
 	size    int64                                  // bytes in memory
 	maxSize int                                    // MaxValueSize of the operation
 
-	// Bytes that the request reserves in largeWrites, and until when.
+	// The request reserves these bytes in largeWrites until reservedUntil.
 	reserved      int64
 	reservedUntil replica.Time
 
-	// The neighbours in requestList.
+	// previous and next are the neighbours in requestList.
 	previous, next *request
 }
 
@@ -46,7 +50,7 @@ func (e *Executor) submit(op replica.Operation, r *request) {
 		e.Metrics.OperationsRefused[metrics.RefusedByInbox].Inc()
 		r.rejectOverloaded(&op)
 	case e.Published.IsCold(&op):
-		cold := op // so that op stays on the stack
+		cold := op // the copy keeps op on the stack
 		e.Host.Go(func() {
 			e.Published.warm(&cold)
 			e.enqueue(&cold, r)
@@ -86,8 +90,8 @@ func (r *request) answer(a replica.Answer) {
 	r.finish(&a, routing.Replied)
 }
 
-// finish answers this node's gateway, or the other node. Only the gateway gets the delivery: the
-// other node knows it from the end of its call.
+// finish answers this node's gateway, or the other node. Only the gateway gets the delivery: another
+// node learns the delivery from the end of its call.
 func (r *request) finish(a *replica.Answer, d routing.Delivery) {
 	if r.done != nil {
 		r.done(*a, d)
@@ -112,7 +116,7 @@ func (r *request) reject(op *replica.Operation) {
 	peer.Reply(r.reply, &replica.Answer{Outcome: replica.TimedOut, Partition: op.Partition, Epoch: op.Epoch})
 }
 
-// abandon ends an operation that its replica will not answer any more. It may be logged.
+// abandon ends an operation that its replica will not answer any more. The operation may be logged.
 func (r *request) abandon() {
 	if r.done != nil {
 		r.done(replica.Answer{}, routing.MaybeSent)
@@ -142,4 +146,109 @@ func (l *requestList) drain(f func(*request)) {
 		l.remove(r)
 		f(r)
 	}
+}
+
+// IsCold reports whether an operation may have to read the partition's file.
+func (p Published) IsCold(op *replica.Operation) bool {
+	state := p.stateOf(op.Partition)
+	return state != nil && (op.Transaction != nil || op.Idempotency != nil || !state.IsInMemory(op.Key))
+}
+
+// warm reads what an operation needs into the page cache, so that the executor does not wait for the disk.
+// It may block. It ignores errors: the executor gets the same errors, and reports them.
+func (p Published) warm(op *replica.Operation) {
+	state := p.stateOf(op.Partition)
+	if state == nil {
+		return
+	}
+	if op.Idempotency != nil {
+		_, _, _ = state.IdempotencyResult(op.Idempotency.ID)
+	}
+	switch {
+	case op.Transaction != nil:
+		for key := range op.Transaction.Keys {
+			_, _, _ = state.Lookup(key)
+		}
+	case op.Action == replica.Get, op.Action == replica.Touch:
+		_, _, _, _, _ = state.GetUpTo(op.Key, op.MaxValueSize)
+	default:
+		_, _, _ = state.Lookup(op.Key)
+	}
+}
+
+// stateOf returns the state of a replica; nil if there is none.
+func (p Published) stateOf(id partition.ID) *storage.Partition {
+	if int(id) < len(p) {
+		if at := p[id].Load(); at != nil {
+			return at.state
+		}
+	}
+	return nil
+}
+
+const (
+	// maxLargeBytes limits the large writes that an executor's replicas handle at the same time. One
+	// value of the largest size fits. Other writes wait behind large ones on disks and connections.
+	// Without the limit, 16 clients that PUT values of 8 MiB had 128 MiB in flight. Secondaries then
+	// took seconds to acknowledge, and their primaries removed them.
+	maxLargeBytes = 8 << 20
+	// maxReservation is how long a large write delays others. A write that takes longer waits for a
+	// replica or a primary that does not respond.
+	maxReservation = time.Second
+)
+
+// largeWrites limits the bytes of large writes in flight. A write reserves its bytes when it reaches
+// the replica, and releases the bytes with its answer or after maxReservation. Writes that do not fit
+// wait here, in the order of arrival, and are in no log yet. Only the executor's goroutine uses it.
+type largeWrites struct {
+	bytes    int64 // reserved
+	inFlight []*request
+	waiting  []replica.Operation
+}
+
+// admit reports whether the replica may have the operation now. If not, next returns the operation later.
+func (l *largeWrites) admit(now replica.Time, op *replica.Operation) bool {
+	if len(op.Value) < replica.LargeValue {
+		return true
+	}
+	if len(l.waiting) > 0 || !l.fits(op) {
+		l.waiting = append(l.waiting, *op)
+		return false
+	}
+	l.reserve(now, op)
+	return true
+}
+
+func (l *largeWrites) fits(op *replica.Operation) bool {
+	return l.bytes == 0 || l.bytes+int64(len(op.Value)) <= maxLargeBytes
+}
+
+func (l *largeWrites) reserve(now replica.Time, op *replica.Operation) {
+	r := op.Tag.(*request)
+	r.reserved, r.reservedUntil = int64(len(op.Value)), now.Add(maxReservation)
+	l.bytes += r.reserved
+	l.inFlight = append(l.inFlight, r)
+}
+
+func (l *largeWrites) release(r *request) {
+	l.bytes -= r.reserved
+	r.reserved = 0
+}
+
+// next returns the first write that waits, if it fits or its deadline has passed. The replica
+// answers a write whose deadline has passed.
+func (l *largeWrites) next(now replica.Time) (op replica.Operation, ok bool) {
+	for len(l.inFlight) > 0 && (l.inFlight[0].reserved == 0 || now >= l.inFlight[0].reservedUntil) {
+		l.release(l.inFlight[0])
+		l.inFlight[0] = nil
+		l.inFlight = l.inFlight[1:]
+	}
+	if len(l.waiting) == 0 || !l.fits(&l.waiting[0]) && now < l.waiting[0].Deadline {
+		return replica.Operation{}, false
+	}
+	op = l.waiting[0]
+	l.waiting[0] = replica.Operation{}
+	l.waiting = l.waiting[1:]
+	l.reserve(now, &op)
+	return op, true
 }

@@ -1,22 +1,11 @@
 package executor
 
 import (
-	"slices"
-
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
+	"github.com/holdfast-io/holdfast/dataplane/storage"
 	"github.com/holdfast-io/holdfast/partition"
 )
-
-// Set has all executors of a node. Its methods pass an input to every executor, and do not wait for
-// them unless their comment says so. Executors that have stopped ignore it.
-type Set []*Executor
-
-// Index returns the index of the executor that owns a shard.
-func (s Set) Index(shard int) int { return shard % len(s) }
-
-// Of returns the executor that owns a partition.
-func (s Set) Of(id partition.ID) *Executor { return s[s.Index(replica.ShardOf(id))] }
 
 // forEachShard calls f with every shard, on the goroutine of its executor.
 func (s Set) forEachShard(f func(shard *replica.Shard, now replica.Time)) {
@@ -36,8 +25,8 @@ func (s Set) SetMap(m *partition.Map) {
 	}
 }
 
-// MapStamp returns the stamp of the newest map that all executors have. It is zero before the first
-// map.
+// MapStamp returns the stamp of the newest map that all executors have. The stamp is zero before the
+// first map.
 func (s Set) MapStamp() (oldest partition.Stamp) {
 	for i, e := range s {
 		stamp := e.stamp.Load()
@@ -88,10 +77,10 @@ func (s Set) GrantsSettled() bool {
 	return settled
 }
 
-// Replicas returns the replicas of all executors, for a registration with the coordinators. If
-// frozenUpTo is not zero, the replicas adopt no configuration from then on until a map above that
-// version (see replica.Shard.Freeze). Replicas waits for the executors. If done is closed first, some
-// replicas are missing.
+// Replicas returns the replicas of all executors, for a registration with the coordinators. Unless
+// frozenUpTo is replica.NotFrozen, the replicas adopt no configuration from then on until a map above
+// that version (see replica.Shard.Freeze). Replicas waits for the executors. If done is closed first,
+// some replicas are missing.
 func (s Set) Replicas(frozenUpTo uint64, done <-chan struct{}) (all []cluster.StoredReplica) {
 	results := make(chan []cluster.StoredReplica, len(s))
 	asked := 0
@@ -124,8 +113,8 @@ func (e *Executor) replicas(frozenUpTo uint64) (all []cluster.StoredReplica) {
 	return all
 }
 
-// Freeze stops the replicas from adopting configurations until a map above that version. Zero changes
-// nothing. It must be called before Run, or on the executor's goroutine.
+// Freeze stops the replicas from adopting configurations until a map above that version.
+// replica.NotFrozen changes nothing. Freeze must be called before Run, or on the executor's goroutine.
 func (e *Executor) Freeze(version uint64) {
 	for _, shard := range e.shards {
 		if shard != nil {
@@ -134,27 +123,57 @@ func (e *Executor) Freeze(version uint64) {
 	}
 }
 
-// Sum returns the sum of a value over the latest status of each executor.
-func Sum[N int | int64](s Set, value func(*Status) N) (sum N) {
-	for _, e := range s {
-		sum += value(e.Status())
-	}
-	return sum
+// The methods below call the methods of replica.Shard with the same names, on the goroutine of the
+// partition's executor. The first three implement snapshot.Primaries, the others snapshot.Learners.
+// Methods with a result wait for the executor, and return false if the executor has stopped.
+
+// StartSnapshotSend reports whether the snapshot is still wanted. If so, the replica keeps all later
+// entries for the learner.
+func (s Set) StartSnapshotSend(r replica.SnapshotRequest) bool {
+	e := s.Of(r.Partition)
+	return e.ask(func(t replica.Time) bool { return e.touch(replica.ShardOf(r.Partition)).StartSnapshotSend(t, r) })
 }
 
-// Max returns the largest value over the latest status of each executor.
-func Max[N int | uint64](s Set, value func(*Status) N) (largest N) {
-	for _, e := range s {
-		largest = max(largest, value(e.Status()))
-	}
-	return largest
+// IsSnapshotSendActive reports whether a snapshot that is being sent is still wanted.
+func (s Set) IsSnapshotSendActive(r replica.SnapshotRequest) bool {
+	e := s.Of(r.Partition)
+	return e.ask(func(replica.Time) bool { return e.shardOf(r.Partition).IsSnapshotSendActive(r) })
 }
 
-// SlowNodes returns the nodes that this node's primaries measure as slow, sorted.
-func (s Set) SlowNodes() (nodes []partition.NodeID) {
-	for _, e := range s {
-		nodes = append(nodes, e.Status().SlowNodes...)
-	}
-	slices.Sort(nodes)
-	return slices.Compact(nodes)
+// FinishSnapshotSend reports the end of a snapshot. err is nil if the learner has installed the snapshot.
+func (s Set) FinishSnapshotSend(r replica.SnapshotRequest, err error) {
+	e := s.Of(r.Partition)
+	e.inbox.addEvent(func(t replica.Time) { e.touch(replica.ShardOf(r.Partition)).FinishSnapshotSend(t, r, err) })
+}
+
+// WantsSnapshot reports whether the learner on this node can use the snapshot.
+func (s Set) WantsSnapshot(meta replica.SnapshotMeta) bool {
+	e := s.Of(meta.Partition)
+	return e.ask(func(replica.Time) bool { return e.shardOf(meta.Partition).WantsSnapshot(meta) })
+}
+
+// StartSnapshotInstall reports whether storage may replace the replica's files with the snapshot. If
+// so, the replica ignores messages until FinishSnapshotInstall or AbortSnapshotInstall, so that it
+// acknowledges nothing that the replacement removes.
+func (s Set) StartSnapshotInstall(meta replica.SnapshotMeta) bool {
+	e := s.Of(meta.Partition)
+	return e.ask(func(replica.Time) bool { return e.shardOf(meta.Partition).StartSnapshotInstall(meta) })
+}
+
+// AbortSnapshotInstall reports that the replica's files were not replaced.
+func (s Set) AbortSnapshotInstall(meta replica.SnapshotMeta) {
+	e := s.Of(meta.Partition)
+	e.inbox.addEvent(func(replica.Time) { e.shardOf(meta.Partition).AbortSnapshotInstall(meta.Partition) })
+}
+
+// FinishSnapshotInstall reports that the snapshot has replaced the replica's files. It returns when the
+// replica uses the new state, or when the executor has stopped.
+func (s Set) FinishSnapshotInstall(meta replica.SnapshotMeta, state *storage.Partition) {
+	e := s.Of(meta.Partition)
+	e.ask(func(t replica.Time) bool {
+		e.Published.Install(meta.Partition, state)
+		meta.LoggedAt = state.Logged()
+		e.touch(replica.ShardOf(meta.Partition)).FinishSnapshotInstall(t, meta, state)
+		return true
+	})
 }

@@ -1,6 +1,8 @@
 package executor
 
 import (
+	"slices"
+
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/partition"
@@ -9,16 +11,16 @@ import (
 // Status describes the replicas of an executor, for heartbeats and metrics. It is immutable, and
 // replaced every 100 ms.
 type Status struct {
-	// How many replicas have each role. NotServing counts primaries in a takeover.
+	// These fields count the replicas in each role. NotServing counts primaries in a takeover.
 	Serving, NotServing, Secondaries, Learners int
 
-	LogBytes         int64  // of the replicas' logs in memory
+	LogBytes         int64  // the size of the replicas' logs in memory
 	LearnerBytes     int    // the most bytes of log that a primary keeps for one learner alone
 	Uncommitted      uint64 // the most uncommitted entries that one partition has
 	PendingTakeovers []PendingTakeover
 	CatchingUp       []CatchUp
 	Corrupt          []cluster.CorruptReplica
-	SlowNodes        []partition.NodeID // delay writes; may have duplicates
+	SlowNodes        []partition.NodeID // these nodes delay writes; the list may have duplicates
 }
 
 // PendingTakeover is a partition that this node should serve as primary, and does not serve yet.
@@ -86,4 +88,29 @@ func (s *Status) add(r *replica.Status) {
 	for i := range r.Learners {
 		s.LearnerBytes = max(s.LearnerBytes, r.Learners[i].RetainedBytes)
 	}
+}
+
+// Sum returns the sum of a value over the latest status of each executor.
+func Sum[N int | int64](s Set, value func(*Status) N) (sum N) {
+	for _, e := range s {
+		sum += value(e.Status())
+	}
+	return sum
+}
+
+// Max returns the largest value over the latest status of each executor.
+func Max[N int | uint64](s Set, value func(*Status) N) (largest N) {
+	for _, e := range s {
+		largest = max(largest, value(e.Status()))
+	}
+	return largest
+}
+
+// SlowNodes returns the nodes that this node's primaries measure as slow, sorted.
+func (s Set) SlowNodes() (nodes []partition.NodeID) {
+	for _, e := range s {
+		nodes = append(nodes, e.Status().SlowNodes...)
+	}
+	slices.Sort(nodes)
+	return slices.Compact(nodes)
 }

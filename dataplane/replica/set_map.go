@@ -70,6 +70,9 @@ func (g *Shard) updateIncarnations(m *partition.Map) {
 	g.wasRegistered = g.wasRegistered || g.registered
 }
 
+// NotFrozen is the version for which Freeze changes nothing.
+const NotFrozen = 0
+
 // Freeze stops the replicas from adopting configurations until SetMap gets a map above version. The
 // driver calls it when the coordinators went back to an old map, before it reports what Copies
 // returns: they recover the map from these reports. Maps and messages of the lost history may still

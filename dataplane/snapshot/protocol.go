@@ -1,9 +1,9 @@
 // Package snapshot sends the state of a partition to learners on other nodes, and receives it
-// there. Package dataplane creates one Sender and one Receiver for each node. They reach replicas,
+// there. Package dataplane creates one Sender and one Receiver for each node. Both reach replicas,
 // storage and connections only through the interfaces in their configurations.
 //
-// The package decides neither when a learner needs a snapshot, nor whether it may use one: package
-// replica does. DESIGN.md describes the protocol between sender and receiver.
+// The package decides neither when a learner needs a snapshot, nor whether the learner may use the
+// snapshot: package replica does. DESIGN.md describes the protocol between sender and receiver.
 package snapshot
 
 import (
@@ -11,6 +11,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/klauspost/compress/zstd"
 
 	"github.com/holdfast-io/holdfast/dataplane/codec"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
@@ -24,7 +26,7 @@ const (
 	partBegin partKind = iota + 1 // the metadata
 	partChunk
 	partEnd
-	partResume // asks how many parts the receiver has
+	partResume // the sender asks how many parts the receiver has
 	partAbort  // the sender has stopped, and does not wait for an answer
 )
 
@@ -44,7 +46,7 @@ const (
 	answerUnwanted = 2 // the learner cannot use the snapshot
 	answerFailed   = 3
 	answerResumeAt = 4
-	answerUnknown  = 5 // no such transfer, or not on this connection
+	answerUnknown  = 5 // the receiver has no such transfer on this connection
 )
 
 var (
@@ -61,7 +63,7 @@ var (
 	errClosing   = errors.New("the node is closing")
 )
 
-// transferID identifies a transfer among those of one sender's incarnation.
+// transferID identifies a transfer among the transfers of one incarnation of a sender.
 type transferID struct {
 	partition partition.ID
 	number    uint64 // replica.SnapshotRequest.ID
@@ -169,3 +171,65 @@ func outcomeOf(err error) string {
 	}
 	return "failed"
 }
+
+// The first byte of a chunk on the wire is the encoding of the rest.
+const (
+	chunkPlain = 0
+	chunkZstd  = 1
+)
+
+// maxChunk limits the size of a decompressed chunk, in bytes. The largest chunk has one value of 8
+// MiB.
+const maxChunk = 64 << 20
+
+// Compressor compresses and decompresses the chunks of snapshots. It is safe for concurrent use.
+type Compressor struct {
+	encoder *zstd.Encoder
+	decoder *zstd.Decoder
+}
+
+// NewCompressor returns a compressor. Close stops its goroutines.
+func NewCompressor() (*Compressor, error) {
+	// The encoder uses the fastest level, because the network or a disk should be the limit, not the
+	// processor.
+	encoder, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(maxSenders), zstd.WithEncoderCRC(false))
+	if err != nil {
+		return nil, fmt.Errorf("snapshot compression: %w", err)
+	}
+	decoder, err := zstd.NewReader(nil, zstd.WithDecoderConcurrency(maxReceived), zstd.WithDecoderMaxMemory(maxChunk))
+	if err != nil {
+		return nil, fmt.Errorf("snapshot compression: %w", err)
+	}
+	return &Compressor{encoder, decoder}, nil
+}
+
+// compress appends a chunk to b. It compresses the chunk if compression saves at least a tenth.
+func (c *Compressor) compress(b, chunk []byte) []byte {
+	start := len(b)
+	b = c.encoder.EncodeAll(chunk, append(b, chunkZstd))
+	if len(b)-start > len(chunk)-len(chunk)/10 {
+		b = append(append(b[:start], chunkPlain), chunk...)
+	}
+	return b
+}
+
+// decompress returns the chunk. The chunk may share memory with b.
+func (c *Compressor) decompress(b []byte) ([]byte, error) {
+	if len(b) == 0 {
+		return nil, fmt.Errorf("snapshot chunk: %w: it is empty", errMalformed)
+	}
+	switch b[0] {
+	case chunkPlain:
+		return b[1:], nil
+	case chunkZstd:
+		chunk, err := c.decoder.DecodeAll(b[1:], nil)
+		if err != nil {
+			return nil, fmt.Errorf("snapshot chunk: %w: %w", errMalformed, err)
+		}
+		return chunk, nil
+	}
+	return nil, fmt.Errorf("snapshot chunk: %w: unknown encoding %d", errMalformed, b[0])
+}
+
+// Close stops the compressor's goroutines.
+func (c *Compressor) Close() { c.decoder.Close() }

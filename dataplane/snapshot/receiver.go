@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
@@ -22,7 +23,7 @@ const maxWaitingParts = 4
 
 // ReceiverConfig has the parts of a node that a Receiver uses.
 type ReceiverConfig struct {
-	Partitions  int // of the cluster
+	Partitions  int // the cluster has this many partitions
 	Learners    Learners
 	Destination Destination
 	Counter     Counter
@@ -59,13 +60,14 @@ type Receiver struct {
 	mu     sync.Mutex
 	closed bool
 	open   map[incomingKey]*incoming
-	// latest has a channel for each partition. It is closed when the latest transfer has ended.
+	// latest has a channel for each partition. The channel is closed when the partition's latest
+	// transfer has ended.
 	latest map[partition.ID]chan struct{}
 }
 
 var _ peer.SnapshotReceiver = (*Receiver)(nil)
 
-// incomingKey identifies a transfer. It has the sender's incarnation and not the connection,
+// incomingKey identifies a transfer. The key has the sender's incarnation and not the connection,
 // because the connection may change.
 type incomingKey struct {
 	peer replica.Peer
@@ -111,8 +113,8 @@ func (r *Receiver) Request(from *peer.Session, request []byte, reply func([]byte
 }
 
 // find returns the transfer that a part belongs to, or nil if there is none on this connection.
-// partResume and partAbort move the transfer to their connection, unless it is an earlier one. The
-// caller holds mu.
+// partResume and partAbort move the transfer to their connection, unless the transfer already uses a
+// later connection. The caller holds mu.
 func (r *Receiver) find(key incomingKey, from *peer.Session, kind partKind, body []byte) *incoming {
 	in := r.open[key]
 	if in == nil {
@@ -153,7 +155,7 @@ func (r *Receiver) begin(key incomingKey, from *peer.Session, body []byte, first
 	return nil
 }
 
-// endEarlier ends the partition's earlier transfers. It refuses the new one if another was
+// endEarlier ends the partition's earlier transfers. It refuses the new transfer if an open one was
 // requested later. The caller holds mu.
 func (r *Receiver) endEarlier(key incomingKey, meta *replica.SnapshotMeta) error {
 	for other, in := range r.open {
@@ -169,7 +171,7 @@ func (r *Receiver) endEarlier(key incomingKey, meta *replica.SnapshotMeta) error
 	return nil
 }
 
-// start starts the goroutine of a transfer. It first waits for the partition's previous transfer,
+// start starts the goroutine of a transfer. The goroutine first waits for the partition's previous transfer,
 // which may be replacing the files. The caller holds mu.
 func (r *Receiver) start(key incomingKey, in *incoming) {
 	r.open[key] = in
@@ -199,7 +201,7 @@ func (r *Receiver) remove(key incomingKey, in *incoming, done chan struct{}) {
 	}
 }
 
-// end ends a transfer. Its goroutine stops after the parts that it has. The caller holds mu.
+// end ends a transfer. The transfer's goroutine stops after the waiting parts. The caller holds mu.
 func (r *Receiver) end(key incomingKey, in *incoming) {
 	delete(r.open, key)
 	close(in.parts)
@@ -219,7 +221,7 @@ func (r *Receiver) Progress(id partition.ID) (received, size int64) {
 	return 0, 0
 }
 
-// SessionEnded ends the transfers of a connection, unless they resume on another one within
+// SessionEnded ends the transfers of a connection, unless the transfers resume on another connection within
 // resumeTimeout.
 func (r *Receiver) SessionEnded(session *peer.Session) {
 	r.mu.Lock()
@@ -247,4 +249,142 @@ func (r *Receiver) Close() {
 	}
 	r.mu.Unlock()
 	r.goroutines.Wait()
+}
+
+// incoming is the receiver's side of one snapshot.
+type incoming struct {
+	meta    replica.SnapshotMeta
+	session *peer.Session // the transfer uses this connection; Receiver.mu guards the field
+	bytes   atomic.Int64  // the size of the received chunks
+	parts   chan incomingPart
+
+	// Only the transfer's goroutine uses the fields below.
+	received uint64            // parts that were handled without an error
+	files    *storage.Receiver // the field is nil before the first part, and after the last
+}
+
+// incomingPart is a part with the function that answers it.
+type incomingPart struct {
+	kind  partKind
+	body  []byte
+	reply func([]byte)
+}
+
+func newIncoming(meta replica.SnapshotMeta, from *peer.Session, first incomingPart) *incoming {
+	in := &incoming{meta: meta, session: from, parts: make(chan incomingPart, maxWaitingParts)}
+	in.parts <- first
+	return in
+}
+
+// isLaterThan reports whether this transfer was requested after another one: in a later epoch, or
+// later by the same incarnation.
+func (in *incoming) isLaterThan(from, other replica.Peer, meta *replica.SnapshotMeta) bool {
+	return in.meta.Epoch > meta.Epoch || from == other && in.meta.ID > meta.ID
+}
+
+// receive handles the parts of a transfer until it ends. It answers each part when the part is
+// written.
+func (r *Receiver) receive(in *incoming) error {
+	defer func() {
+		if in.files != nil {
+			in.files.Abort()
+		}
+	}()
+	idle := time.NewTimer(r.idleTimeout)
+	defer idle.Stop()
+	for {
+		select {
+		case <-idle.C:
+			return errIdle
+		case p, open := <-in.parts:
+			if !open {
+				return errEnded
+			}
+			err := r.handlePart(in, p)
+			if err == nil && p.kind != partResume {
+				in.received++
+			}
+			in.answer(p, err)
+			if err != nil || p.kind == partEnd {
+				return err
+			}
+		}
+		idle.Reset(r.idleTimeout)
+	}
+}
+
+func (r *Receiver) handlePart(in *incoming, p incomingPart) (err error) {
+	switch {
+	case p.kind == partBegin && in.files == nil:
+		if !r.Learners.WantsSnapshot(in.meta) {
+			return errUnwanted
+		}
+		if r.Destination.DiskFull() {
+			return errDiskFull
+		}
+		if in.files, err = r.Destination.Receive(in.meta.Partition, in.meta.Lineage, in.meta.Applied); err != nil {
+			return fmt.Errorf("receive: %w", err)
+		}
+		return nil
+	case in.files == nil || p.kind == partBegin:
+		return fmt.Errorf("%w: part of kind %d is out of order", errMalformed, p.kind)
+	case p.kind == partChunk:
+		return r.write(in, p.body)
+	case p.kind == partResume:
+		if !r.Learners.WantsSnapshot(in.meta) {
+			return errUnwanted
+		}
+		return nil
+	case p.kind == partAbort:
+		return errAborted
+	}
+	return r.install(in)
+}
+
+func (r *Receiver) write(in *incoming, body []byte) error {
+	chunk, err := r.Compressor.decompress(body)
+	if err != nil {
+		return err
+	}
+	if err := in.files.Write(chunk); err != nil {
+		return fmt.Errorf("write: %w", err)
+	}
+	in.bytes.Add(int64(len(chunk)))
+	return nil
+}
+
+// install replaces the learner's files with the received ones.
+func (r *Receiver) install(in *incoming) error {
+	if !r.Learners.StartSnapshotInstall(in.meta) {
+		return errUnwanted
+	}
+	state, err := in.files.Commit()
+	in.files = nil
+	if err != nil {
+		r.Learners.AbortSnapshotInstall(in.meta)
+		return fmt.Errorf("commit: %w", err)
+	}
+	r.Learners.FinishSnapshotInstall(in.meta, state)
+	return nil
+}
+
+// answer answers a part with its result.
+func (in *incoming) answer(p incomingPart, err error) {
+	if p.kind == partResume && err == nil {
+		p.reply(encodeResumeAnswer(in.received))
+		return
+	}
+	p.reply(encodeAnswer(err))
+}
+
+// answerLate answers the parts that came after the transfer had ended with err. A partResume may
+// come after the last part, if the answer to that part was lost.
+func (in *incoming) answerLate(err error) {
+	for p := range in.parts {
+		if err == nil && p.kind != partResume {
+			p.reply(encodeAnswer(errUnknown))
+			continue
+		}
+		in.answer(p, err)
+	}
 }

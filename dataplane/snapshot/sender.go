@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"slices"
 	"sync"
@@ -22,11 +23,11 @@ import (
 const (
 	// maxSenders is how many snapshots a node sends at the same time. Other requests wait.
 	maxSenders = 2
-	// maxResumed is how many more it may send if they resume after a break, so that they need not wait
-	// for transfers that began in the meantime.
+	// maxResumed is how many more snapshots a node may send after a break. So a resumed transfer does
+	// not wait for transfers that began in the meantime.
 	maxResumed = 2
-	// partTimeout is how long the answer to a part may take. Before it answers the last part, the
-	// receiver writes and syncs the whole partition.
+	// partTimeout is how long the answer to a part may take. The receiver writes and syncs the whole
+	// partition before it answers the last part.
 	partTimeout = time.Minute
 	// partsPerCheck is the number of parts, of about 64 KiB, after which the sender checks whether the
 	// snapshot is still wanted.
@@ -72,7 +73,7 @@ type Links interface {
 	Get(node partition.NodeID, c peer.Class) transport.Link
 }
 
-// Sender sends snapshots to learners, as their primaries request them. Up to maxSenders workers
+// Sender sends snapshots to learners, at the request of the learners' primaries. Up to maxSenders workers
 // send one snapshot each. Methods are safe for concurrent use.
 type Sender struct {
 	SenderConfig
@@ -80,7 +81,7 @@ type Sender struct {
 	goroutines sync.WaitGroup
 
 	mu      sync.Mutex
-	waiting []*transfer // interrupted ones before new ones
+	waiting []*transfer // interrupted transfers come before new transfers
 	workers int
 }
 
@@ -97,7 +98,7 @@ func (s *Sender) Send(r replica.SnapshotRequest) {
 	s.startWorker()
 }
 
-// Wait waits until all goroutines of the sender have ended. Its context must have ended before.
+// Wait waits until all goroutines of the sender have ended. The sender's context must have ended before.
 func (s *Sender) Wait() { s.goroutines.Wait() }
 
 // maxWorkers returns how many workers there may be for the next transfer. The caller holds mu.
@@ -174,8 +175,8 @@ func (s *Sender) sendParts(t *transfer) error {
 	}
 }
 
-// resume waits for another connection, and asks the receiver how many parts it has. Then it queues
-// the transfer: after those that resumed earlier, and before those that have not begun.
+// resume waits for another connection, and asks for the number of received parts. Then resume queues
+// the transfer: after transfers that resumed earlier, and before transfers that have not begun.
 func (s *Sender) resume(t *transfer) {
 	received, err := backoff.Retry(s.ctx, func() (uint64, error) {
 		received, err := s.queryReceived(t)
@@ -237,7 +238,7 @@ func (s *Sender) call(link transport.Link, body []byte) ([]byte, error) {
 	}
 }
 
-// finish ends a transfer. If it failed, finish asks the receiver to delete the received parts.
+// finish ends a transfer. If the transfer failed, finish asks the receiver to delete the received parts.
 func (s *Sender) finish(t *transfer, err error) {
 	t.close()
 	if link := s.Links.Get(t.request.To, peer.Bulk); err != nil && t.parts > 0 && link != nil {
@@ -251,7 +252,7 @@ func (s *Sender) finish(t *transfer, err error) {
 	s.Primaries.FinishSnapshotSend(t.request, err)
 }
 
-// logFailure logs a broken connection only at debug level, because it is normal.
+// logFailure logs a broken connection only at debug level, because such breaks are normal.
 func (s *Sender) logFailure(r replica.SnapshotRequest, err error) {
 	level := slog.LevelWarn
 	switch {
@@ -262,4 +263,101 @@ func (s *Sender) logFailure(r replica.SnapshotRequest, err error) {
 	}
 	s.Logger.Log(s.ctx, level, "snapshot not sent; the primary asks the learner again what it needs",
 		slog.String("partition", r.Partition.String()), slog.String("node", string(r.To)), slog.Any("err", err))
+}
+
+// transfer is the sender's side of one snapshot. One goroutine at a time uses it.
+type transfer struct {
+	request  replica.SnapshotRequest
+	snapshot *storage.Snapshot // open sets the field
+	meta     replica.SnapshotMeta
+
+	part      []byte // the latest part
+	parts     uint64 // the number of encoded parts, the latest included
+	isLast    bool   // the latest part is partEnd
+	delivered bool   // the receiver has the latest part, although its answer was lost
+
+	// These fields count the failures since the latest part was encoded.
+	breaks int // the connection broke
+	stops  int // the transfer stopped for any reason
+}
+
+func (t *transfer) id() transferID {
+	return transferID{partition: t.request.Partition, number: t.request.ID}
+}
+
+// open opens the snapshot, and encodes the first part.
+func (t *transfer) open(source Source) (err error) {
+	if t.snapshot, err = source.Snapshot(t.request.Partition); err != nil {
+		return err
+	}
+	t.meta = replica.SnapshotMeta{
+		Partition: t.request.Partition, Epoch: t.request.Epoch, ID: t.request.ID,
+		Lineage: t.snapshot.Lineage, Applied: t.snapshot.Applied, EstimatedBytes: t.snapshot.EstimatedBytes,
+	}
+	t.part, t.parts = t.metaPart(partBegin), 1
+	return nil
+}
+
+// metaPart encodes a part with the metadata: partBegin or partResume.
+func (t *transfer) metaPart(kind partKind) []byte {
+	return appendMeta(appendPart(nil, kind, t.id()), &t.meta)
+}
+
+// next encodes the next part: a chunk, or the end. The throttle counts a chunk before its compression,
+// because the throttle also protects the receiver's disk.
+func (t *transfer) next(ctx context.Context, c *Compressor, throttle *Throttle) error {
+	chunk, err := t.snapshot.Next()
+	switch {
+	case errors.Is(err, io.EOF):
+		t.part, t.isLast = appendPart(t.part[:0], partEnd, t.id()), true
+	case err != nil:
+		return fmt.Errorf("read: %w", err)
+	default:
+		if err := throttle.wait(ctx, len(chunk)); err != nil {
+			return err
+		}
+		t.part = c.compress(appendPart(t.part[:0], partChunk, t.id()), chunk)
+	}
+	t.parts++
+	t.breaks, t.stops, t.delivered = 0, 0, false
+	return nil
+}
+
+// countStop counts a failure to send the latest part, and reports whether the transfer may resume.
+func (t *transfer) countStop(err error) (mayResume bool) {
+	if errors.Is(err, transport.ErrBroken) || errors.Is(err, transport.ErrBacklog) {
+		t.breaks++
+	}
+	t.stops++
+	return t.parts > 1 && t.breaks <= maxBreaks && t.stops <= maxStops && (isConnectionError(err) || errors.Is(err, errUnknown))
+}
+
+// isConnectionError reports whether a part failed only because of the connection, which is down or has
+// too many waiting bytes.
+func isConnectionError(err error) bool {
+	return errors.Is(err, errNoLink) || errors.Is(err, transport.ErrDown) || errors.Is(err, transport.ErrBroken) || errors.Is(err, transport.ErrBacklog)
+}
+
+// resumeAt prepares the transfer for a receiver that has the given number of parts. The receiver has
+// all parts if only an answer was lost, and otherwise all but the latest.
+func (t *transfer) resumeAt(received uint64) error {
+	switch received {
+	case t.parts:
+		t.delivered = true
+	case t.parts - 1:
+		t.delivered = false
+	default:
+		return fmt.Errorf("%w: the receiver has %d parts, want %d or %d", errMalformed, received, t.parts-1, t.parts)
+	}
+	return nil
+}
+
+// isComplete reports whether the receiver has the last part.
+func (t *transfer) isComplete() bool { return t.isLast && t.delivered }
+
+// close closes the snapshot. It may be called more than once.
+func (t *transfer) close() {
+	if t.snapshot != nil {
+		_ = t.snapshot.Close() // the snapshot was only read
+	}
 }

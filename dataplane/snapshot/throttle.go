@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	// burst is the most that the node may send at once, as the time that it takes at the current rate.
+	// burst limits what the node sends at once: the bytes of this much time at the current rate.
 	// The node sends a burst after a pause, or for entries, which go before snapshots. A burst delays
 	// all other requests on a busy machine: 3 MiB delayed them by 40 ms on two processors.
 	burst = 50 * time.Millisecond
@@ -20,10 +20,13 @@ const (
 	maxPiece = 64 << 10
 )
 
+// noLimit is the rate of a throttle that limits nothing.
+const noLimit = 0
+
 // pieceBytes returns for how many bytes a snapshot waits at once. The limiter reserves these bytes.
 // All snapshots together must reserve at most half a burst, so that entries always get their share.
 func pieceBytes(rate int64) int {
-	if rate <= 0 {
+	if rate <= noLimit {
 		return maxPiece
 	}
 	return min(maxPiece, max(1, burstBytes(rate)/(2*(maxSenders+maxResumed))))
@@ -36,7 +39,7 @@ func burstBytes(rate int64) int { return int(float64(rate) * burst.Seconds()) }
 // entries that the incoming replica of a move lacks. It is safe for concurrent use.
 type Throttle struct {
 	limiter *rate.Limiter
-	rate    atomic.Int64 // bytes per second; 0: no limit
+	rate    atomic.Int64 // bytes per second, or noLimit
 }
 
 // NewThrottle returns a throttle without a limit.
@@ -53,11 +56,11 @@ func (t *Throttle) SetRate(bytes int64) {
 		return
 	}
 	limit := rate.Inf
-	if bytes > 0 {
+	if bytes > noLimit {
 		limit = rate.Limit(bytes)
 	}
 	t.limiter.SetLimit(limit)
-	t.limiter.SetBurst(max(maxPiece, burstBytes(bytes))) // never below a piece that already waits
+	t.limiter.SetBurst(max(maxPiece, burstBytes(bytes))) // the burst is never smaller than a piece that already waits
 }
 
 // wait waits until the node may send the given bytes of a snapshot.
@@ -72,12 +75,12 @@ func (t *Throttle) wait(ctx context.Context, bytes int) error {
 	return nil
 }
 
-// TakeEntries returns how many of the given bytes of entries the node may send now, and counts
-// them. A negative number means no limit. It does not wait. Entries go before snapshots, because
-// they stay in memory until they are sent.
+// TakeEntries returns how many of the given bytes of entries the node may send now, and counts these
+// bytes. Without a limit it returns replica.Unlimited. It does not wait. Entries go before snapshots,
+// because unsent entries stay in memory.
 func (t *Throttle) TakeEntries(bytes int) int {
 	limit := t.rate.Load()
-	if limit <= 0 {
+	if limit <= noLimit {
 		return replica.Unlimited
 	}
 	now := time.Now()

@@ -10,19 +10,20 @@ import (
 const (
 	// hubCheckInterval is how often a watch looks whether the hub has caught up with it.
 	hubCheckInterval = 10 * time.Millisecond
-	// maxUnknownInterval is the longest interval while the offset of a partition is unknown. It grows up to that,
-	// because all watches of the node may wait as long as an outage lasts.
+	// maxUnknownInterval is the longest interval while the offset of a partition is unknown. The
+	// interval grows up to this limit, because all watches of the node may wait as long as an outage
+	// lasts.
 	maxUnknownInterval = time.Second
 	// maxHubDelay is how long a watch waits for the hub before it checks its cursor.
 	maxHubDelay = 2 * time.Second
-	// closeBehind is how long ago a watch may have had all changes when it begins to follow its group. The
-	// group's messages wait for it in a limited memory.
+	// closeBehind is how long ago a watch may have had all changes when it begins to follow its group.
+	// The hub has only limited memory for the messages that wait meanwhile.
 	closeBehind = time.Second
 )
 
-// catchUp sends the changes between the client's offsets and those of the group. Meanwhile there are
-// new ones, so it goes on until the client is close behind. It returns the group's last message at the
-// client's offsets. Without isNew the client has a cursor, and gets newer ones.
+// catchUp sends the changes between the client's offsets and the group's offsets. New changes arrive
+// meanwhile, so catchUp goes on until the client is close behind. It returns the group's last message
+// at the client's offsets. Without isNew the client has a cursor, and gets newer cursors.
 func (w *watch) catchUp(isNew bool) (*message, error) {
 	for {
 		last, now, err := w.awaitHub(w.at)
@@ -67,7 +68,7 @@ func (w *watch) sendMissed(upTo *Offsets, isNew bool) error {
 }
 
 // eachChange calls f with the changes of the target in a partition between two offsets: one part after
-// another, each with the offset behind it.
+// another, each with the offset at the part's end.
 func (w *watch) eachChange(id partition.ID, from, to Offset, f func(next Offset, changes []Event) error) error {
 	if from.Lineage != to.Lineage {
 		return ErrNoHistory
@@ -96,7 +97,7 @@ func (w *watch) eachChange(id partition.ID, from, to Offset, f func(next Offset,
 	return nil
 }
 
-// queue adds events to the next message. If it is full, queue sends it, without a cursor.
+// queue adds events to the next message. queue sends a full message, without a cursor.
 func (w *watch) queue(events []Event) error {
 	for i := range events {
 		w.queuedSize += events[i].size()
@@ -107,8 +108,8 @@ func (w *watch) queue(events []Event) error {
 	return w.flush(nil, true)
 }
 
-// flush sends what queue has left, in messages of a limited size. The last one has the offsets as its
-// cursor, unless they are nil. more means that the watch has a backlog after it.
+// flush sends what queue has left, in messages of a limited size. The last message has the offsets as
+// its cursor, unless at is nil. more means that the watch has a backlog after these messages.
 func (w *watch) flush(at *Offsets, more bool) error {
 	events := w.queued
 	w.queued, w.queuedSize = nil, 0
@@ -137,8 +138,8 @@ func (w *watch) flush(at *Offsets, more bool) error {
 	return nil
 }
 
-// awaitHub waits until the hub knows the offsets of all partitions, and is at least as far as the given
-// ones; nil: anywhere.
+// awaitHub waits until the hub knows the offsets of all partitions, and has reached the offsets at. If
+// at is nil, any offsets will do.
 func (w *watch) awaitHub(at *Offsets) (*message, *Offsets, error) {
 	var interval, unknown time.Duration
 	for waited := time.Duration(0); ; waited += interval {
@@ -165,8 +166,8 @@ func (w *watch) awaitHub(at *Offsets) (*message, *Offsets, error) {
 	}
 }
 
-// checkCursor returns ErrNoHistory if the offsets are ahead of the newest committed entries. So the
-// cursor is from a history that was lost, although it has the same lineage.
+// checkCursor returns ErrNoHistory if the offsets are ahead of the newest committed entries. Such a
+// cursor is from a lost history, although the lineages are the same.
 func (w *watch) checkCursor(at *Offsets) error {
 	page, err := w.reader.Page(nil, true)
 	if err != nil {

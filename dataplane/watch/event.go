@@ -19,7 +19,8 @@ import (
 type Kind uint8
 
 const (
-	// Resync means that the client must replace what it has. The contents follow if it asked for them.
+	// Resync means that the client must replace what it has. The contents follow if the client asked
+	// for initial contents.
 	Resync Kind = iota + 1
 	// Item is a key of the initial contents.
 	Item
@@ -40,7 +41,7 @@ type Event struct {
 	Partition partition.ID   // Changed
 	Lineage   uint32         // Changed
 	Write     *entry.Entry   // Changed: a Put or a Delete
-	Behind    []partition.ID // Bookmark: may have changes that this node does not know yet
+	Behind    []partition.ID // Bookmark: these partitions may have changes that this node does not know yet
 	Reason    string         // End
 }
 
@@ -58,11 +59,11 @@ func (e *Event) size() int {
 // Content is what a message tells all watches of a group. It is immutable.
 type Content struct {
 	Events []Event
-	// Offsets is how far a client has seen everything when it has the message; nil: the message has no
+	// Offsets is how far a client has seen everything after this message; nil: the message has no
 	// cursor.
 	Offsets *Offsets
-	// Backlog is how many bytes were read for this watch alone, up to this message: of the contents, or of
-	// changes that it has missed. More means that there are more.
+	// Backlog is how many bytes were read for this watch alone, up to this message: initial contents,
+	// or changes that the watch has missed. More means that more such bytes follow.
 	Backlog int
 	More    bool
 
@@ -76,7 +77,7 @@ type Content struct {
 	}
 }
 
-// Encoded returns what encode returned the first time it was called for this variant, 0 or 1. So all
+// Encoded returns what encode returned at the first call for this variant, 0 or 1. So all
 // watches of a group share one encoding.
 func (c *Content) Encoded(variant int, encode func() []byte) []byte {
 	e := &c.encoded[variant]
@@ -87,8 +88,8 @@ func (c *Content) Encoded(variant int, encode func() []byte) []byte {
 // IsDropped reports whether the hub has dropped the message.
 func (c *Content) IsDropped() bool { return c.dropped != nil && c.dropped.Err() != nil }
 
-// AfterDrop calls f on a goroutine of its own if the hub drops the message, because its memory is needed. The
-// clients that are still taking it are too slow. stop ends that.
+// AfterDrop calls f on a goroutine of its own if the hub drops the message, because the hub needs the
+// memory. Clients that are still reading the message are too slow. stop cancels the call of f.
 func (c *Content) AfterDrop(f func()) (stop func() bool) {
 	if c.dropped == nil {
 		return func() bool { return true }
@@ -96,11 +97,12 @@ func (c *Content) AfterDrop(f func()) (stop func() bool) {
 	return context.AfterFunc(c.dropped, f)
 }
 
-// message is a link in the list of a group's messages. A watch has the last one that it has sent.
+// message is a link in the list of a group's messages. Each watch points to the last message that it
+// has sent.
 type message struct {
-	content atomic.Pointer[Content] // nil: dropped, because too many bytes were waiting
+	content atomic.Pointer[Content] // nil: the hub dropped the message, because too many bytes were waiting
 	size    int64
-	ready   chan struct{} // closed when next is set
+	ready   chan struct{} // the hub closes the channel when it has set next
 	next    *message
 }
 

@@ -16,52 +16,39 @@ const offsetSize = 40
 // cursor is long, so not every message has one.
 const cursorInterval = time.Second
 
-// largeMessage is the size from which a dropped message is taken from the clients that are still getting it,
-// in bytes. Each of them may keep a smaller one.
+// largeMessage is the size, in bytes, from which the hub takes a dropped message away from the clients
+// that are still reading it. Each client may keep a smaller message.
 const largeMessage = 16 << 10
 
 // Hub passes committed entries to the watches of a node. Its driver calls Followed, gets the entries of
 // these partitions, and calls Begin, Advance and Flush. All methods are safe for concurrent use.
 type Hub struct {
-	// Behind returns those of some partitions whose newest changes this node may not know. It is set
-	// before the first watch; nil: there are none. It must not call the hub.
+	// Behind returns the partitions of a range whose newest changes this node may not know. The driver
+	// sets Behind before the first watch; nil: no partition is behind. Behind must not call the hub.
 	Behind func(first partition.ID, count int) []partition.ID
 
-	limit int64         // bytes of all messages
-	wake  chan struct{} // has a token if Followed has changed
+	limit int64         // the most bytes of all messages
+	wake  chan struct{} // the channel has a token if the result of Followed has changed
 
 	mu     sync.Mutex
-	feeds  []feed // by partition
+	feeds  []feed // the index is the partition
 	groups map[Target]*group
 	index  index
-	dirty  []*group // have events that are in no message yet
+	dirty  []*group // these groups have events that are in no message yet
 	all    *Offsets
-	// unknown is the partition whose offset was missing last. Watches that wait ask for it again and again.
+	// unknown is the partition whose offset was missing last. Waiting watches ask for that offset again
+	// and again.
 	unknown int
 	bytes   int64
-	queue   []*message // whose content counts for bytes, the oldest first
+	queue   []*message // the messages that count for bytes, the oldest first
 	unread  int        // messages at the end of queue that no watch can have sent yet
 }
 
 // feed is the state of one partition.
 type feed struct {
-	groups  int // that need it
+	groups  int // the number of groups that need the partition
 	isKnown bool
 	at      Offset
-}
-
-// group has the watches with the same target.
-type group struct {
-	hub      *Hub
-	target   Target
-	first    partition.ID
-	count    int // of partitions
-	watches  int
-	tail     *message
-	pending  []Event
-	isDirty  bool
-	cursorAt time.Time // when the last message with a cursor was made
-	owes     bool      // the last messages have no cursor
 }
 
 // NewHub returns a hub for a cluster with that many partitions. limit is the size of all messages that
@@ -70,52 +57,10 @@ func NewHub(partitions int, limit int64) *Hub {
 	return &Hub{limit: limit, wake: make(chan struct{}, 1), feeds: make([]feed, partitions), groups: map[Target]*group{}, index: newIndex()}
 }
 
-// join adds a watch to the group of its target. The watch must call leave at the end.
-func (h *Hub) join(t Target) *group {
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	g := h.groups[t]
-	if g == nil {
-		g = &group{hub: h, target: t, tail: newMessage(nil)}
-		g.first, g.count = t.Range(len(h.feeds))
-		h.groups[t] = g
-		h.index.add(g)
-		for i := range g.count {
-			h.feeds[int(g.first)+i].groups++
-		}
-		h.signal()
-	}
-	g.watches++
-	return g
-}
-
-// leave removes a watch from its group.
-func (g *group) leave() {
-	h := g.hub
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if g.watches--; g.watches > 0 {
-		return
-	}
-	delete(h.groups, g.target)
-	h.index.remove(g)
-	for i := range g.count {
-		if f := &h.feeds[int(g.first)+i]; f.groups == 1 {
-			*f = feed{}
-		} else {
-			f.groups--
-		}
-	}
-	if h.all = nil; len(h.groups) == 0 {
-		h.bytes, h.queue, h.unread, h.dirty = 0, nil, 0, nil
-	}
-	h.signal()
-}
-
 func (h *Hub) signal() {
 	select {
 	case h.wake <- struct{}{}:
-	default: // it has a token already
+	default: // the channel has a token already
 	}
 }
 
@@ -151,8 +96,9 @@ func (h *Hub) Watches() (n int) {
 	return n
 }
 
-// Begin sets the offset from which a partition is followed: that of any replica. It has no effect if the
-// hub has an offset. If the partition has a new lineage, all its watches begin again.
+// Begin sets the offset from which a partition is followed. The offset of any replica will do. Begin
+// has no effect if the hub has an offset. If the partition has a new lineage, all its watches begin
+// again.
 func (h *Hub) Begin(id partition.ID, at Offset) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -188,7 +134,7 @@ func (h *Hub) breakWatches(id partition.ID) {
 	}
 }
 
-// Advance passes on committed entries of a partition. They must have the lineage of the hub's offset.
+// Advance passes on committed entries of a partition. The entries must have the lineage of the hub's offset.
 // Entries that the hub has had are ignored, and so are entries after a gap.
 func (h *Hub) Advance(id partition.ID, lineage uint32, entries []*entry.Entry) {
 	h.mu.Lock()
@@ -213,7 +159,7 @@ func (h *Hub) dispatch(id partition.ID, lineage uint32, e *entry.Entry) {
 			if !g.target.matches(w) {
 				return
 			}
-			if !isCopy { // so that the message does not keep the memory of the entries around it
+			if !isCopy { // a copy does not keep the memory of the neighbouring entries alive
 				w, isCopy = w.Clone(), true
 			}
 			g.pending = append(g.pending, Event{Kind: Changed, Partition: id, Lineage: lineage, Write: w})
@@ -225,8 +171,8 @@ func (h *Hub) dispatch(id partition.ID, lineage uint32, e *entry.Entry) {
 	}
 }
 
-// Flush makes messages of all changes since the last call, and gives cursors to groups that wait for one.
-// It reports whether there were changes.
+// Flush makes messages of all changes since the last call, and sends a cursor to each group that waits
+// for a cursor. It reports whether there were changes.
 func (h *Hub) Flush(now time.Time) (hadChanges bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -276,8 +222,8 @@ func (h *Hub) flush(g *group, now time.Time) {
 	}
 }
 
-// append adds a message to a group. If all messages together are too large, it drops the oldest ones: the
-// watches that still need them, or are still sending them, are too slow. The caller holds mu.
+// append adds a message to a group. If all messages together are too large, append drops the oldest
+// messages. Watches that have not sent these messages yet are too slow. The caller holds mu.
 func (h *Hub) append(g *group, c *Content) {
 	m := newMessage(c)
 	for i := range c.Events {
@@ -331,16 +277,4 @@ func (h *Hub) offsetsOf(g *group) *Offsets {
 		h.all = &Offsets{List: list}
 	}
 	return h.all
-}
-
-// end returns the last message of the group, and the offsets of a watch that has all messages up to it.
-// The offsets are nil while one is not known.
-func (g *group) end(now time.Time) (*message, *Offsets) {
-	h := g.hub
-	h.mu.Lock()
-	defer h.mu.Unlock()
-	if len(g.pending) > 0 {
-		h.flush(g, now)
-	}
-	return g.tail, h.offsetsOf(g)
 }

@@ -28,7 +28,7 @@ type Offsets struct {
 
 // Cursor is the text form of offsets, without the lineages themselves.
 type Cursor struct {
-	lineages  uint64 // hash
+	lineages  uint64 // the hash of all lineages
 	sequences []uint64
 }
 
@@ -58,7 +58,7 @@ func (p *Offsets) lineages() uint64 {
 	for i, at := range p.List {
 		binary.LittleEndian.PutUint32(b[:], uint32(p.First)+uint32(i))
 		binary.LittleEndian.PutUint32(b[4:], at.Lineage)
-		_, _ = h.Write(b[:]) // never fails
+		_, _ = h.Write(b[:]) // the write never fails
 	}
 	return h.Sum64()
 }
@@ -83,8 +83,8 @@ func ParseCursor(text string, partitions int) (*Cursor, error) {
 	return c, nil
 }
 
-// resolve returns the offsets of a cursor, or false if a partition has another lineage now: its history
-// is not the one that the watch has seen.
+// resolve returns the offsets of a cursor, or false if a partition has another lineage now: the watch
+// has seen another history of that partition.
 func (c *Cursor) resolve(now *Offsets) (*Offsets, bool) {
 	if c.lineages != now.lineages() {
 		return nil, false

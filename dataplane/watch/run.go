@@ -13,11 +13,11 @@ import (
 
 // Reader does for a watch what takes time. All methods block, and return an error when the watch must end.
 type Reader interface {
-	// Page returns the next keys after one; nil: the first ones. The page has the offsets of its
-	// partitions, and is linearizable. With one, it has at most one key.
+	// Page returns the keys that follow the key after; nil: the first keys. The page has the offsets of
+	// its partitions, and is linearizable. If one is true, the page has at most one key.
 	Page(after []byte, one bool) (listing.Page, error)
-	// Changes returns the entries of a partition after a sequence, in order: all up to another one, or the
-	// first ones. The error is ErrNoHistory if no replica has them any more.
+	// Changes returns the entries of a partition after a sequence, in order: all entries up to upTo, or
+	// the first of them. The error is ErrNoHistory if no replica has the entries any more.
 	Changes(id partition.ID, lineage uint32, after, upTo uint64) ([]*entry.Entry, error)
 	// Wait waits until the channel is closed, or until a time has passed.
 	Wait(ready <-chan struct{}, atMost time.Duration) error
@@ -41,7 +41,7 @@ const (
 type Request struct {
 	Target
 	Initial bool    // the watch begins with all keys
-	Values  bool    // of the initial contents are needed
+	Values  bool    // the initial contents have values
 	Cursor  *Cursor // the watch continues there; nil: it begins now
 	Resync  bool    // the client has lost its cursor, and must begin again
 }
@@ -56,7 +56,7 @@ func (h *Hub) Run(q Request, r Reader, send func(*Content) error) error {
 		if resync, err = w.resume(); err != nil {
 			return err
 		}
-		w.request.Cursor = nil // a long one takes as much memory as the rest of a watch
+		w.request.Cursor = nil // a long cursor takes as much memory as the rest of a watch
 	}
 	for {
 		err := w.run(resync)
@@ -76,13 +76,13 @@ type watch struct {
 	group   *group
 	at      *Offsets // the client has seen everything up to there; nil: it has seen nothing
 
-	queued     []Event // of the next message
-	queuedSize int     // in bytes
+	queued     []Event // the events of the next message
+	queuedSize int     // the size of queued, in bytes
 	backlog    int     // bytes that were sent since the last message without More
 }
 
-// resume continues at the request's cursor. resync means that this is not possible, because a partition
-// has another lineage.
+// resume continues at the request's cursor. resync means that the watch cannot continue there, because
+// a partition has another lineage.
 func (w *watch) resume() (resync bool, err error) {
 	_, now, err := w.awaitHub(nil)
 	if err != nil {
@@ -122,8 +122,8 @@ func (w *watch) run(resync bool) error {
 	return w.follow(last)
 }
 
-// readInitial sends the keys page by page. Before each page it sends the changes since the page before of
-// the keys that were sent already. So after each page the client has these keys as they were at one
+// readInitial sends the keys page by page. Before each page, readInitial sends the new changes of the
+// keys that the client already has. So after each page the client has these keys as they were at one
 // offset of each partition. Without Initial, it only learns the present offsets.
 func (w *watch) readInitial() error {
 	at := &Offsets{First: w.group.first, List: make([]Offset, w.group.count)}

@@ -1,12 +1,26 @@
+// Package wire encodes what data nodes send to each other: replica messages, forwarded
+// operations and their answers. Each encoding is the body of a transport message. The packages peer and
+// executor use package wire, which does no I/O and keeps no state. Decoders check the format of a
+// value, not its meaning. The walk functions are the layouts. DESIGN.md says how to add a field.
 package wire
 
 import (
 	"encoding/binary"
+	"errors"
 
 	"github.com/holdfast-io/holdfast/dataplane/codec"
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
+	"github.com/holdfast-io/holdfast/partition"
 )
+
+// Version is the version of all encodings in this package. Nodes send the version in their handshake
+// and connect only to nodes with the same version. Raise the version whenever an encoding changes.
+const Version = 14
+
+// ErrMalformed is wrapped by all errors of the decoders. The bytes are truncated, changed,
+// or of another version.
+var ErrMalformed = errors.New("malformed")
 
 // minEntrySize is the smallest encoding of an entry, in bytes: kind, flags, position, logged time,
 // lengths and checksum.
@@ -15,8 +29,11 @@ const minEntrySize = 7 + 4
 // detachedValueSize is the length, in bytes, from which values are detached.
 const detachedValueSize = replica.LargeValue
 
-// DetachedValue is a large value that was left out of an encoding, so that it need not be
-// copied. The sender inserts it at Offset. Value must not be changed.
+// notOwned stands for the size of a frame that the decoder must not keep.
+const notOwned = 0
+
+// DetachedValue is a large value that was left out of an encoding, to avoid a copy. The sender inserts
+// the value at Offset. Value must not be changed.
 type DetachedValue struct {
 	Offset int
 	Value  []byte
@@ -36,10 +53,10 @@ func AppendMessageDetached(dst []byte, detached *[]DetachedValue, m *replica.Mes
 	return appendEntries(w.Out, detached, m.Entries)
 }
 
-// DecodeMessage decodes the message at the start of b and returns the bytes after it. The
-// message shares no memory with b. The keys and values of its entries share one allocation.
+// DecodeMessage decodes the message at the start of b and returns the remaining bytes. The message
+// shares no memory with b. The keys and values of its entries share one allocation.
 func DecodeMessage(b []byte) (m replica.Message, rest []byte, err error) {
-	return DecodeMessageInPlace(b, 0)
+	return DecodeMessageInPlace(b, notOwned)
 }
 
 // DecodeMessageInPlace is DecodeMessage for a frame that the caller gives away. b is the end
@@ -57,7 +74,7 @@ func DecodeMessageInPlace(b []byte, frameSize int) (m replica.Message, rest []by
 	return m, w.Rest(), nil
 }
 
-// walkMessage visits all fields except the entries, which follow them.
+// walkMessage visits all fields except the entries, which come last.
 func walkMessage(w *codec.Walker, m *replica.Message) {
 	codec.Uint(w, &m.Kind, "kind")
 	w.Check(m.Kind >= replica.Probe && int(m.Kind) < replica.KindCount, "kind")
@@ -105,7 +122,7 @@ func walkBeaconReply(w *codec.Walker, a *replica.BeaconReply) {
 }
 
 // appendEntries appends the number of entries. If there are any, their total length and the entries follow.
-// With the total length, a decoder can copy all of them at once.
+// With the total length, a decoder can copy all entries at once.
 func appendEntries(dst []byte, detached *[]DetachedValue, entries []*entry.Entry) []byte {
 	if dst = binary.AppendUvarint(dst, uint64(len(entries))); len(entries) == 0 {
 		return dst
@@ -126,8 +143,9 @@ func appendEntries(dst []byte, detached *[]DetachedValue, entries []*entry.Entry
 	return dst
 }
 
-// decodeEntries makes three allocations for any number of entries, or two if they are not copied.
-// ownedSize is the length of the frame if the caller gives the frame away, and otherwise 0.
+// decodeEntries makes three allocations for any number of entries, or two if the entries are not
+// copied. ownedSize is the length of the frame if the caller gives the frame away, and otherwise
+// notOwned.
 func decodeEntries(r *codec.Reader, ownedSize int) []*entry.Entry {
 	n := r.Count(minEntrySize, "entries")
 	if n == 0 {
@@ -138,7 +156,7 @@ func decodeEntries(r *codec.Reader, ownedSize int) []*entry.Entry {
 		r.Fail("entries")
 		return nil
 	}
-	if ownedSize == 0 || len(b) < ownedSize/2 {
+	if ownedSize == notOwned || len(b) < ownedSize/2 {
 		b = append(make([]byte, 0, len(b)), b...)
 	}
 	values, list := make([]entry.Entry, n), make([]*entry.Entry, n)
@@ -155,4 +173,50 @@ func decodeEntries(r *codec.Reader, ownedSize int) []*entry.Entry {
 		return nil
 	}
 	return list
+}
+
+// AppendConfiguration appends the encoding of a partition's configuration.
+func AppendConfiguration(dst []byte, c *partition.Configuration) []byte {
+	w := codec.Walker{Out: dst}
+	walkConfiguration(&w, c)
+	return w.Out
+}
+
+// DecodeConfiguration decodes the configuration at the start of b and returns the remaining bytes. The
+// configuration shares no memory with b.
+func DecodeConfiguration(b []byte) (c *partition.Configuration, rest []byte, err error) {
+	var w codec.Walker
+	w.Decode("configuration", ErrMalformed, b)
+	c = new(partition.Configuration)
+	walkConfiguration(&w, c)
+	return c, w.Rest(), w.Err()
+}
+
+func walkConfiguration(w *codec.Walker, c *partition.Configuration) {
+	codec.Uint(w, &c.ID, "partition")
+	codec.Uint(w, &c.Epoch, "epoch")
+	codec.Fixed32(w, &c.Lineage, "lineage")
+	codec.String(w, &c.Primary, "primary")
+	walkReplicas(w, &c.Replicas, "replicas")
+	walkReplicas(w, &c.Learners, "learners")
+	walkReplicas(w, &c.Eligible, "eligible")
+	walkReplicas(w, &c.Unavailable, "unavailable")
+}
+
+func walkOptionalConfiguration(w *codec.Walker, c **partition.Configuration) {
+	if codec.Optional(w, c, "configuration") {
+		walkConfiguration(w, *c)
+	}
+}
+
+func walkReplicas(w *codec.Walker, list *[]partition.Replica, field string) {
+	for r := range codec.List(w, list, field) {
+		codec.String(w, &r.Node, field)
+		codec.Fixed64(w, &r.Store, field)
+	}
+}
+
+func walkPosition(w *codec.Walker, p *entry.Position, field string) {
+	codec.Uint(w, &p.Sequence, field)
+	codec.Uint(w, &p.Epoch, field)
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/transaction"
 )
 
-// AppendOperation appends the encoding of an operation, without its Tag. Instead of the
-// deadline it has the remaining time, because clocks of different nodes are not compared.
+// AppendOperation appends the encoding of an operation, without its Tag. The encoding has the remaining
+// time in place of the deadline, because clocks of different nodes are not compared.
 func AppendOperation(dst []byte, op *replica.Operation, remaining time.Duration) []byte {
 	return AppendOperationDetached(dst, nil, op, remaining)
 }
@@ -68,7 +68,7 @@ func decodeOperation(b []byte, now replica.Time, isOwned bool) (op replica.Opera
 	return op, nil
 }
 
-// walkOperation visits all fields except the bytes of the value, which follow them.
+// walkOperation visits all fields except the bytes of the value, which come last.
 func walkOperation(w *codec.Walker, op *replica.Operation, remaining *time.Duration, valueSize *int) {
 	codec.Uint(w, &op.Action, "action")
 	w.Check(op.Action >= replica.Get && op.Action <= replica.LastAction, "action")
@@ -110,7 +110,7 @@ func deadline(now replica.Time, remaining time.Duration) replica.Time {
 }
 
 // AppendAnswer appends the encoding of an answer, without Tag, Leased and LeaseUntil. The
-// caller checks a leased answer (replica.Answer.CheckLease) before it encodes it.
+// caller checks a leased answer (replica.Answer.CheckLease) before this call.
 func AppendAnswer(dst []byte, a *replica.Answer) []byte {
 	w := codec.Walker{Out: dst}
 	walkAnswer(&w, a)
@@ -144,4 +144,21 @@ func walkAnswer(w *codec.Walker, a *replica.Answer) {
 	codec.Duration(w, &a.ExpiresIn, "expires in")
 	a.Format.Walk(w)
 	codec.Bytes(w, &a.Value, "value")
+}
+
+// copyKeyValue copies a key and a value with one allocation. An empty key or value becomes nil.
+func copyKeyValue(key, value []byte) (k, v []byte) {
+	if len(key)+len(value) == 0 {
+		return nil, nil
+	}
+	b := make([]byte, len(key)+len(value))
+	at := copy(b, key)
+	copy(b[at:], value)
+	if at > 0 {
+		k = b[:at:at]
+	}
+	if at < len(b) {
+		v = b[at:]
+	}
+	return k, v
 }

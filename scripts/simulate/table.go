@@ -130,7 +130,7 @@ var nodeRules = []rule{
 		"	if e := r.uncommitted[string(key)]; e != nil {\n		return e.Value,", "	if e := r.uncommitted[string(key)]; e != nil && false {\n		return e.Value,"}}},
 	{"W1 a touch creates a value", []edit{{replicaDir + "propose.go",
 		"if op.Action == Touch && !ok {", "if false {"}}},
-	{"W1 a transaction changes only its first key", []edit{{entryDir + "transaction.go",
+	{"W1 a transaction changes only its first key", []edit{{entryDir + "entry.go",
 		"		return len(e.writes)\n", "		return min(1, len(e.writes))\n"}}},
 	{"W1 a transaction is judged without uncommitted entries", []edit{{replicaDir + "transact.go",
 		"v, ok, err := j.newestVersion(key)", "v, ok, err := j.state.Lookup(key)"}}},

@@ -5,13 +5,14 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/codec"
 	"github.com/holdfast-io/holdfast/dataplane/listing"
+	"github.com/holdfast-io/holdfast/dataplane/watch"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
 // listRequest is the first byte of a request for a page. The first byte of an operation is its action.
 const listRequest = 0x80
 
-// IsListRequest reports whether a request is one for a page. Otherwise it is an operation.
+// IsListRequest reports whether a request asks for a page.
 func IsListRequest(b []byte) bool { return len(b) > 0 && b[0] == listRequest }
 
 // AppendListRequest appends the encoding of a query for some partitions.
@@ -45,14 +46,14 @@ func walkListRequest(w *codec.Walker, q *listing.Query, partitions *[]partition.
 	walkPartitions(w, partitions)
 }
 
-// AppendPage appends the encoding of a page, and of the partitions that it lacks.
+// AppendPage appends the encoding of a page, and of the partitions that the page lacks.
 func AppendPage(dst []byte, p *listing.Page, others []partition.ID) []byte {
 	w := codec.Walker{Out: dst}
 	walkPage(&w, p, &others)
 	return w.Out
 }
 
-// DecodePage decodes a page that takes all of b. Its items keep the memory of b.
+// DecodePage decodes a page that takes all of b. The page's items keep the memory of b.
 func DecodePage(b []byte) (p listing.Page, others []partition.ID, err error) {
 	var w codec.Walker
 	w.Decode("page", ErrMalformed, b)
@@ -86,4 +87,83 @@ func walkItem(w *codec.Walker, i *listing.Item) {
 	i.Format.Walk(w)
 	codec.Bool(w, &i.IsOmitted, "is omitted")
 	codec.OptionalBytes(w, &i.Value, "value")
+}
+
+// pollRequest is the first byte of a request for the changes of partitions: see listRequest.
+const pollRequest = 0x81
+
+// IsPoll reports whether a request asks for the changes of partitions.
+func IsPoll(b []byte) bool { return len(b) > 0 && b[0] == pollRequest }
+
+// AppendPoll appends the encoding of a poll.
+func AppendPoll(dst []byte, p *watch.Poll) []byte {
+	w := codec.Walker{Out: dst}
+	walkPoll(&w, p)
+	return w.Out
+}
+
+// DecodePoll decodes a poll that takes all of b.
+func DecodePoll(b []byte) (*watch.Poll, error) {
+	var w codec.Walker
+	w.Decode("poll", ErrMalformed, b)
+	p := new(watch.Poll)
+	walkPoll(&w, p)
+	return p, w.End()
+}
+
+func walkPoll(w *codec.Walker, p *watch.Poll) {
+	walkRequestKind(w, pollRequest)
+	codec.Duration(w, &p.Wait, "wait")
+	for f := range codec.List(w, &p.Partitions, "partitions") {
+		codec.Uint(w, &f.Partition, "partition")
+		if codec.Bool(w, &f.IsKnown, "is known") {
+			codec.Fixed32(w, &f.At.Lineage, "lineage")
+			codec.Uint(w, &f.At.Sequence, "sequence")
+		}
+	}
+}
+
+// AppendPollResult appends the encoding of a poll's result.
+func AppendPollResult(dst []byte, r *watch.PollResult) []byte {
+	w := codec.Walker{Out: dst}
+	walkPollResult(&w, r)
+	return w.Out
+}
+
+// DecodePollResult decodes a poll's result that takes all of b. The result shares no memory with b.
+func DecodePollResult(b []byte) (*watch.PollResult, error) {
+	var w codec.Walker
+	w.Decode("poll result", ErrMalformed, b)
+	r := new(watch.PollResult)
+	walkPollResult(&w, r)
+	return r, w.End()
+}
+
+func walkPollResult(w *codec.Walker, r *watch.PollResult) {
+	walkPartitions(w, &r.Others)
+	for b := range codec.List(w, &r.Batches, "batches") {
+		codec.Uint(w, &b.Partition, "partition")
+		codec.Fixed32(w, &b.Lineage, "lineage")
+		codec.Uint(w, &b.Last, "last")
+		codec.Bool(w, &b.IsMissing, "is missing")
+		codec.Bool(w, &b.IsServing, "is serving")
+		if w.IsDecoding {
+			b.Entries = decodeEntries(&w.Reader, notOwned)
+		} else {
+			w.Out = appendEntries(w.Out, nil, b.Entries)
+		}
+	}
+}
+
+func walkPartitions(w *codec.Walker, list *[]partition.ID) {
+	for id := range codec.List(w, list, "partitions") {
+		codec.Uint(w, id, "partition")
+	}
+}
+
+// walkRequestKind visits the first byte of a request that is no operation.
+func walkRequestKind(w *codec.Walker, want byte) {
+	kind := [1]byte{want}
+	codec.Array(w, kind[:], "kind")
+	w.Check(kind[0] == want, "kind")
 }

@@ -2,6 +2,8 @@ package dataplane
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"log/slog"
 	"sync/atomic"
 	"time"
@@ -14,7 +16,7 @@ type leaving struct {
 	withdrawn     atomic.Bool   // Withdraw was called
 	begun         atomic.Bool   // Leave or Close was called
 	grantsSettled atomic.Bool   // heartbeats may ask the coordinators for successors
-	done          chan struct{} // closed when Leave has ended
+	done          chan struct{} // Leave closes the channel at its end
 }
 
 const (
@@ -46,7 +48,7 @@ func (n *DataNode) Withdraw(ctx context.Context, delay time.Duration) {
 
 // Leave hands over the node's partitions, so that its end interrupts no request:
 //
-//  1. The replicas end all read grants, those that they gave and those that they hold.
+//  1. The replicas end all read grants, as primaries and as secondaries.
 //  2. The coordinators make other replicas primary, and remove this node's replicas from the in-sync
 //     sets, in one change (L4). The node forwards requests that still arrive.
 //  3. The gateway accepts no more connections, and waits for the requests in progress.
@@ -58,7 +60,7 @@ func (n *DataNode) Leave(ctx context.Context) {
 		return
 	}
 	if n.leaving.begun.Swap(true) {
-		select { // wait for the first call
+		select { // a second call waits for the first
 		case <-n.leaving.done:
 		case <-n.failure.done:
 		case <-ctx.Done():
@@ -84,8 +86,8 @@ func (n *DataNode) Leave(ctx context.Context) {
 	}
 }
 
-// settleGrants ends all read grants. Those that another node does not return end by themselves
-// within the time of a promise.
+// settleGrants ends all read grants. A grant that its holder does not return ends within the time of a
+// promise.
 func (n *DataNode) settleGrants(ctx context.Context) {
 	n.executors.BeginShutdown()
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.Timings.Promise)
@@ -132,7 +134,7 @@ func (n *DataNode) isHandedOver() bool {
 }
 
 // hasSuccessor reports whether the coordinators will remove this node from a partition's in-sync
-// set: enough other replicas are in sync, or a learner is connected and may join them.
+// set: enough other replicas are in sync, or a learner is connected and may join the set.
 func (n *DataNode) hasSuccessor(c *partition.Configuration, minInSync int) bool {
 	if len(c.Replicas)-1 >= max(1, minInSync) {
 		return true
@@ -143,4 +145,57 @@ func (n *DataNode) hasSuccessor(c *partition.Configuration, minInSync int) bool 
 		}
 	}
 	return false
+}
+
+// Close ends the node, and waits for all its goroutines. First it waits up to 2 s for HTTP requests
+// to finish. The node stays in the map, and may start again.
+func (n *DataNode) Close() error {
+	n.closing.Do(func() { n.closeErr = n.close() })
+	return n.closeErr
+}
+
+// close also closes a node whose start failed, so some parts may be missing. Each part closes
+// before the parts that it uses.
+func (n *DataNode) close() error {
+	var errs []error
+	note := func(part string, err error) {
+		if err != nil {
+			errs = append(errs, fmt.Errorf("%s: %w", part, err))
+		}
+	}
+	if n.ready.Load() {
+		n.cfg.Logger.Info("node closing", slog.String("node", string(n.cfg.NodeID)))
+	}
+	n.leaving.begun.Store(true) // /readyz fails from now on, but the gateway still serves requests
+	if n.gateway != nil {
+		note("gateway", n.gateway.Close())
+	}
+	n.ready.Store(false)
+	n.cancel()
+	if c := n.cluster.client(); c != nil {
+		note("coordinators", c.Close(context.Background()))
+	}
+	if n.snapshots.sender != nil {
+		n.snapshots.sender.Wait()
+	}
+	if n.closeListener != nil {
+		note("peer listener", n.closeListener())
+	}
+	if n.snapshots.receiver != nil {
+		n.snapshots.receiver.Close()
+	}
+	if n.snapshots.compressor != nil {
+		n.snapshots.compressor.Close()
+	}
+	close(n.stop)
+	n.workers.Wait()
+	if n.links != nil {
+		n.links.Close()
+	}
+	if n.storage != nil {
+		note("storage", n.storage.Close())
+	}
+	n.background.Wait()
+	n.registry.Close()
+	return errors.Join(errs...)
 }

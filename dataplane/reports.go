@@ -1,0 +1,130 @@
+package dataplane
+
+import (
+	"cmp"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/cluster"
+	"github.com/holdfast-io/holdfast/dataplane/executor"
+	"github.com/holdfast-io/holdfast/dataplane/replica"
+)
+
+// unreachableAfter is how long the data link to a node must be down before a heartbeat reports it.
+const unreachableAfter = 3 * time.Second
+
+// heartbeat returns the contents of the next heartbeat. The coordinators' client also calls heartbeat
+// during join, when the node has no replicas to report yet.
+func (n *DataNode) heartbeat() cluster.Report {
+	r := cluster.Report{OldestFsync: n.storage.LogStall(), OldestUnsynced: n.storage.LogQueueAge()}
+	r.Load.FreeBytes, r.Load.DiskFull = uint64(max(0, n.storage.DiskFree())), n.storage.DiskFull()
+	// The headroom is a share of the space that this node can use, not of the disk, which others may fill.
+	stored := n.storage.FileBytes()
+	usable := max(0, stored+n.storage.DiskFree()-n.cfg.DiskReserve)
+	r.Load.StoredBytes, r.Load.HeadroomBytes = uint64(stored), uint64(max(0, n.cfg.DiskReserve)+usable/100*int64(n.cfg.DiskHeadroom))
+	// A node that failed may still send heartbeats for a while. Such a node must not count as alive:
+	// the coordinators would believe the heartbeats, and not the accusations of other nodes (C4).
+	r.Leaving = n.leaving.grantsSettled.Load() || n.Err() != nil
+	if !n.ready.Load() {
+		return r
+	}
+	stamp := n.executors.MapStamp()
+	r.MapVersion, r.MapHistory = stamp.Version, stamp.History
+	r.CorruptReplicas, r.UnreachableNodes, r.SlowNodes = n.corruptReplicas(), n.links.Unreachable(unreachableAfter), n.executors.SlowNodes()
+	now := n.cfg.Clock()
+	for _, e := range n.executors {
+		r.Load.Operations += e.Answered()
+		n.reportStatus(&r, e.Status(), now)
+	}
+	return r
+}
+
+// reportStatus adds the pending takeovers and the learners of an executor.
+func (n *DataNode) reportStatus(r *cluster.Report, s *executor.Status, now replica.Time) {
+	first := len(r.NotServing)
+	r.NotServing = slices.Grow(r.NotServing, len(s.PendingTakeovers))[:first+len(s.PendingTakeovers)]
+	for i, t := range s.PendingTakeovers {
+		to := &r.NotServing[first+i]
+		to.Partition, to.Epoch, to.For = t.Partition, t.Epoch, now.Sub(t.Since)
+	}
+	first = len(r.Learners)
+	r.Learners = slices.Grow(r.Learners, len(s.CatchingUp))[:first+len(s.CatchingUp)]
+	for i, c := range s.CatchingUp {
+		to := &r.Learners[first+i]
+		to.Partition, to.Epoch, to.DurableSequence, to.CommittedSequence = c.Partition, c.Epoch, c.Durable, c.Committed
+		to.CopiedBytes, to.TotalBytes = n.snapshots.receiver.Progress(c.Partition)
+	}
+}
+
+// corruptReplicas returns the corrupt replicas of this node, sorted by partition.
+func (n *DataNode) corruptReplicas() (corrupt []cluster.CorruptReplica) {
+	for _, e := range n.executors {
+		corrupt = append(corrupt, e.Status().Corrupt...)
+	}
+	slices.SortFunc(corrupt, func(a, b cluster.CorruptReplica) int { return cmp.Compare(a.Partition, b.Partition) })
+	return corrupt
+}
+
+// registerGauges registers the gauges that are computed from the state of the replicas.
+func (n *DataNode) registerGauges() {
+	sum := func(value func(*executor.Status) int) func() float64 {
+		return func() float64 { return float64(executor.Sum(n.executors, value)) }
+	}
+	for _, g := range []struct {
+		name, help string
+		read       func() float64
+	}{
+		{"partitions_primary", "Partitions that this node serves as primary.", sum(func(s *executor.Status) int { return s.Serving })},
+		{"partitions_secondary", "Partitions that have a secondary on this node.", sum(func(s *executor.Status) int { return s.Secondaries })},
+		{"partitions_learner", "Partitions that have a learner on this node.", sum(func(s *executor.Status) int { return s.Learners })},
+		{"partitions_not_serving", "Partitions that this node should serve as primary, and does not serve yet.", sum(func(s *executor.Status) int { return s.NotServing })},
+		{"replication_log_bytes", "Bytes of the partitions' logs in memory.", func() float64 { return float64(n.logBytes()) }},
+		{"replication_lag_entries", "Uncommitted entries of the partition that has the most.", func() float64 {
+			return float64(executor.Max(n.executors, func(s *executor.Status) uint64 { return s.Uncommitted }))
+		}},
+		{"operations_waiting_bytes", "Memory of operations that are accepted and not answered.", func() float64 {
+			waiting := int64(0)
+			for _, e := range n.executors {
+				waiting += e.HeldBytes()
+			}
+			return float64(waiting)
+		}},
+		{"watch_history_bytes", "Bytes of the newest changes that are kept for watches.", func() float64 { return float64(n.history.Bytes()) }},
+		{"slow_nodes", "Nodes whose disk or process delays the writes of this node's primaries. This node is counted if its own disk is slow.", func() float64 { return float64(len(n.executors.SlowNodes())) }},
+		{"corrupt_replicas", "Corrupt replicas on this node that are not replaced yet.", func() float64 { return float64(len(n.corruptReplicas())) }},
+		{"map_version", "Version of the newest map that all executors have.", func() float64 { return float64(n.executors.MapStamp().Version) }},
+	} {
+		n.registry.GaugeFunc(g.name, g.help, g.read)
+	}
+}
+
+// Report implements executor.Host.
+func (n replicaHost) Report(f replica.Finding) {
+	attrs := []any{slog.String("partition", f.Partition.String()), slog.Uint64("sequence", f.Sequence)}
+	switch f.Kind {
+	case replica.HashesEqual:
+		n.metrics.HashesEqual.Inc()
+	case replica.HashesDiffer:
+		n.metrics.HashesDiffer.Inc()
+		if f.CorruptNode == "" {
+			n.cfg.Logger.Error("replicas differ, and none can be replaced automatically; compare them, then restart the node that has the wrong data with an empty data directory", attrs...)
+			return
+		}
+		n.cfg.Logger.Error("replicas differ; replacing the one that differs from the majority", append(attrs, slog.String("node", string(f.CorruptNode)))...)
+	case replica.CorruptReplica:
+		n.cfg.Logger.Error("corrupt replica; replacing it if enough others are in sync", append(attrs, slog.String("reason", f.Reason))...)
+		n.workers.Go(func() { n.quarantine(f.Partition) })
+	case replica.LearnerPaused:
+		n.metrics.LearnersGivenUp.Inc()
+		n.cfg.Logger.Warn("learner given up; retrying after a pause",
+			append(attrs, slog.String("node", string(f.Learner)), slog.String("reason", f.Reason), slog.Duration("pause", f.Pause))...)
+	case replica.SlowNode:
+		n.cfg.Logger.Warn("slow node delays writes; removing it from in-sync sets if enough other replicas are in sync",
+			slog.String("node", string(f.Slow)), slog.Duration("took", f.AckTime))
+	case replica.InvalidEntries:
+		n.metrics.EntriesRefused.Inc()
+		n.cfg.Logger.Error("refused entries with a gap or out of order; the primary sends them again",
+			append(attrs, slog.String("node", string(f.Sender)))...)
+	}
+}
