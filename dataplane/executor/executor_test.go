@@ -219,8 +219,13 @@ func TestStatusCountsServedPartitions(t *testing.T) {
 // The disk does not answer the read of a cold operation. That delays no other one, but takes room in the inbox.
 func TestColdOperationDelaysNoOther(t *testing.T) {
 	t.Parallel()
-	e, stop := startExecutor(t, 10_000, &testDisk{})
+	var d testDisk
+	e, stop := startExecutor(t, 10_000, &d)
 	defer stop()
+	waittest.Eventually(t, "all partitions served", func() bool {
+		d.sync()
+		return e.Status().Serving == 16
+	})
 	reads := e.Host.(testHost).reads
 	e.Published = make(Published, 1)
 	e.Published.Install(0, openStorage(t).CreatePartition(0, 1))
@@ -238,8 +243,8 @@ func TestColdOperationDelaysNoOther(t *testing.T) {
 	if got := <-second; got.answer.Outcome != replica.Overloaded {
 		t.Errorf("cold write above the limit: got %+v, want Overloaded", got)
 	}
-	if got := <-submit(replica.Operation{Action: replica.Get, Partition: 1}); got.delivery != routing.Replied {
-		t.Errorf("read behind the cold write: got %+v, want an answer", got)
+	if got := <-submit(replica.Operation{Action: replica.Get, Partition: 1}); got.answer.Outcome != replica.NotFound {
+		t.Errorf("read behind the cold write: got %+v, want NotFound", got)
 	}
 	stop()
 	(<-reads)()
