@@ -487,6 +487,22 @@ linters:
             - github.com/holdfast-io/holdfast/transport/access$
             - github.com/holdfast-io/holdfast/coordinator/state$
             - github.com/holdfast-io/holdfast/coordinator/internal/lifecycle$
+        coordinator-raftgroup:
+          list-mode: lax
+          files: ["**/coordinator/internal/raftgroup/*.go", "!$test"]
+          deny: *project
+          allow:
+            - github.com/holdfast-io/holdfast/partition$
+            - github.com/holdfast-io/holdfast/partition/mapjson$
+            - github.com/holdfast-io/holdfast/transport$
+            - github.com/holdfast-io/holdfast/transport/certs$
+            - github.com/holdfast-io/holdfast/coordinator/datadir$
+            - github.com/holdfast-io/holdfast/coordinator/state$
+            - github.com/holdfast-io/holdfast/coordinator/protocol$
+            - github.com/holdfast-io/holdfast/coordinator/ownership$
+            - github.com/holdfast-io/holdfast/coordinator/internal/lifecycle$
+            - github.com/holdfast-io/holdfast/coordinator/internal/fsm$
+            - github.com/holdfast-io/holdfast/coordinator/internal/metrics$
         coordinator:
           list-mode: lax
           files: ["**/coordinator/*.go", "!$test"]

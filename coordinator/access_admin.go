@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
+	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/state"
 	"github.com/holdfast-io/holdfast/transport/access"
@@ -48,7 +49,7 @@ func (c *Coordinator) changeAccess(ctx context.Context, m protocol.ChangeAccessR
 	if err != nil || recorded.Refused != "" {
 		return operationReply(&op, recorded, err, nil)
 	}
-	left := lifecycle.TimeLeft(ctx, MaxRequestTimeout)
+	left := lifecycle.TimeLeft(ctx, protocol.MaxRequestTimeout)
 	ctx, cancel := context.WithTimeout(ctx, min(storeAccessTimeout, left-min(left/5, 500*time.Millisecond))) // the rest is for the reply
 	defer cancel()
 	result := AccessResult{Version: c.fsm.Access().Version, Warnings: accessWarnings(m.Change), Operation: op.id}
@@ -80,14 +81,14 @@ func (c *Coordinator) checkNodesReported(current *access.Table) error {
 	if 2*n >= all {
 		return nil
 	}
-	return fmt.Errorf("%w: only %d of %d nodes are connected; half of them must be, because they may have a newer access table", errNotApplied, n, all)
+	return fmt.Errorf("%w: only %d of %d nodes are connected; half of them must be, because they may have a newer access table", raftgroup.ErrNotApplied, n, all)
 }
 
 // judges returns the other servers that judge requests by the access table and may not be connected. Servers with
 // the library do not judge; this coordinator cannot tell while they are away.
 func (c *Coordinator) judges() (names []string) {
 	for _, id := range c.memberIDs {
-		if id != c.config.ID && !c.isVacant(id) {
+		if id != c.config.ID && !c.member.Voters().IsVacant(id) {
 			names = append(names, id)
 		}
 	}
@@ -117,7 +118,7 @@ func (c *Coordinator) applyAccessChange(ctx context.Context, op *operation, m *p
 		return state.OperationRecord{}, err
 	}
 	if node := c.access.newerThan(current.Version); node != "" {
-		return state.OperationRecord{}, fmt.Errorf("%w: node %s has a newer access table, which the coordinators take over first", errNotApplied, node)
+		return state.OperationRecord{}, fmt.Errorf("%w: node %s has a newer access table, which the coordinators take over first", raftgroup.ErrNotApplied, node)
 	}
 	change := withTimes(m.Change, now, m.TTL)
 	if err := c.checkRevocation(change); err != nil {
@@ -146,7 +147,7 @@ func (c *Coordinator) checkRevocation(change access.Change) error {
 		return fmt.Errorf("%w: %s is the certificate of an authority that has signed that of coordinator %s: first give all coordinators certificates of another one", access.ErrInvalid, subject, c.config.ID)
 	}
 	id, isCoordinator := strings.CutPrefix(subject, string(certs.Coordinator)+"/")
-	if !isCoordinator || !slices.Contains(c.memberIDs, id) || c.isVacant(id) {
+	if !isCoordinator || !slices.Contains(c.memberIDs, id) || c.member.Voters().IsVacant(id) {
 		return nil
 	}
 	return fmt.Errorf("%w: coordinator %s votes: revoke the serial number of its certificate, or first run holdfast coordinators remove %s", access.ErrInvalid, id, id)

@@ -234,13 +234,11 @@ func (c *Coordinator) confirmAccess() {
 	ticks := time.NewTicker(accessRetryInterval)
 	defer ticks.Stop()
 	for {
-		if c.Ready() == nil {
+		if c.member.Ready() == nil {
 			c.authorizer.ConfirmTable(time.Now())
 		}
 		if t := c.fsm.Access(); t != nil {
-			for _, p := range c.peers {
-				_ = p.link.Send(protocol.Encode(protocol.AccessVersion{Version: t.Version})) // repeated every second
-			}
+			c.member.SendToPeers(protocol.AccessVersion{Version: t.Version}) // the message is repeated every second
 		}
 		select {
 		case <-c.scope.Context().Done():
@@ -263,16 +261,16 @@ func (c *Coordinator) handleAccess(conn transport.Conn, sender protocol.Handshak
 
 // adoptAccess takes a newer table back from a node, as the leader.
 func (c *Coordinator) adoptAccess(node string, t *access.Table) {
-	if c.Leading() && c.fsm.HasLostAccess() {
+	if c.member.Leading() && c.fsm.HasLostAccess() {
 		c.accessOffers.add(partition.NodeID(node), t) // recover-map decides
 		return
 	}
-	if !c.Leading() || c.fsm.CheckAdoptAccess(t) != nil || !c.adoptingAccess.CompareAndSwap(false, true) {
+	if !c.member.Leading() || c.fsm.CheckAdoptAccess(t) != nil || !c.adoptingAccess.CompareAndSwap(false, true) {
 		return
 	}
 	started := c.scope.Go(func() {
 		defer c.adoptingAccess.Store(false)
-		if _, err := c.commitInternal(state.AdoptAccess{Table: t}); err != nil {
+		if _, err := c.member.CommitInternal(state.AdoptAccess{Table: t}); err != nil {
 			c.log.Warn("newer access table of a node not adopted; retrying", "node", node, "err", err)
 			return
 		}

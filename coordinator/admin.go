@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
 	"github.com/holdfast-io/holdfast/coordinator/liveness"
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/state"
@@ -38,10 +39,10 @@ func (c *Coordinator) runAdminCommand(ctx context.Context, o protocol.AdminReque
 	}
 	m := c.fsm.Map()
 	if m.ClusterID == "" {
-		return errorReply(op.name, state.ErrNoCluster)
+		return raftgroup.ErrorReply(op.name, state.ErrNoCluster)
 	}
 	if c.fsm.IsFrozen() && o.Action != protocol.ActionAcceptStart {
-		return errorReply(op.name, state.ErrMapFrozen)
+		return raftgroup.ErrorReply(op.name, state.ErrMapFrozen)
 	}
 	preview := AdminResult{Node: o.Node, Operation: o.Operation, Version: m.Version, Rebalance: m.Rebalance}
 	command, err := c.planAdminCommand(m, &o, &preview)

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
 )
 
 // Close stops the coordinator, and returns when its ports and its data directory are free. A leader
@@ -40,11 +42,8 @@ func (c *Coordinator) stillInUse(err error) error {
 
 // waitingFor names what a start or an end is waiting for, or returns "".
 func (c *Coordinator) waitingFor() string {
-	now := time.Now()
-	if g := c.group.Load(); g != nil {
-		if waiting, _ := g.disk.writeState(now); waiting > 0 {
-			return fmt.Sprintf("write Raft's log (%v)", waiting.Round(time.Millisecond))
-		}
+	if waiting := c.member.DiskWait(); waiting > 0 {
+		return fmt.Sprintf("write Raft's log (%v)", waiting.Round(time.Millisecond))
 	}
 	return c.scope.PendingSteps()
 }
@@ -59,14 +58,24 @@ func (c *Coordinator) Err() error { return c.scope.Err() }
 // shutDown closes the ports, and waits until nothing uses the data directory. Then it unlocks the
 // directory. A leader that has not failed first hands leadership over, until ctx ends.
 func (c *Coordinator) shutDown(ctx context.Context) error {
-	if g := c.group.Load(); g != nil && c.Err() == nil {
-		g.transferLeadership(ctx)
+	if c.Err() == nil {
+		c.member.TransferLeadership(ctx)
 	}
 	c.scope.Cancel()
 	c.metrics.Unregister()
 	err := c.scope.CloseAndWait()
-	if c.lock != nil {
-		err = errors.Join(err, c.lock.Unlock())
-	}
-	return err
+	return errors.Join(err, c.member.UnlockDir())
 }
+
+// ErrDataDirEmptied means that a coordinator was a member of the group and now has an empty data
+// directory. It must not vote, because it no longer knows what it has acknowledged.
+var ErrDataDirEmptied = raftgroup.ErrDataDirEmptied
+
+// RestoredDir is the result of MarkRestored: the coordinator's ID, its ClusterID, and the Last entry of
+// Raft's log in the backup.
+type RestoredDir = raftgroup.RestoredDir
+
+// MarkRestored marks a coordinator's data directory as restored from a backup. When the coordinator
+// starts, the group freezes the map before it changes anything, and waits for recover-map. No process
+// may use the directory meanwhile. A marked directory can be marked again.
+func MarkRestored(dir string) (RestoredDir, error) { return raftgroup.MarkRestored(dir) }

@@ -1,7 +1,6 @@
 package coordinator
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -10,8 +9,12 @@ import (
 	"strings"
 	"time"
 
+	"github.com/hashicorp/raft"
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
+	"github.com/holdfast-io/holdfast/coordinator/protocol"
+	"github.com/holdfast-io/holdfast/coordinator/state"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/certs"
@@ -24,8 +27,11 @@ const DedicatedLeaderTimeout = 300 * time.Millisecond
 // CloseTimeout is a good limit for Close before a process exits. It suffices unless the disk hangs.
 const CloseTimeout = 8 * time.Second
 
+// MaxRequestTimeout is the longest timeout that a request may have.
+const MaxRequestTimeout = protocol.MaxRequestTimeout
+
 // DefaultApplication is the application that a cluster is created for by default.
-const DefaultApplication = "holdfast"
+const DefaultApplication = state.DataNodeApplication
 
 // Config configures a coordinator. Start reports all faults in it at once.
 type Config struct {
@@ -79,6 +85,13 @@ type Config struct {
 	// WrapRaftStores replaces Raft's stores, for example in tests of failing disks. Default: the
 	// stores are used as they are.
 	WrapRaftStores func(RaftStores) RaftStores
+}
+
+// RaftStores are the stores of Raft's log, of its term and vote, and of its snapshots.
+type RaftStores struct {
+	Log       raft.LogStore
+	Stable    raft.StableStore
+	Snapshots raft.SnapshotStore
 }
 
 // Timings are a coordinator's durations. Zero means the default.
@@ -179,7 +192,7 @@ func (c Config) Validate() error {
 	}
 	errs = append(errs, validateMembers(c.InitialCluster)...)
 	errs = append(errs, c.validateSecurity())
-	if err := settingsWithDefaults(c.Settings).Validate(); err != nil {
+	if err := raftgroup.SettingsWithDefaults(c.Settings).Validate(); err != nil {
 		errs = append(errs, err)
 	}
 	if n := c.Settings.Partitions; n > 0 && n <= partition.MaxPartitions && n&(n-1) != 0 { // partitions would have different numbers of hash slots
@@ -225,17 +238,4 @@ func validateMembers(members map[string]string) (errs []error) {
 		fault(" has %d members: want an odd number, three or five", n)
 	}
 	return errs
-}
-
-// dialRaft opens a connection for Raft to another member. The member must prove that it is the one
-// that InitialCluster has at that address.
-func (c *Config) dialRaft(ctx context.Context, addr string) (net.Conn, error) {
-	return c.Network.DialStream(ctx, addr, raftStreamKind, c.Certificates, func(p *certs.Peer) error {
-		for id, member := range c.InitialCluster {
-			if member == addr {
-				return p.Check(certs.Coordinator, id)
-			}
-		}
-		return fmt.Errorf("initial-cluster has no coordinator at %s", addr)
-	})
 }

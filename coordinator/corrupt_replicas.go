@@ -35,7 +35,7 @@ func (c *Coordinator) countCorruptReplicas() (count int) {
 
 // logCorruptReplicas logs a change of a node's corrupt replicas, on the leader.
 func (c *Coordinator) logCorruptReplicas(node partition.NodeID, previous, current *protocol.Report) {
-	if !c.Leading() || slices.Equal(previous.CorruptReplicas, current.CorruptReplicas) {
+	if !c.member.Leading() || slices.Equal(previous.CorruptReplicas, current.CorruptReplicas) {
 		return
 	}
 	if len(current.CorruptReplicas) == 0 {

@@ -3,7 +3,7 @@ package coordinator
 // addGauges adds the metrics that are computed when they are read.
 func (c *Coordinator) addGauges() {
 	m := c.metrics
-	m.Gauge("leading", "1 if this coordinator leads.", func() float64 { return boolValue(c.Leading()) })
+	m.Gauge("leading", "1 if this coordinator leads.", func() float64 { return boolValue(c.member.Leading()) })
 	m.Gauge("map_behind", "1 while the map is frozen, because nodes have a newer one or the coordinators were restored.",
 		func() float64 { return boolValue(c.fsm.IsFrozen()) })
 	m.Gauge("map_version", "Version of the newest map applied here.", func() float64 { return float64(c.fsm.Map().Version) })

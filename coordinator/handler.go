@@ -8,54 +8,11 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
-	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
 // peerHandler handles the messages of nodes, followers and other coordinators on the peer port. It
 // implements transport.Handler.
 type peerHandler struct{ c *Coordinator }
-
-// handshake returns this coordinator's side of a handshake.
-func (c *Coordinator) handshake() []byte {
-	m := c.currentMember()
-	if applied := c.fsm.Map(); applied.ClusterID != "" { // member.json is written a little later
-		m.ClusterID, m.Application = applied.ClusterID, applied.Application
-	}
-	h := protocol.Handshake{
-		Role: protocol.RoleCoordinator, Name: c.config.ID, Store: m.Store,
-		ClusterID: m.ClusterID, Application: m.Application,
-		PeerAddr: c.config.AdvertisePeerAddr, HTTPAddr: c.advertisedHTTPAddr(),
-	}
-	return h.Encode()
-}
-
-// verifyHandshake checks the other side's handshake. Its error is sent to the other side.
-func (c *Coordinator) verifyHandshake(raw []byte, peer *certs.Peer) (any, error) {
-	h, err := protocol.DecodeHandshake(raw)
-	if err == nil {
-		err = checkOwner(h, peer)
-	}
-	if err != nil {
-		return nil, fmt.Errorf("coordinator %s: %w", c.config.ID, err)
-	}
-	isNew := c.bootstrap.callers.record(h)
-	if c.isForeign(h) {
-		if isNew {
-			c.log.Error("node of another cluster refused: it has the wrong --coordinators or the wrong data directory",
-				"node", h.Name, "cluster", c.clusterID(), "other_cluster", h.ClusterID)
-		}
-		// The error does not name this cluster's ID: a caller could use it to get in.
-		return nil, fmt.Errorf("coordinator %s %s %s, which belongs to cluster %s", c.config.ID, otherClusterText, h.Name, h.ClusterID)
-	}
-	return h, nil
-}
-
-// isForeign reports whether a caller belongs to another cluster. verifyHandshake refuses such a caller,
-// unless it connects before this coordinator has a cluster.
-func (c *Coordinator) isForeign(sender protocol.Handshake) bool {
-	own := c.clusterID()
-	return own != "" && sender.ClusterID != "" && sender.ClusterID != own
-}
 
 // Up implements transport.Handler.
 func (h peerHandler) Up(conn transport.Conn) {
@@ -82,7 +39,7 @@ func (h peerHandler) Message(conn transport.Conn, body []byte) {
 		return
 	}
 	sender, _ := conn.Identity().(protocol.Handshake)
-	if h.c.isForeign(sender) {
+	if h.c.member.Discovery().IsForeign(sender) {
 		_ = conn.Close() // the next handshake says why
 		return
 	}
@@ -92,12 +49,12 @@ func (h peerHandler) Message(conn transport.Conn, body []byte) {
 			h.closeMalformed(conn, fmt.Errorf("%w: heartbeat from a %s, want a node", protocol.ErrMalformed, sender.Role))
 			return
 		}
-		if !isPlausible(m.Report.MapVersion, h.c.fsm.Map().Version) {
+		if !protocol.IsPlausible(m.Report.MapVersion, h.c.fsm.Map().Version) {
 			h.closeMalformed(conn, fmt.Errorf("%w: heartbeat with map version %d", protocol.ErrMalformed, m.Report.MapVersion))
 			return
 		}
-		if m.Report.MapVersion > 0 && sender.ClusterID == "" && h.c.clusterID() == "" {
-			h.c.bootstrap.callers.forget(sender.Name) // it has a map, so its next handshake names the cluster
+		if m.Report.MapVersion > 0 && sender.ClusterID == "" && h.c.member.Discovery().ClusterID() == "" {
+			h.c.member.Discovery().ForgetCaller(sender.Name) // it has a map, so its next handshake names the cluster
 			_ = conn.Close()
 			return
 		}
@@ -110,7 +67,7 @@ func (h peerHandler) Message(conn transport.Conn, body []byte) {
 		}
 		h.c.hints.forward(sender, m)
 	case protocol.AccessVersion, protocol.AccessTable:
-		if _, isVersion := m.(protocol.AccessVersion); sender.Role != protocol.RoleNode && !(isVersion && h.c.isMember(sender)) {
+		if _, isVersion := m.(protocol.AccessVersion); sender.Role != protocol.RoleNode && !(isVersion && h.c.member.Discovery().IsMember(sender)) {
 			h.closeMalformed(conn, fmt.Errorf("%w: %T from a %s, want a node", protocol.ErrMalformed, m, sender.Role))
 			return
 		}
@@ -124,7 +81,7 @@ func (h peerHandler) Message(conn transport.Conn, body []byte) {
 		}
 		if m.ClusterID != "" { // it may have learned its cluster after the handshake
 			sender.ClusterID = m.ClusterID
-			h.c.bootstrap.callers.record(sender)
+			h.c.member.Discovery().NoteCaller(sender)
 		}
 		h.c.stream.follow(conn, m)
 	default:
@@ -141,13 +98,13 @@ func (h peerHandler) Request(conn transport.Conn, body []byte, reply func([]byte
 		return
 	}
 	sender, _ := conn.Identity().(protocol.Handshake)
-	if h.c.isForeign(sender) {
+	if h.c.member.Discovery().IsForeign(sender) {
 		reply(protocol.Encode(protocol.Reply{Code: protocol.Retry, Text: "the connection is older than this coordinator's cluster: connect again"}))
 		_ = conn.Close()
 		return
 	}
 	err = checkRole(sender, m)
-	if _, discovers := m.(protocol.DiscoveryRequest); err == nil && sender.Role == protocol.RoleCoordinator && !discovers && !h.c.isMember(sender) {
+	if _, discovers := m.(protocol.DiscoveryRequest); err == nil && sender.Role == protocol.RoleCoordinator && !discovers && !h.c.member.Discovery().IsMember(sender) {
 		err = fmt.Errorf("%w: initial-cluster does not name coordinator %q, which may not send %T", protocol.ErrMalformed, sender.Name, m)
 	}
 	if err != nil {
@@ -156,13 +113,9 @@ func (h peerHandler) Request(conn transport.Conn, body []byte, reply func([]byte
 	}
 	switch m := m.(type) {
 	case protocol.DiscoveryRequest:
-		own := h.c.currentMember()
-		if _, isPeer := h.c.peers[m.Self.ID]; isPeer && len(own.Founders) == 0 {
-			h.c.bootstrap.requests.record(m)
-		}
-		reply(protocol.Encode(h.c.discoveryAnswer(m.Self)))
+		reply(protocol.Encode(h.c.member.AnswerDiscovery(m)))
 	case protocol.ConfirmTerm:
-		reply(protocol.Encode(protocol.Reply{Code: protocol.OK, Term: h.c.raftTerm()}))
+		reply(protocol.Encode(protocol.Reply{Code: protocol.OK, Term: h.c.member.Term()}))
 	case protocol.ForwardedRequest:
 		h.handleTimed(conn, m.Timeout, m.Request, reply, func(ctx context.Context, request protocol.Message) protocol.Reply {
 			return h.c.handleForwarded(ctx, request, m.AccessVersion)
@@ -173,13 +126,6 @@ func (h peerHandler) Request(conn transport.Conn, body []byte, reply func([]byte
 		setProposer(sender, m)
 		h.c.serveRequest(0, m, reply, h.c.route)
 	}
-}
-
-// isMember reports whether a caller is another coordinator of the group. The answer to a discovery request
-// tells others what is wrong with their configuration. They may do nothing else.
-func (c *Coordinator) isMember(sender protocol.Handshake) bool {
-	_, isPeer := c.peers[sender.Name]
-	return isPeer && sender.Role == protocol.RoleCoordinator
 }
 
 // handleTimed answers a request that says how long its sender waits.

@@ -43,7 +43,7 @@ func (c *Coordinator) listenHTTP() error {
 	})
 	c.http = &httpServer{addr: l.Addr().String(), listener: clients, server: &http.Server{
 		Handler: c.checkClient(c.Handler()), ConnContext: httpguard.ConnContext, ReadHeaderTimeout: 5 * time.Second, ReadTimeout: 10 * time.Second,
-		WriteTimeout: MaxRequestTimeout + 5*time.Second, IdleTimeout: c.config.Timings.HTTPIdleTimeout, MaxHeaderBytes: 16 << 10,
+		WriteTimeout: protocol.MaxRequestTimeout + 5*time.Second, IdleTimeout: c.config.Timings.HTTPIdleTimeout, MaxHeaderBytes: 16 << 10,
 		ErrorLog: slog.NewLogLogger(c.log.Handler(), slog.LevelDebug),
 	}}
 	return c.scope.CloseOnStop(c.http.close)

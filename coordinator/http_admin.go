@@ -79,8 +79,8 @@ func adminParameters(r *http.Request) (operation string, timeout time.Duration, 
 		if name != "timeout" || len(values) != 1 {
 			return "", 0, fmt.Errorf("query parameter %q: want at most one timeout, for example ?timeout=5s", name)
 		}
-		if timeout, err = time.ParseDuration(values[0]); err != nil || timeout <= 0 || timeout > MaxRequestTimeout {
-			return "", 0, fmt.Errorf("timeout %q: want a duration above 0 and at most %v, for example 5s", values[0], MaxRequestTimeout)
+		if timeout, err = time.ParseDuration(values[0]); err != nil || timeout <= 0 || timeout > protocol.MaxRequestTimeout {
+			return "", 0, fmt.Errorf("timeout %q: want a duration above 0 and at most %v, for example 5s", values[0], protocol.MaxRequestTimeout)
 		}
 	}
 	return operation, timeout, nil

@@ -6,13 +6,11 @@ import (
 	"net/http"
 	"net/url"
 	"strings"
-	"time"
 	"weak"
 
 	"github.com/go-chi/chi/v5"
 
 	"github.com/holdfast-io/holdfast/coordinator/liveness"
-	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/docs"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
@@ -63,39 +61,13 @@ func (c *Coordinator) getNodes(w http.ResponseWriter, _ *http.Request) {
 }
 
 func (c *Coordinator) getCluster(w http.ResponseWriter, _ *http.Request) {
-	cluster := mapjson.ClusterOf(c.fsm.Map(), c.Leader(), c.coordinators())
+	cluster := mapjson.ClusterOf(c.fsm.Map(), c.member.Leader(), c.member.Coordinators())
 	cluster.ForeignNodes = c.foreignCallersJSON()
 	cluster.Security = mapjson.SecurityOf(c.config.Certificates != nil, c.config.Insecure)
-	if err := c.bootstrapBlocked(); err != nil {
+	if err := c.member.Discovery().BootstrapBlocked(); err != nil {
 		cluster.BootstrapBlocked = err.Error()
 	}
 	writeJSON(w, cluster)
-}
-
-// coordinators returns the state of all coordinators in this one's view, sorted by ID.
-func (c *Coordinator) coordinators() []mapjson.Coordinator {
-	leader := c.Leader()
-	var out []mapjson.Coordinator
-	for _, id := range c.memberIDs {
-		v := mapjson.Coordinator{ID: id, PeerAddr: c.config.InitialCluster[id], State: "follower"}
-		if p, isPeer := c.peers[id]; !isPeer {
-			v.HTTPAddr = c.advertisedHTTPAddr()
-		} else if h, connected := p.link.Identity().(protocol.Handshake); connected {
-			v.HTTPAddr = h.HTTPAddr
-		} else {
-			v.State = "unreachable"
-		}
-		switch {
-		case id == leader:
-			v.State = "leader"
-		case c.isVacant(id):
-			v.State = "vacant"
-		case v.State == "follower" && c.leadership.followerLag.isLagging(id, time.Now()):
-			v.State = "lagging"
-		}
-		out = append(out, v)
-	}
-	return out
 }
 
 func (c *Coordinator) getLocation(w http.ResponseWriter, r *http.Request) {
@@ -133,7 +105,7 @@ func (c *Coordinator) getOverrides(w http.ResponseWriter, _ *http.Request) {
 }
 
 func (c *Coordinator) getReady(w http.ResponseWriter, r *http.Request) {
-	if err := c.Ready(); err != nil {
+	if err := c.member.Ready(); err != nil {
 		reason := "the coordinator is not ready"
 		if c.authorizer.Session(r).MayView() {
 			reason = err.Error()
@@ -142,4 +114,13 @@ func (c *Coordinator) getReady(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	writeJSON(w, map[string]string{"status": "ready"})
+}
+
+// foreignCallersJSON is foreignCallers for /v1/cluster.
+func (c *Coordinator) foreignCallersJSON() []mapjson.ForeignNode {
+	out := []mapjson.ForeignNode{}
+	for _, s := range c.member.Discovery().ForeignCallers() {
+		out = append(out, mapjson.ForeignNode{Node: s.Node, ClusterID: s.ClusterID})
+	}
+	return out
 }

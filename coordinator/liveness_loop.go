@@ -5,6 +5,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
 	"github.com/holdfast-io/holdfast/coordinator/liveness"
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/state"
@@ -13,6 +14,7 @@ import (
 
 // livenessState is the failure detector, and the commands that it returned.
 type livenessState struct {
+	scope      *lifecycle.Scope
 	sync.Mutex // guards detector
 	detector   *liveness.Detector
 	commands   chan []state.Command // from livenessLoop to detectorCommitLoop
@@ -31,7 +33,7 @@ func (c *Coordinator) handleHeartbeat(sender protocol.Handshake, report protocol
 	nodeMap := partition.Stamp{Version: report.MapVersion, History: report.MapHistory}
 	known := c.fsm.CompareStamp(nodeMap) == state.KnownStamp
 	if !known {
-		c.checkRollback(nodeMap) // the node may follow another coordinator's map stream
+		c.member.CheckRollback(nodeMap) // the node may follow another coordinator's map stream
 	}
 	c.liveness.Lock()
 	c.liveness.detector.RecordMapComparison(c.scope.Now(), process.Node, known)
@@ -108,7 +110,7 @@ func (c *Coordinator) livenessLoop() {
 		c.liveness.Lock()
 		commands := c.liveness.detector.Tick(c.scope.Now(), m)
 		c.liveness.Unlock()
-		if !c.canChangeMap() || c.fsm.IsFrozen() {
+		if !c.member.CanChangeMap() || c.fsm.IsFrozen() {
 			continue
 		}
 		if placement := c.initialPlacement(m); placement != nil {
@@ -140,7 +142,7 @@ func (c *Coordinator) detectorCommitLoop() {
 }
 
 func (c *Coordinator) commitDetectorCommand(command state.Command) {
-	result, err := c.commitInternal(command)
+	result, err := c.member.CommitInternal(command)
 	switch v := command.(type) {
 	case state.FailNode:
 		if err != nil {
@@ -215,10 +217,24 @@ func (c *Coordinator) commitChanges(changes []partition.Change) error {
 	if len(judged) == 0 {
 		return nil
 	}
-	result, err := c.commitInternal(state.ChangePartitions{Changes: judged})
+	result, err := c.member.CommitInternal(state.ChangePartitions{Changes: judged})
 	if err != nil {
 		return err
 	}
 	c.logChangeResults(judged, result)
 	return nil
+}
+
+// BecameLeader restarts all periods of the detector.
+func (l *livenessState) BecameLeader() {
+	l.Lock()
+	defer l.Unlock()
+	l.detector.BecameLeader(l.scope.Now())
+}
+
+// AllMapsCompared reports whether every node has a map of the coordinators' history, or is silent.
+func (l *livenessState) AllMapsCompared(m *partition.Map) bool {
+	l.Lock()
+	defer l.Unlock()
+	return l.detector.AllMapsCompared(l.scope.Now(), m)
 }

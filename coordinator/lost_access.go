@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
+	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
+	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/access"
 )
@@ -73,9 +75,9 @@ func (c *Coordinator) waitForOffers(ctx context.Context) {
 	if !c.fsm.HasLostAccess() {
 		return
 	}
-	ctx, cancel := context.WithTimeout(ctx, min(2*accessRetryInterval, lifecycle.TimeLeft(ctx, MaxRequestTimeout)/2))
+	ctx, cancel := context.WithTimeout(ctx, min(2*accessRetryInterval, lifecycle.TimeLeft(ctx, protocol.MaxRequestTimeout)/2))
 	defer cancel()
-	ticks := time.NewTicker(leaderRetryInterval)
+	ticks := time.NewTicker(raftgroup.RetryInterval)
 	defer ticks.Stop()
 	for c.accessOffers.lacks(c.access.nodesWithNewer()) {
 		select {

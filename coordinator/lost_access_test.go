@@ -10,6 +10,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"github.com/holdfast-io/holdfast/coordinator/internal/fsm"
+	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/state"
 	"github.com/holdfast-io/holdfast/partition"
@@ -63,7 +64,7 @@ func TestRecoverMapWaitsForAccessTables(t *testing.T) {
 			defer sent.Stop()
 			began := time.Now()
 			c.waitForOffers(context.Background())
-			if took := time.Since(began); took < test.want || took > test.want+2*leaderRetryInterval {
+			if took := time.Since(began); took < test.want || took > test.want+2*raftgroup.RetryInterval {
 				t.Errorf("%s: got a wait of %v, want %v", name, took, test.want)
 			}
 		})

@@ -8,6 +8,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/state"
 	"github.com/holdfast-io/holdfast/partition"
@@ -47,12 +48,12 @@ func (c *Coordinator) applyOperation(ctx context.Context, op *operation, step st
 	if step.Node == "" {
 		step.Node = op.node
 	}
-	result, err := c.commit(ctx, step)
+	result, err := c.member.Commit(ctx, step)
 	if err != nil {
 		return state.OperationRecord{}, err
 	}
 	if result.Operation == nil {
-		return state.OperationRecord{}, fmt.Errorf("%w: the state machine did not record the operation", errOutcomeUnknown)
+		return state.OperationRecord{}, fmt.Errorf("%w: the state machine did not record the operation", raftgroup.ErrOutcomeUnknown)
 	}
 	return *result.Operation, nil
 }
@@ -61,9 +62,9 @@ func (c *Coordinator) applyOperation(ctx context.Context, op *operation, step st
 // later is then refused too, even if the map has changed.
 func (c *Coordinator) recordRefusal(ctx context.Context, op *operation, reason error) (state.OperationRecord, error) {
 	recorded, err := c.applyOperation(ctx, op, state.AdminCommand{Refused: reason.Error()})
-	if errors.Is(err, errOutcomeUnknown) {
+	if errors.Is(err, raftgroup.ErrOutcomeUnknown) {
 		// The record may be missing, but this attempt has certainly not applied the command.
-		err = fmt.Errorf("%w: %w; not recorded: %w", errNotApplied, reason, err)
+		err = fmt.Errorf("%w: %w; not recorded: %w", raftgroup.ErrNotApplied, reason, err)
 	}
 	return recorded, err
 }
@@ -72,7 +73,7 @@ func (c *Coordinator) recordRefusal(ctx context.Context, op *operation, reason e
 func operationReply(op *operation, recorded state.OperationRecord, err error, body func(state.OperationRecord) any) protocol.Reply {
 	switch {
 	case err != nil:
-		return errorReply(op.name, err)
+		return raftgroup.ErrorReply(op.name, err)
 	case recorded.Refused != "":
 		return protocol.Reply{Code: protocol.Refused, Text: op.name + ": " + recorded.Refused}
 	}

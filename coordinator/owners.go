@@ -6,8 +6,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/hashicorp/raft"
-
 	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
 	"github.com/holdfast-io/holdfast/coordinator/ownership"
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
@@ -20,12 +18,13 @@ const ownersInterval = 100 * time.Millisecond
 
 // ownerLeases are the leases under which nodes own partitions alone.
 type ownerLeases struct {
+	scope  *lifecycle.Scope
 	mu     sync.Mutex
 	lessor *ownership.Lessor
 }
 
-// init is called when the process starts. isNew means that it may create the cluster.
-func (o *ownerLeases) init(isNew bool) {
+// Init is called when the process starts. isNew means that it may create the cluster.
+func (o *ownerLeases) Init(isNew bool) {
 	grantsFrom := ownership.Expiry
 	if isNew {
 		grantsFrom = 0
@@ -33,10 +32,11 @@ func (o *ownerLeases) init(isNew bool) {
 	o.lessor = ownership.NewLessor(grantsFrom)
 }
 
-func (o *ownerLeases) becameLeader(now time.Duration, term uint64) {
+// BecameLeader forgets the leases of earlier terms.
+func (o *ownerLeases) BecameLeader(term uint64) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.lessor.BecameLeader(now, term)
+	o.lessor.BecameLeader(o.scope.Now(), term)
 }
 
 // changes returns the command for what a renewal asks for, and the term in which it arrived.
@@ -58,15 +58,15 @@ func (c *Coordinator) renewOwnership(ctx context.Context, r *ownership.Renewal) 
 	changes, term := c.owners.changes(c.scope.Now(), r)
 	var failed error
 	if needed, any := c.fsm.NeededOwnerChanges(changes); any {
-		_, failed = c.commit(ctx, needed)
+		_, failed = c.member.Commit(ctx, needed)
 	}
-	if !c.confirmTerm(ctx, term) {
-		return c.notLeaderReply()
+	if !c.member.ConfirmTerm(ctx, term) {
+		return c.member.NotLeaderReply()
 	}
 	c.owners.mu.Lock()
 	defer c.owners.mu.Unlock()
 	if c.owners.lessor.Term() != term {
-		return c.notLeaderReply()
+		return c.member.NotLeaderReply()
 	}
 	reply := protocol.Reply{Code: protocol.OK, Ownership: c.owners.lessor.Answer(c.scope.Now(), c.fsm.Map(), c.fsm.Owners(), r)}
 	if reply.Ownership.Changed = failed == nil; failed != nil {
@@ -75,57 +75,14 @@ func (c *Coordinator) renewOwnership(ctx context.Context, r *ownership.Renewal) 
 	return reply
 }
 
-// confirmTerm reports whether this coordinator leads in a term, and a majority is still in it.
-func (c *Coordinator) confirmTerm(ctx context.Context, term uint64) bool {
-	votes := ownership.NewTermVotes(term, len(c.peers)+1)
-	if !c.Leading() || votes.Add(c.config.ID, c.raftTerm()) { // alone in its group
-		return c.Leading() && c.raftTerm() == term
-	}
-	type vote struct {
-		member string
-		term   uint64
-	}
-	replies := make(chan vote, len(c.peers))
-	question := protocol.Encode(protocol.ConfirmTerm{})
-	for id, p := range c.peers {
-		p.link.Call(question, lifecycle.TimeLeft(ctx, ownership.Lease), func(raw []byte, err error) {
-			reply := protocol.Reply{}
-			if err == nil {
-				reply, _ = decodeReply(raw) // without a term it does not count
-			}
-			replies <- vote{id, reply.Term}
-		})
-	}
-	for range c.peers {
-		select {
-		case v := <-replies:
-			if votes.Add(v.member, v.term) {
-				return c.Leading() && c.raftTerm() == term
-			}
-		case <-ctx.Done():
-			return false
-		}
-	}
-	return false
-}
-
-// raftTerm returns the latest Raft term that this coordinator knows, or 0 if Raft does not run.
-func (c *Coordinator) raftTerm() uint64 {
-	g := c.group.Load()
-	if g == nil || g.raft.State() == raft.Shutdown {
-		return 0
-	}
-	return g.raft.CurrentTerm()
-}
-
 // ownersLoop ends the ownerships whose leases have run out, as the leader.
 func (c *Coordinator) ownersLoop() {
 	for range c.scope.Ticks(ownersInterval) {
-		if m := c.fsm.Map(); c.fsm.Owners() == nil && !m.Settings.Ephemeral || !c.canChangeMap() || c.fsm.IsFrozen() {
+		if m := c.fsm.Map(); c.fsm.Owners() == nil && !m.Settings.Ephemeral || !c.member.CanChangeMap() || c.fsm.IsFrozen() {
 			continue
 		}
 		for _, command := range c.expiredLeases() {
-			if _, err := c.commitInternal(command); err != nil {
+			if _, err := c.member.CommitInternal(command); err != nil {
 				c.log.Warn("leases that ran out are not removed; retrying", "command", fmt.Sprintf("%T", command), "err", err)
 			}
 		}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"sync"
 
+	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -57,7 +58,7 @@ func (p *proposals) commit(ctx context.Context, changes []partition.Change) erro
 	case <-b.done:
 		return b.err
 	case <-ctx.Done():
-		return fmt.Errorf("%w: %w", errOutcomeUnknown, ctx.Err())
+		return fmt.Errorf("%w: %w", raftgroup.ErrOutcomeUnknown, ctx.Err())
 	}
 }
 

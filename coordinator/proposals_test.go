@@ -6,6 +6,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -42,7 +43,7 @@ func TestProposalsAreBatched(t *testing.T) {
 			t.Errorf("got a batch of %d changes, want at most 4 different ones", len(b))
 		}
 	}
-	if err := p.commit(ctx, nil); !errors.Is(err, errOutcomeUnknown) {
-		t.Errorf("after the end: got %v, want errOutcomeUnknown", err)
+	if err := p.commit(ctx, nil); !errors.Is(err, raftgroup.ErrOutcomeUnknown) {
+		t.Errorf("after the end: got %v, want raftgroup.ErrOutcomeUnknown", err)
 	}
 }

@@ -32,11 +32,11 @@ func (c *Coordinator) rebalanceLoop() {
 	previous := c.fsm.Map()
 	for range c.scope.Ticks(rebalanceInterval) {
 		m := c.fsm.Map()
-		if c.Leading() {
+		if c.member.Leading() {
 			c.logMoves(previous, m)
 		}
 		previous = m
-		if !c.canChangeMap() || c.fsm.IsFrozen() {
+		if !c.member.CanChangeMap() || c.fsm.IsFrozen() {
 			health := c.health(m)
 			rebalancer.Watch(c.scope.Now(), m, health)
 			c.rebalancing.outlook.Store(new(rebalancer.Outlook(c.scope.Now(), m, health)))
@@ -49,7 +49,7 @@ func (c *Coordinator) rebalanceLoop() {
 		commands := rebalancer.Tick(c.scope.Now(), m, health)
 		c.rebalancing.outlook.Store(new(rebalancer.Outlook(c.scope.Now(), m, health)))
 		for _, command := range commands {
-			result, err := c.commitInternal(command)
+			result, err := c.member.CommitInternal(command)
 			c.logRebalanceCommand(m, command, result, err)
 		}
 	}

@@ -2,11 +2,14 @@ package coordinator
 
 import (
 	"context"
+	"crypto/rand"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
+	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
 	"github.com/holdfast-io/holdfast/coordinator/liveness"
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/state"
@@ -39,7 +42,7 @@ func (c *Coordinator) recoverPartition(ctx context.Context, m protocol.RecoverPa
 		return operationReply(&op, recorded, err, answer)
 	}
 	if c.fsm.IsFrozen() {
-		return errorReply(op.name, state.ErrMapFrozen)
+		return raftgroup.ErrorReply(op.name, state.ErrMapFrozen)
 	}
 	current := c.fsm.Map()
 	command, preview, err := c.planPartitionRecovery(current, &m)
@@ -163,4 +166,10 @@ func joinIDs(ids []partition.NodeID) string {
 		out = append(out, string(id))
 	}
 	return strings.Join(out, ", ")
+}
+
+func randomUint64() uint64 {
+	var b [8]byte
+	_, _ = rand.Read(b[:]) // rand.Read never fails
+	return binary.LittleEndian.Uint64(b[:])
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/state"
 	"github.com/holdfast-io/holdfast/partition"
@@ -48,7 +49,7 @@ func (c *Coordinator) register(ctx context.Context, m protocol.Register) protoco
 	if reply, isRepeated := c.refusals.get(m.Node.Store, situation); isRepeated {
 		return reply
 	}
-	result, err := c.commit(ctx, command)
+	result, err := c.member.Commit(ctx, command)
 	if errors.Is(err, state.ErrMapFrozen) {
 		c.log.Warn("node has reported its replicas, and waits for holdfast recover-map",
 			"node", m.Node.ID, "store", m.Node.Store.String(), "incarnation", m.Node.Incarnation().String(), "err", err)
@@ -72,15 +73,9 @@ func (c *Coordinator) register(ctx context.Context, m protocol.Register) protoco
 	return protocol.Reply{Code: protocol.OK, Version: c.fsm.Map().Version}
 }
 
-// maxReported limits the map versions and epochs that a node reports, unless those of the coordinators are
-// nearly as high. recover-map continues above the highest ones, and must not overflow.
-const maxReported = 1 << 62
-
-func isPlausible(reported, own uint64) bool { return reported <= maxReported || reported <= own+1<<40 }
-
 // checkReported returns an error if a map version or an epoch cannot be real.
 func checkReported(current *partition.Map, m *protocol.Register) error {
-	if version := max(m.MapStamp.Version, m.AcceptedMapVersion); !isPlausible(version, current.Version) {
+	if version := max(m.MapStamp.Version, m.AcceptedMapVersion); !protocol.IsPlausible(version, current.Version) {
 		return fmt.Errorf("%w: map version %d", protocol.ErrMalformed, version)
 	}
 	for i := range m.Replicas {
@@ -92,7 +87,7 @@ func checkReported(current *partition.Map, m *protocol.Register) error {
 		if reported.Configuration != nil {
 			epoch = max(epoch, reported.Configuration.Epoch)
 		}
-		if !isPlausible(uint64(epoch), uint64(own)) {
+		if !protocol.IsPlausible(uint64(epoch), uint64(own)) {
 			return fmt.Errorf("%w: epoch %d of %v", protocol.ErrMalformed, epoch, reported.Partition)
 		}
 	}
@@ -142,7 +137,7 @@ func registrationCode(err error) protocol.Code {
 	case errors.Is(err, state.ErrInvalid):
 		return protocol.Invalid
 	}
-	return errorReply("", err).Code
+	return raftgroup.ErrorReply("", err).Code
 }
 
 // setMetadata changes the metadata of the sending node, as the leader.
@@ -152,7 +147,7 @@ func (c *Coordinator) setMetadata(ctx context.Context, m protocol.SetMetadataReq
 		return protocol.Reply{Code: protocol.Invalid, Text: fmt.Sprintf("%s: %v", operation, err)}
 	}
 	command := state.SetMetadata{Node: m.Sender.Node, Store: m.Sender.Store, Incarnation: m.Sender.Incarnation, Metadata: m.Metadata, Revision: m.Revision}
-	if _, err := c.commit(ctx, command); err != nil {
+	if _, err := c.member.Commit(ctx, command); err != nil {
 		return protocol.Reply{Code: registrationCode(err), Text: fmt.Sprintf("%s: %v", operation, err)}
 	}
 	return protocol.Reply{Code: protocol.OK, Version: c.fsm.Map().Version}
@@ -167,7 +162,7 @@ func (c *Coordinator) propose(ctx context.Context, m protocol.ProposeChanges) pr
 		}
 	}
 	if err := c.proposals.commit(ctx, m.Changes); err != nil {
-		return errorReply("propose", err)
+		return raftgroup.ErrorReply("propose", err)
 	}
 	return protocol.Reply{Code: protocol.OK, Version: c.fsm.Map().Version}
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"testing"
 
+	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/state"
 	"github.com/holdfast-io/holdfast/partition"
@@ -47,7 +48,7 @@ func TestSupersededIncarnationIsRefused(t *testing.T) {
 func TestRegistrationCode(t *testing.T) {
 	t.Parallel()
 	for err, want := range map[error]protocol.Code{
-		errNotApplied: protocol.Retry, state.ErrNoCluster: protocol.Retry, state.ErrPreviousMayRun: protocol.Retry, errOutcomeUnknown: protocol.OutcomeUnknown,
+		raftgroup.ErrNotApplied: protocol.Retry, state.ErrNoCluster: protocol.Retry, state.ErrPreviousMayRun: protocol.Retry, raftgroup.ErrOutcomeUnknown: protocol.OutcomeUnknown,
 		state.ErrMapFrozen: protocol.Wait, state.ErrOnlyReplica: protocol.Wait, state.ErrAddressTaken: protocol.Wait,
 		state.ErrOldIncarnation: protocol.Refused, state.ErrConflictingIncarnations: protocol.Refused, state.ErrNodeIDTaken: protocol.Refused,
 		state.ErrStoreTaken: protocol.Refused, state.ErrStoreRemoved: protocol.NodeRemoved, state.ErrInvalid: protocol.Invalid,

@@ -4,19 +4,7 @@ import (
 	"fmt"
 
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
-	"github.com/holdfast-io/holdfast/transport/certs"
 )
-
-// certificateRoles are the roles in certificates that the roles in handshakes need.
-var certificateRoles = map[protocol.Role]certs.Role{
-	protocol.RoleNode: certs.Node, protocol.RoleFollower: certs.Follower, protocol.RoleCoordinator: certs.Coordinator,
-}
-
-// checkOwner returns an error if a handshake has another role or name than the certificate of its
-// connection. Followers have names only in their certificates.
-func checkOwner(h protocol.Handshake, peer *certs.Peer) error {
-	return peer.Check(certificateRoles[h.Role], h.Name)
-}
 
 // checkRole returns an error if a caller's role does not allow a request. Nodes register and propose
 // for themselves only. Discovery and forwarding are for coordinators, because discovery answers

@@ -2,21 +2,12 @@ package coordinator
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"time"
 
-	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
+	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
-	"github.com/holdfast-io/holdfast/coordinator/state"
-	"github.com/holdfast-io/holdfast/transport"
 )
-
-// leaderRetryInterval is the time between two attempts to reach the leader.
-const leaderRetryInterval = 25 * time.Millisecond
-
-// MaxRequestTimeout is the longest timeout that a request may have.
-const MaxRequestTimeout = time.Minute
 
 // requestContext returns a context for a request with this timeout. Zero means
 // Timings.RequestTimeout. The context also ends with the coordinator.
@@ -24,7 +15,7 @@ func (c *Coordinator) requestContext(ctx context.Context, timeout time.Duration)
 	if timeout == 0 {
 		timeout = c.config.Timings.RequestTimeout
 	}
-	ctx, cancel := context.WithTimeout(ctx, min(timeout, MaxRequestTimeout))
+	ctx, cancel := context.WithTimeout(ctx, min(timeout, protocol.MaxRequestTimeout))
 	stop := context.AfterFunc(c.scope.Context(), cancel)
 	return ctx, func() { stop(); cancel() }
 }
@@ -47,7 +38,7 @@ func (c *Coordinator) routeFor(ctx context.Context, m protocol.Message, check fu
 	request := protocol.Encode(m)
 	var unknown *protocol.Reply
 	for {
-		leading, version := c.Leading(), c.fsm.AccessVersion() // before check, which has at least this table
+		leading, version := c.member.Leading(), c.fsm.AccessVersion() // before check, which has at least this table
 		if err := check(); err != nil {
 			if unknown != nil {
 				return *unknown, nil
@@ -58,7 +49,7 @@ func (c *Coordinator) routeFor(ctx context.Context, m protocol.Message, check fu
 		if leading {
 			r = c.handleAsLeader(ctx, m)
 		} else {
-			r = c.forward(ctx, request, version)
+			r = c.member.Forward(ctx, request, version)
 		}
 		switch r.Code {
 		case protocol.Retry:
@@ -73,65 +64,16 @@ func (c *Coordinator) routeFor(ctx context.Context, m protocol.Message, check fu
 				return *unknown, nil
 			}
 			return r, nil
-		case <-time.After(leaderRetryInterval):
+		case <-time.After(raftgroup.RetryInterval):
 		}
 	}
-}
-
-// forward sends a request to the leader, and returns the reply. The version is that of the access table by which
-// the caller was judged.
-func (c *Coordinator) forward(ctx context.Context, request []byte, version uint64) protocol.Reply {
-	leader := c.Leader()
-	p, ok := c.peers[leader]
-	if !ok {
-		return c.notLeaderReply()
-	}
-	left := lifecycle.TimeLeft(ctx, MaxRequestTimeout)
-	answered := make(chan protocol.Reply, 1)
-	p.link.Call(protocol.Encode(protocol.ForwardedRequest{Timeout: left, Request: request, AccessVersion: version}), left, func(raw []byte, err error) {
-		answered <- forwardedReply(leader, raw, err)
-	})
-	select {
-	case r := <-answered:
-		return r
-	case <-ctx.Done():
-		return protocol.Reply{Code: protocol.OutcomeUnknown, Text: fmt.Sprintf("ask coordinator %s, the leader: %v", leader, ctx.Err())}
-	}
-}
-
-// forwardedReply returns the leader's reply. If there is none, the outcome is unknown, unless the
-// request was certainly not sent.
-func forwardedReply(leader string, raw []byte, err error) protocol.Reply {
-	if err == nil {
-		var r protocol.Reply
-		if r, err = decodeReply(raw); err == nil {
-			return r
-		}
-	}
-	r := protocol.Reply{Code: protocol.OutcomeUnknown, Text: fmt.Sprintf("ask coordinator %s, the leader: %v", leader, err)}
-	if errors.Is(err, transport.ErrDown) || errors.Is(err, transport.ErrBacklog) || errors.Is(err, transport.ErrTooLarge) {
-		r.Code = protocol.Retry
-	}
-	return r
-}
-
-func decodeReply(raw []byte) (protocol.Reply, error) {
-	m, err := protocol.Decode(raw)
-	if err != nil {
-		return protocol.Reply{}, err
-	}
-	r, ok := m.(protocol.Reply)
-	if !ok {
-		return protocol.Reply{}, fmt.Errorf("%w: got %T, want a reply", protocol.ErrMalformed, m)
-	}
-	return r, nil
 }
 
 // handleForwarded handles a request that another coordinator has forwarded. That coordinator has judged the
 // caller, but perhaps by an old access table, from before the caller lost its right.
 func (c *Coordinator) handleForwarded(ctx context.Context, m protocol.Message, version uint64) protocol.Reply {
-	if !c.Leading() {
-		return c.notLeaderReply()
+	if !c.member.Leading() {
+		return c.member.NotLeaderReply()
 	}
 	if lost := c.fsm.RightsLostAt(); c.authorizer != nil && isAdminCommand(m) && version < lost {
 		return protocol.Reply{Code: protocol.Retry, Text: fmt.Sprintf("this coordinator has access table %d, and needs version %d, which takes rights away", version, lost)}
@@ -150,8 +92,8 @@ func isAdminCommand(m protocol.Message) bool {
 
 // handleAsLeader handles a request on the leader. It returns Retry if this coordinator does not lead.
 func (c *Coordinator) handleAsLeader(ctx context.Context, m protocol.Message) protocol.Reply {
-	if !c.Leading() {
-		return c.notLeaderReply()
+	if !c.member.Leading() {
+		return c.member.NotLeaderReply()
 	}
 	switch m := m.(type) {
 	case protocol.Register:
@@ -169,33 +111,9 @@ func (c *Coordinator) handleAsLeader(ctx context.Context, m protocol.Message) pr
 	case protocol.ChangeAccessRequest:
 		return c.changeAccess(ctx, m)
 	case protocol.ReportRestoreRequest:
-		return c.handleReportRestore(ctx, m)
+		return c.member.RecordRestore(ctx, m)
 	case protocol.RenewOwnership:
 		return c.renewOwnership(ctx, &m.Renewal)
 	}
 	return protocol.Reply{Code: protocol.Invalid, Text: fmt.Sprintf("the leader does not accept %T", m)}
-}
-
-func (c *Coordinator) notLeaderReply() protocol.Reply {
-	text := errNoLeader.Error()
-	if reason := c.Ready(); reason != nil {
-		text = reason.Error()
-	}
-	return protocol.Reply{Code: protocol.Retry, Text: text}
-}
-
-// errorReply returns the reply for a command that failed.
-func errorReply(operation string, err error) protocol.Reply {
-	code := protocol.Refused
-	switch {
-	case errors.Is(err, errNotApplied), errors.Is(err, state.ErrNoCluster), errors.Is(err, state.ErrPreviousMayRun):
-		code = protocol.Retry
-	case errors.Is(err, errOutcomeUnknown):
-		code = protocol.OutcomeUnknown
-	case errors.Is(err, state.ErrOperationReused):
-		code = protocol.OperationReused
-	case errors.Is(err, state.ErrStoreRemoved):
-		code = protocol.NodeRemoved
-	}
-	return protocol.Reply{Code: code, Text: fmt.Sprintf("%s: %v", operation, err)}
 }

@@ -41,3 +41,11 @@ type SetMetadataRequest struct {
 	// Revision counts the changes in this incarnation. The leader ignores a lower one than it has.
 	Revision uint64
 }
+
+// maxReported limits the map versions and epochs that a node reports, unless those of the coordinators are
+// nearly as high. recover-map continues above the highest ones, and must not overflow.
+const maxReported = 1 << 62
+
+// IsPlausible reports whether a map version or an epoch that a node reports can be real. own is the
+// coordinators' value.
+func IsPlausible(reported, own uint64) bool { return reported <= maxReported || reported <= own+1<<40 }

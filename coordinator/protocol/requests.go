@@ -56,3 +56,6 @@ type ForwardedRequest struct {
 	// accepts no admin command if a caller has lost a right since that table.
 	AccessVersion uint64
 }
+
+// MaxRequestTimeout is the longest timeout that a request may have.
+const MaxRequestTimeout = time.Minute

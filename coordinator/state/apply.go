@@ -1,6 +1,8 @@
 package state
 
-import "fmt"
+import (
+	"fmt"
+)
 
 // ApplyEntry applies one entry of the Raft log, with its term and index. It returns an
 // error, and changes nothing, if the entry cannot be decoded: the coordinator must then stop.
@@ -150,7 +152,7 @@ func (t *txn) createCluster(c CreateCluster) error {
 	if err := c.Settings.Validate(); err != nil {
 		return fmt.Errorf("create cluster %q: %w: %w", c.ClusterID, ErrInvalid, err)
 	}
-	if c.Settings.Ephemeral && c.Application == dataNodes {
+	if c.Settings.Ephemeral && c.Application == DataNodeApplication {
 		return fmt.Errorf("create cluster %q: %w: data nodes store their data, so their cluster cannot be ephemeral", c.ClusterID, ErrInvalid)
 	}
 	t.created = &c

@@ -7,8 +7,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// dataNodes is the application of the data nodes.
-const dataNodes = "holdfast"
+// DataNodeApplication is the application of the data nodes.
+const DataNodeApplication = "holdfast"
 
 // ExpireNode removes an incarnation from an ephemeral cluster, because its lease has run out. Its
 // replicas are gone. The command does nothing unless it is applied in the term in which the leader

@@ -16,7 +16,7 @@ type NewLineage struct {
 
 func (t *txn) newLineage(c NewLineage) error {
 	switch {
-	case t.old.Application != dataNodes:
+	case t.old.Application != DataNodeApplication:
 		return fmt.Errorf("%w: the cluster serves application %q, whose programs would copy all their data again", ErrInvalid, t.old.Application)
 	case !t.old.Placed():
 		return ErrNotPlaced

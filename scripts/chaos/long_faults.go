@@ -23,7 +23,7 @@ var longFaults = []choice{
 	{
 		kind: kind{name: "returning directory", inject: (*nemesis).returnDirectories},
 		defect: overlay.Edit{
-			File: "coordinator/raft_stream.go", Old: " || binary.LittleEndian.Uint64(wanted[8:]) != uint64(s.store)",
+			File: "coordinator/internal/raftgroup/raft_stream.go", Old: " || binary.LittleEndian.Uint64(wanted[8:]) != uint64(s.store)",
 		},
 	},
 	{

@@ -1,4 +1,4 @@
-package coordinator
+package raftgroup
 
 import (
 	"errors"
@@ -97,32 +97,32 @@ func (l *timedStores) SetUint64(key []byte, value uint64) error {
 
 // diskLoop gives up leadership while the disk of Raft's log does not respond. It also updates which
 // followers lag.
-func (c *Coordinator) diskLoop() {
-	stallLimit, yieldedAt := c.config.Timings.DiskStallTimeout, time.Time{}
-	for range c.scope.Ticks(c.config.Timings.TickInterval) {
-		g := c.group.Load()
+func (mb *Member) diskLoop() {
+	stallLimit, yieldedAt := mb.config.DiskStallTimeout, time.Time{}
+	for range mb.scope.Ticks(mb.config.TickInterval) {
+		g := mb.running.Load()
 		if g == nil {
 			continue
 		}
-		c.updateFollowerLag(g)
+		mb.updateFollowerLag(g)
 		waiting, idle := g.disk.writeState(time.Now())
 		if idle > probeInterval && g.raft.State() == raft.Leader {
-			c.scope.Go(g.stores.probe)
+			mb.scope.Go(g.stores.probe)
 		}
 		if time.Since(yieldedAt) > stallResetAfter {
-			stallLimit = c.config.Timings.DiskStallTimeout
+			stallLimit = mb.config.DiskStallTimeout
 		}
 		if waiting == 0 {
 			g.layer.resume()
 		}
 		switch {
 		case waiting > stallLimit:
-			if c.yieldLeadership(g, waiting) {
-				stallLimit, yieldedAt = min(2*stallLimit, 16*c.config.Timings.DiskStallTimeout), time.Now()
+			if mb.yieldLeadership(g, waiting) {
+				stallLimit, yieldedAt = min(2*stallLimit, 16*mb.config.DiskStallTimeout), time.Now()
 			}
-		case waiting == 0 && c.leadership.diskStalled.Load():
+		case waiting == 0 && mb.leadership.diskStalled.Load():
 			select {
-			case c.leadership.diskResumed <- struct{}{}:
+			case mb.leadership.diskResumed <- struct{}{}:
 			default: // leadershipLoop has not handled the last one yet
 			}
 		}
@@ -131,35 +131,106 @@ func (c *Coordinator) diskLoop() {
 
 // yieldLeadership marks the disk as stalled. It returns true if this coordinator led, and has now
 // stopped sending, so that the others elect another leader.
-func (c *Coordinator) yieldLeadership(g *raftGroup, waiting time.Duration) bool {
+func (mb *Member) yieldLeadership(g *runningRaft, waiting time.Duration) bool {
 	isLeader := g.raft.State() == raft.Leader
-	if c.leadership.diskStalled.CompareAndSwap(false, true) {
-		c.log.Error("the disk of Raft's log does not respond: this coordinator does not lead until it does", "waiting", waiting, "leading", isLeader)
+	if mb.leadership.diskStalled.CompareAndSwap(false, true) {
+		mb.log.Error("the disk of Raft's log does not respond: this coordinator does not lead until it does", "waiting", waiting, "leading", isLeader)
 	}
 	return isLeader && g.layer.pause()
 }
 
 // resumeAfterStall lets this coordinator lead again. Another one may have been elected meanwhile.
-func (c *Coordinator) resumeAfterStall(g *raftGroup) {
-	if !c.leadership.diskStalled.Load() {
+func (mb *Member) resumeAfterStall(g *runningRaft) {
+	if !mb.leadership.diskStalled.Load() {
 		return
 	}
-	c.leadership.ready.Store(false)
-	c.leadership.diskStalled.Store(false)
-	c.log.Info("the disk of Raft's log responds again")
+	mb.leadership.ready.Store(false)
+	mb.leadership.diskStalled.Store(false)
+	mb.log.Info("the disk of Raft's log responds again")
 	if g.raft.State() == raft.Leader {
-		c.becomeLeader(g)
+		mb.becomeLeader(g)
 	}
 }
 
 // diskStallError returns errDiskStalled with the duration, or nil if the disk responds.
-func (c *Coordinator) diskStallError() error {
-	if !c.leadership.diskStalled.Load() {
+func (mb *Member) diskStallError() error {
+	if !mb.leadership.diskStalled.Load() {
 		return nil
 	}
-	waiting, _ := c.group.Load().disk.writeState(time.Now())
+	waiting, _ := mb.running.Load().disk.writeState(time.Now())
 	if waiting == 0 {
 		return errors.New("the disk of Raft's log has only just responded again")
 	}
 	return fmt.Errorf("%w: a write has been waiting for %v", errDiskStalled, waiting.Round(100*time.Millisecond))
+}
+
+// DiskWait returns for how long the oldest unfinished write of Raft's log has been waiting, or 0.
+func (mb *Member) DiskWait() time.Duration {
+	g := mb.running.Load()
+	if g == nil {
+		return 0
+	}
+	waiting, _ := g.disk.writeState(time.Now())
+	return waiting
+}
+
+// lagAfter is how long a follower may lack a committed entry before it counts as lagging.
+const lagAfter = 3 * time.Second
+
+// followerLag is what a leader knows about the other coordinators' logs.
+type followerLag struct {
+	mu      sync.Mutex
+	awaited map[string]awaitedEntry // by coordinator; empty on followers
+}
+
+// awaitedEntry is an entry that a follower should have soon.
+type awaitedEntry struct {
+	index uint64
+	since time.Time
+}
+
+// update compares each follower's last entry with the one that it should have. If the follower has
+// it, the newest committed entry is next.
+func (l *followerLag) update(now time.Time, followers []string, committed uint64, lastIndexes map[string]uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	awaited := make(map[string]awaitedEntry, len(followers))
+	for _, id := range followers {
+		entry, known := l.awaited[id]
+		if !known || lastIndexes[id] >= entry.index {
+			entry = awaitedEntry{index: committed, since: now}
+		}
+		awaited[id] = entry
+	}
+	l.awaited = awaited
+}
+
+// reset forgets all followers, because this coordinator does not lead.
+func (l *followerLag) reset() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.awaited = nil
+}
+
+// isLagging reports whether a follower has lacked a committed entry for longer than lagAfter.
+func (l *followerLag) isLagging(id string, now time.Time) bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	entry, known := l.awaited[id]
+	return known && now.Sub(entry.since) > lagAfter
+}
+
+// updateFollowerLag updates the followers' lag on the leader.
+func (mb *Member) updateFollowerLag(g *runningRaft) {
+	if g.raft.State() != raft.Leader {
+		mb.leadership.followerLag.reset()
+		return
+	}
+	var followers []string
+	for _, id := range mb.config.memberIDs() {
+		if id != mb.config.ID && !mb.voters.IsVacant(id) {
+			followers = append(followers, id)
+		}
+	}
+	mb.leadership.followerLag.update(time.Now(), followers, g.raft.CommitIndex(), g.transport.followerIndexes())
 }

@@ -1,4 +1,4 @@
-package coordinator
+package raftgroup
 
 import (
 	"errors"
@@ -6,7 +6,6 @@ import (
 	"maps"
 	"slices"
 	"strings"
-	"sync/atomic"
 
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
 )
@@ -23,33 +22,11 @@ func errReplaceMember(id string) error {
 
 // replaceSteps says how an operator replaces a lost data directory.
 func replaceSteps(id string) string {
-	return fmt.Sprintf("run holdfast coordinators remove %s, start the coordinator again with an empty directory, and run %s", id, addCoordinatorCommand(id))
+	return fmt.Sprintf("run holdfast coordinators remove %s, start the coordinator again with an empty directory, and run %s", id, AddCoordinatorCommand(id))
 }
 
-// addCoordinatorCommand returns the command that gives a removed coordinator a new data directory.
-func addCoordinatorCommand(id string) string { return "holdfast coordinators add " + id }
-
-// bootstrapState is what a coordinator knows before its group or its cluster exists.
-type bootstrapState struct {
-	requests *discoveryRequests
-	callers  callers
-	blockers atomic.Pointer[[]protocol.ForeignNode] // why no cluster was created at the last attempt
-	waiting  atomic.Pointer[groupDecision]          // nil once the group is founded
-}
-
-// waitReason returns what a coordinator without a group waits for.
-func (b *bootstrapState) waitReason(id string) error {
-	switch waiting := b.waiting.Load(); {
-	case waiting == nil:
-		return errGroupIncomplete
-	case waiting.vacant:
-		return fmt.Errorf("coordinator %s was removed from the group: run %s to let it vote with its new data directory", id, addCoordinatorCommand(id))
-	case len(waiting.missing) == 0:
-		return fmt.Errorf("%w: waiting for nodes of an existing cluster to connect", errGroupIncomplete)
-	default:
-		return fmt.Errorf("%w: the first start needs all of them; missing are %v", errGroupIncomplete, waiting.missing)
-	}
-}
+// AddCoordinatorCommand returns the command that gives a removed coordinator a new data directory.
+func AddCoordinatorCommand(id string) string { return "holdfast coordinators add " + id }
 
 // groupDecision is what a coordinator without Raft state does next.
 type groupDecision struct {

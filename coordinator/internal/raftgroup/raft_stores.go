@@ -1,17 +1,18 @@
-package coordinator
+package raftgroup
 
 import (
 	"errors"
 	"fmt"
 	"runtime"
+	"runtime/debug"
 	"sync"
 
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 )
 
-// RaftStores are the stores of Raft's log, of its term and vote, and of its snapshots.
-type RaftStores struct {
+// Stores are the stores of Raft's log, of its term and vote, and of its snapshots.
+type Stores struct {
 	Log       raft.LogStore
 	Stable    raft.StableStore
 	Snapshots raft.SnapshotStore
@@ -146,3 +147,16 @@ func (s *failStop) SetUint64(key []byte, value uint64) error {
 
 // probe writes a value that is never read.
 func (s *failStop) probe() { _ = s.Set([]byte("probe"), []byte{1}) }
+
+// guardFile runs a function that uses bbolt's file. bbolt panics if a page is damaged. If the disk cannot
+// read a page, or the file was truncated, the access to its memory faults, which would end the process.
+// guardFile returns both as errors.
+func guardFile(do func() error) (err error) {
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+	defer func() {
+		if p := recover(); p != nil {
+			err = fmt.Errorf("%s is damaged, or the disk cannot read it: %v", raftFile, p)
+		}
+	}()
+	return do()
+}

@@ -1,18 +1,18 @@
-package coordinator
+package raftgroup
 
 import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
+	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/internal/fsm"
+	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
-	"github.com/holdfast-io/holdfast/transport"
-	"github.com/holdfast-io/holdfast/transport/certs"
-	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
 // errGroupIncomplete means that the coordinators have not founded their group yet.
@@ -25,98 +25,60 @@ const discoveryInterval = 100 * time.Millisecond
 // that it was not removed. The member that answered may apply the removal a moment later.
 const removalDelay = time.Second
 
-// peer is another member of the group.
-type peer struct {
-	id, addr   string
-	link       transport.Link
-	dialFailed chan struct{} // closed when an attempt to connect has failed
-	failOnce   sync.Once
+// noTimeout makes discover wait until its context ends.
+const noTimeout time.Duration = 0
+
+// Discovery finds out, without Raft, which group and which cluster this coordinator belongs to. It
+// asks the other members, and watches who connects. Its exported methods are safe for concurrent use.
+type Discovery struct {
+	config   *Config
+	log      *slog.Logger
+	scope    *lifecycle.Scope
+	fsm      *fsm.FSM
+	dir      *directory
+	peers    map[string]*peer
+	httpAddr string // is set by Member.Connect, before the first handshake
+
+	requests *discoveryRequests
+	callers  callers
+	blockers atomic.Pointer[[]protocol.ForeignNode] // why no cluster was created at the last attempt
+	waiting  atomic.Pointer[groupDecision]          // is nil once the group is founded
 }
 
-// listen opens the HTTP and peer addresses, and the links to the other members.
-func (c *Coordinator) listen() error {
-	if err := c.listenHTTP(); err != nil {
-		return err
+// waitReason returns what a coordinator without a group waits for.
+func (d *Discovery) waitReason(id string) error {
+	switch waiting := d.waiting.Load(); {
+	case waiting == nil:
+		return errGroupIncomplete
+	case waiting.vacant:
+		return fmt.Errorf("coordinator %s was removed from the group: run %s to let it vote with its new data directory", id, AddCoordinatorCommand(id))
+	case len(waiting.missing) == 0:
+		return fmt.Errorf("%w: waiting for nodes of an existing cluster to connect", errGroupIncomplete)
+	default:
+		return fmt.Errorf("%w: the first start needs all of them; missing are %v", errGroupIncomplete, waiting.missing)
 	}
-	base := transport.Options{Certificates: c.config.Certificates, Handshake: c.handshake, Verify: c.verifyHandshake, Logger: c.log}
-	for id, addr := range c.config.InitialCluster {
-		if id == c.config.ID {
-			continue
-		}
-		p := &peer{id: id, addr: addr, dialFailed: make(chan struct{})}
-		o := base
-		o.OnDialError = func(error) { p.failOnce.Do(func() { close(p.dialFailed) }) }
-		o.Verify = func(theirs []byte, peer *certs.Peer) (any, error) {
-			if err := peer.Check(certs.Coordinator, id); err != nil {
-				return nil, fmt.Errorf("initial-cluster has coordinator %s at %s, but %w", id, addr, err)
-			}
-			return c.verifyHandshake(theirs, peer)
-		}
-		p.link = c.config.Network.Dial(addr, o)
-		c.peers[id] = p
-		if err := c.scope.CloseOnStop(p.link.Close); err != nil {
-			return err
-		}
-	}
-	own := base
-	own.Handler, own.HTTPResponse = peerHandler{c}, httpguard.WrongPort.Response("Holdfast-Coordinator: "+c.config.ID)
-	own.Streams = map[byte]func(net.Conn, *certs.Peer){raftStreamKind: c.acceptRaftConn}
-	l, err := c.config.Network.Listen(c.config.PeerAddr, own)
-	if err != nil {
-		return fmt.Errorf("listen for peers: %w", err)
-	}
-	c.listener = l
-	return c.scope.CloseOnStop(l.Close)
-}
-
-// acceptRaftConn passes a connection of the peer port to Raft, if it runs. With certificates, the other
-// side must be another member.
-func (c *Coordinator) acceptRaftConn(conn net.Conn, peer *certs.Peer) {
-	defer c.scope.StopOnPanic()
-	if err := c.checkMember(peer); err != nil {
-		c.log.Warn("raft connection refused", "addr", conn.RemoteAddr().String(), "identity", peer.Identity.String(), "serial", peer.Serial, "reason", err.Error())
-		_ = conn.Close()
-		return
-	}
-	if g := c.group.Load(); g != nil {
-		g.layer.handleConn(conn)
-		return
-	}
-	_ = conn.Close()
-}
-
-// checkMember returns an error unless a certificate belongs to another member of the group. It does not
-// ask whether the member was removed: a coordinator that lags behind could refuse its leader.
-func (c *Coordinator) checkMember(peer *certs.Peer) error {
-	if err := peer.Check(certs.Coordinator, ""); err != nil || peer == nil {
-		return err
-	}
-	if _, isMember := c.peers[peer.Identity.Name]; !isMember {
-		return fmt.Errorf("initial-cluster does not name coordinator %s", peer.Identity.Name)
-	}
-	return nil
 }
 
 // discover asks the other members until this one can found or join the group, and writes the group
 // to member.json.
 //
-// It returns errGroupIncomplete if that is not possible before ctx ends. With a timeout above zero
+// It returns errGroupIncomplete if that is not possible before ctx ends. Unless timeout is noTimeout,
 // it also returns that after the timeout, or as soon as all missing members are unreachable.
-func (c *Coordinator) discover(ctx context.Context, timeout time.Duration) error {
-	if timeout > 0 {
+func (d *Discovery) discover(ctx context.Context, timeout time.Duration) error {
+	if timeout != noTimeout {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, timeout)
 		defer cancel()
 	}
-	own := c.currentMember()
+	own := d.dir.record()
 	self := protocol.CoordinatorIdentity{ID: own.ID, Store: own.Store}
 	answers := make(map[string]protocol.DiscoveryResponse)
 	began, lastWarning := time.Now(), time.Now()
 	for {
 		clear(answers) // a member may have restarted with another directory since
-		c.askPeers(self, answers)
-		c.bootstrap.requests.addMissing(answers)
-		decision, err := decideGroup(self, c.config.InitialCluster, answers)
+		d.askPeers(self, answers)
+		d.requests.addMissing(answers)
+		decision, err := decideGroup(self, d.config.InitialCluster, answers)
 		if errors.Is(err, ErrDataDirEmptied) && time.Since(began) < removalDelay && ctx.Err() == nil {
 			select {
 			case <-ctx.Done():
@@ -127,32 +89,32 @@ func (c *Coordinator) discover(ctx context.Context, timeout time.Duration) error
 		if err != nil {
 			return err
 		}
-		if decision.founders != nil && !anyInGroup(answers) && !c.canFoundCluster(answers) {
+		if decision.founders != nil && !anyInGroup(answers) && !d.canFoundCluster(answers) {
 			decision.founders = nil // it would be a new group
 		}
 		if decision.founders != nil {
-			c.bootstrap.waiting.Store(nil)
-			return c.joinGroup(decision.founders, answers)
+			d.waiting.Store(nil)
+			return d.joinGroup(decision.founders, answers)
 		}
-		c.bootstrap.waiting.Store(&decision)
-		if timeout > 0 && c.allUnreachable(decision) || ctx.Err() != nil {
+		d.waiting.Store(&decision)
+		if timeout != noTimeout && d.allUnreachable(decision) || ctx.Err() != nil {
 			return fmt.Errorf("%w: missing are %v", errGroupIncomplete, decision.missing)
 		}
 		if time.Since(lastWarning) > 5*time.Second {
 			lastWarning = time.Now()
-			c.log.Warn("waiting to found or join the group of coordinators", "reason", c.bootstrap.waitReason(own.ID).Error())
+			d.log.Warn("waiting to found or join the group of coordinators", "reason", d.waitReason(own.ID).Error())
 		}
 		select {
 		case <-ctx.Done():
-		case <-c.bootstrap.requests.wake:
+		case <-d.requests.wake:
 		case <-time.After(discoveryInterval):
 		}
 	}
 }
 
 // joinGroup writes the group to member.json.
-func (c *Coordinator) joinGroup(founders []founder, answers map[string]protocol.DiscoveryResponse) error {
-	return c.updateMember(func(m *member) {
+func (d *Discovery) joinGroup(founders []founder, answers map[string]protocol.DiscoveryResponse) error {
+	return d.dir.update(func(m *memberRecord) {
 		m.Founders = founders
 		if a := replacementAnswer(answers); a != nil {
 			m.Token = a.RaftToken
@@ -172,13 +134,13 @@ func anyInGroup(answers map[string]protocol.DiscoveryResponse) bool {
 
 // allUnreachable reports whether an attempt to connect to each missing member has failed. It returns
 // false for a removed coordinator, which waits for the operator.
-func (c *Coordinator) allUnreachable(waiting groupDecision) bool {
+func (d *Discovery) allUnreachable(waiting groupDecision) bool {
 	if waiting.vacant {
 		return false
 	}
 	for _, id := range waiting.missing {
 		select {
-		case <-c.peers[id].dialFailed:
+		case <-d.peers[id].dialFailed:
 		default:
 			return false
 		}
@@ -187,11 +149,11 @@ func (c *Coordinator) allUnreachable(waiting groupDecision) bool {
 }
 
 // askPeers asks all connected members who they are, and adds their answers.
-func (c *Coordinator) askPeers(self protocol.CoordinatorIdentity, answers map[string]protocol.DiscoveryResponse) {
-	request := protocol.Encode(protocol.DiscoveryRequest{Self: self, ForeignNodes: c.foreignCallers()})
+func (d *Discovery) askPeers(self protocol.CoordinatorIdentity, answers map[string]protocol.DiscoveryResponse) {
+	request := protocol.Encode(protocol.DiscoveryRequest{Self: self, ForeignNodes: d.ForeignCallers()})
 	var wg sync.WaitGroup
 	var mu sync.Mutex
-	for id, p := range c.peers {
+	for id, p := range d.peers {
 		if !p.link.Connected() {
 			continue
 		}
@@ -251,20 +213,23 @@ func (a *discoveryRequests) addMissing(answers map[string]protocol.DiscoveryResp
 	}
 }
 
-// discoveryAnswer returns what another coordinator needs to know to found or join the group. It
+// AnswerDiscovery returns what another coordinator needs to know to found or join the group. It
 // names the data directories that vote, or the founding ones until Raft runs. Until then it has no token.
-func (c *Coordinator) discoveryAnswer(caller protocol.CoordinatorIdentity) protocol.DiscoveryResponse {
-	own := c.currentMember()
+func (mb *Member) AnswerDiscovery(request protocol.DiscoveryRequest) protocol.DiscoveryResponse {
+	own, caller := mb.dir.record(), request.Self
+	if _, isPeer := mb.peers[caller.ID]; isPeer && len(own.Founders) == 0 {
+		mb.discovery.requests.record(request)
+	}
 	a := protocol.DiscoveryResponse{
 		Self: protocol.CoordinatorIdentity{ID: own.ID, Store: own.Store}, Group: own.founderIdentities(),
-		ClusterID: own.ClusterID, ExistingClusterID: c.config.ClusterID, ForeignNodes: c.foreignCallers(),
+		ClusterID: own.ClusterID, ExistingClusterID: mb.config.ClusterID, ForeignNodes: mb.discovery.ForeignCallers(),
 	}
 	if len(a.Group) == 0 {
 		return a
 	}
-	if voters := c.voters(); len(voters) > 0 {
+	if voters := mb.voters.Stores(); len(voters) > 0 {
 		a.RaftToken = own.groupToken()
-		isFounder := own.Token == 0 && slices.Contains(a.Group, caller)
+		isFounder := !own.isReplacement() && slices.Contains(a.Group, caller)
 		a.VoterVacant, a.VoterAssigned = voters[caller.ID] == 0, voters[caller.ID] == caller.Store && !isFounder
 		for i := range a.Group {
 			a.Group[i].Store = voters[a.Group[i].ID]

@@ -1,4 +1,4 @@
-package coordinator
+package raftgroup
 
 import (
 	"cmp"
@@ -10,7 +10,6 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/partition"
-	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
 // maxCallers limits the callers that are remembered.
@@ -87,35 +86,26 @@ func (c *callers) foreignTo(clusterID string) (foreign []protocol.ForeignNode, u
 	return foreign, unassigned
 }
 
-// foreignCallers returns this coordinator's callers from other clusters.
-func (c *Coordinator) foreignCallers() []protocol.ForeignNode {
-	out, _ := c.bootstrap.callers.foreignTo(cmp.Or(c.clusterID(), c.config.ClusterID))
+// ForeignCallers returns this coordinator's callers from other clusters.
+func (d *Discovery) ForeignCallers() []protocol.ForeignNode {
+	out, _ := d.callers.foreignTo(cmp.Or(d.ClusterID(), d.config.ClusterID))
 	return out
 }
 
-// foreignCallersJSON is foreignCallers for /v1/cluster.
-func (c *Coordinator) foreignCallersJSON() []mapjson.ForeignNode {
-	out := []mapjson.ForeignNode{}
-	for _, s := range c.foreignCallers() {
-		out = append(out, mapjson.ForeignNode{Node: s.Node, ClusterID: s.ClusterID})
-	}
-	return out
-}
-
-// clusterID returns the cluster that this member belongs to, or "".
-func (c *Coordinator) clusterID() string {
-	if id := c.fsm.Map().ClusterID; id != "" {
+// ClusterID returns the cluster that this member belongs to, or "".
+func (d *Discovery) ClusterID() string {
+	if id := d.fsm.Map().ClusterID; id != "" {
 		return id
 	}
-	return c.currentMember().ClusterID
+	return d.dir.record().ClusterID
 }
 
 // allForeignCallers returns the callers of other clusters that any member has seen.
-func (c *Coordinator) allForeignCallers(answers map[string]protocol.DiscoveryResponse) []protocol.ForeignNode {
-	out := c.foreignCallers()
+func (d *Discovery) allForeignCallers(answers map[string]protocol.DiscoveryResponse) []protocol.ForeignNode {
+	out := d.ForeignCallers()
 	for _, a := range answers {
 		for _, s := range a.ForeignNodes {
-			if !slices.Contains(out, s) && (s.ClusterID != c.config.ClusterID) {
+			if !slices.Contains(out, s) && (s.ClusterID != d.config.ClusterID) {
 				out = append(out, s)
 			}
 		}
@@ -124,7 +114,7 @@ func (c *Coordinator) allForeignCallers(answers map[string]protocol.DiscoveryRes
 }
 
 // errForeignCallers returns why coordinators with empty directories create no cluster.
-func (c *Coordinator) errForeignCallers(list []protocol.ForeignNode) error {
+func (d *Discovery) errForeignCallers(list []protocol.ForeignNode) error {
 	first := "a follower of the map"
 	if list[0].Node != "" {
 		first = "node " + list[0].Node
@@ -132,7 +122,7 @@ func (c *Coordinator) errForeignCallers(list []protocol.ForeignNode) error {
 	if more := len(list) - 1; more > 0 {
 		first += fmt.Sprintf(" (and %d more)", more)
 	}
-	if given := c.config.ClusterID; given != "" {
+	if given := d.config.ClusterID; given != "" {
 		return fmt.Errorf("the coordinators have --cluster-id %s, but %s belongs to cluster %s, so no cluster is created. "+
 			"Correct the flag, or stop the node. If the node's directory is a copy: holdfast fork --cluster-id %[1]s DIR", given, first, list[0].ClusterID)
 	}
@@ -143,49 +133,55 @@ func (c *Coordinator) errForeignCallers(list []protocol.ForeignNode) error {
 
 // canCreateCluster reports whether this leader may create the cluster. It asks the other members
 // first.
-func (c *Coordinator) canCreateCluster() bool {
-	own := c.currentMember()
+func (d *Discovery) canCreateCluster() bool {
+	own := d.dir.record()
 	answers := make(map[string]protocol.DiscoveryResponse)
-	c.askPeers(protocol.CoordinatorIdentity{ID: own.ID, Store: own.Store}, answers)
-	return c.canFoundCluster(answers)
+	d.askPeers(protocol.CoordinatorIdentity{ID: own.ID, Store: own.Store}, answers)
+	return d.canFoundCluster(answers)
 }
 
 // canFoundCluster reports whether a new cluster may be created, from the answers of the other
 // members. No caller may belong to another cluster, and nodes of an existing cluster must have had
 // time to call: they try again about every second. Enough nodes without a cluster end that wait.
-func (c *Coordinator) canFoundCluster(answers map[string]protocol.DiscoveryResponse) bool {
-	foreign := c.allForeignCallers(answers)
-	c.setBootstrapBlockers(foreign)
+func (d *Discovery) canFoundCluster(answers map[string]protocol.DiscoveryResponse) bool {
+	foreign := d.allForeignCallers(answers)
+	d.setBootstrapBlockers(foreign)
 	if len(foreign) > 0 {
 		return false
 	}
 	for _, id := range slices.Sorted(maps.Keys(answers)) {
-		if given := answers[id].ExistingClusterID; given != c.config.ClusterID {
-			c.log.Error("no cluster is created: give all coordinators the same --cluster-id", "cluster", c.config.ClusterID, "peer", id, "other_cluster", given)
+		if given := answers[id].ExistingClusterID; given != d.config.ClusterID {
+			d.log.Error("no cluster is created: give all coordinators the same --cluster-id", "cluster", d.config.ClusterID, "peer", id, "other_cluster", given)
 			return false
 		}
 	}
-	_, unassigned := c.bootstrap.callers.foreignTo("")
-	return c.scope.Now() >= c.config.Timings.FoundingDelay || unassigned >= settingsWithDefaults(c.config.Settings).ExpectNodes
+	_, unassigned := d.callers.foreignTo("")
+	return d.scope.Now() >= d.config.FoundingDelay || unassigned >= SettingsWithDefaults(d.config.Settings).ExpectNodes
 }
 
 // setBootstrapBlockers remembers why no cluster is created, and logs it if it has changed.
-func (c *Coordinator) setBootstrapBlockers(list []protocol.ForeignNode) {
-	if last := c.bootstrap.blockers.Swap(&list); len(list) > 0 && (last == nil || !slices.Equal(*last, list)) {
-		c.log.Error("no cluster is created", "err", c.errForeignCallers(list))
+func (d *Discovery) setBootstrapBlockers(list []protocol.ForeignNode) {
+	if last := d.blockers.Swap(&list); len(list) > 0 && (last == nil || !slices.Equal(*last, list)) {
+		d.log.Error("no cluster is created", "err", d.errForeignCallers(list))
 	}
 }
 
-// bootstrapBlocked returns why no cluster is created, or nil.
-func (c *Coordinator) bootstrapBlocked() error {
-	if c.clusterID() != "" {
+// BootstrapBlocked returns why no cluster is created, or nil.
+func (d *Discovery) BootstrapBlocked() error {
+	if d.ClusterID() != "" {
 		return nil
 	}
-	if list := c.foreignCallers(); len(list) > 0 {
-		return c.errForeignCallers(list)
+	if list := d.ForeignCallers(); len(list) > 0 {
+		return d.errForeignCallers(list)
 	}
-	if list := c.bootstrap.blockers.Load(); list != nil && len(*list) > 0 {
-		return c.errForeignCallers(*list)
+	if list := d.blockers.Load(); list != nil && len(*list) > 0 {
+		return d.errForeignCallers(*list)
 	}
 	return nil
 }
+
+// NoteCaller remembers the cluster of a caller that has learned it after its handshake.
+func (d *Discovery) NoteCaller(h protocol.Handshake) { d.callers.record(h) }
+
+// ForgetCaller forgets a node that has called without a cluster.
+func (d *Discovery) ForgetCaller(name string) { d.callers.forget(name) }

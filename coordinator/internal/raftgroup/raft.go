@@ -1,4 +1,4 @@
-package coordinator
+package raftgroup
 
 import (
 	"context"
@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"log/slog"
 	"math"
 	"os"
 	"path/filepath"
@@ -13,18 +14,14 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"go.etcd.io/bbolt"
-
-	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
 )
 
-// errNoLeader means that no leader can be reached to commit a command.
-var errNoLeader = errors.New("the coordinators have no leader")
-
-// raftGroup is this member's running Raft, with its stores and connections.
-type raftGroup struct {
+// runningRaft is this member's running Raft, with its stores and connections.
+type runningRaft struct {
 	raft      *raft.Raft
 	transport *raftTransport
 	log       *raftLogger
@@ -41,34 +38,34 @@ type raftGroup struct {
 
 // startRaft starts Raft. If it has never run in the data directory, startRaft first creates its state
 // from the group in member.json.
-func (c *Coordinator) startRaft() (*raftGroup, error) {
-	m := c.currentMember()
+func (mb *Member) startRaft() (*runningRaft, error) {
+	m := mb.dir.record()
 	switch {
 	case m.RaftStarted:
-	case m.Token != 0:
-		if err := c.initReplacementVoter(); err != nil {
+	case m.isReplacement():
+		if err := mb.dir.initReplacementVoter(); err != nil {
 			return nil, fmt.Errorf("join the group with a new data directory: %w", err)
 		}
 	default:
-		if err := c.bootstrapRaft(m); err != nil {
+		if err := mb.dir.bootstrapRaft(m); err != nil {
 			return nil, fmt.Errorf("found the group: %w", err)
 		}
 	}
-	log := newRaftLogger(c.log)
-	conf := c.raftConfig(log)
-	files, snapshots, err := openRaftFiles(c.config.DataDir, conf)
+	log := newRaftLogger(mb.log)
+	conf := mb.dir.raftConfig(log)
+	files, snapshots, err := openRaftFiles(mb.config.DataDir, conf)
 	if err != nil {
 		return nil, err
 	}
-	stores := c.config.WrapRaftStores(RaftStores{Log: files, Stable: files, Snapshots: snapshots})
+	stores := mb.config.WrapStores(Stores{Log: files, Stable: files, Snapshots: snapshots})
 	timed := newTimedStores(stores.Log, stores.Stable)
-	disk := &failStop{LogStore: timed, StableStore: timed, onFailure: c.scope.Fail, applied: c.appliedIndex, stopped: c.scope.Context().Done()}
-	layer := newStreamLayer(c.config.AdvertisePeerAddr, m.groupToken(), m.Store, c.config.dialRaft, c.log)
+	disk := &failStop{LogStore: timed, StableStore: timed, onFailure: mb.scope.Fail, applied: mb.appliedIndex, stopped: mb.scope.Context().Done()}
+	layer := newStreamLayer(mb.config.AdvertisePeerAddr, m.groupToken(), m.Store, mb.config.dialRaft, mb.log)
 	transport := &raftTransport{NetworkTransport: raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		ServerAddressProvider: memberAddresses{c.config.InitialCluster}, Logger: log, Stream: layer,
+		ServerAddressProvider: memberAddresses{mb.config.InitialCluster}, Logger: log, Stream: layer,
 		MaxPool: 3, Timeout: time.Second,
 	}), lastIndexes: map[string]uint64{}}
-	r, err := newRaft(func() (*raft.Raft, error) { return raft.NewRaft(conf, c.fsm, disk, disk, stores.Snapshots, transport) })
+	r, err := newRaft(func() (*raft.Raft, error) { return raft.NewRaft(conf, mb.fsm, disk, disk, stores.Snapshots, transport) })
 	if first := disk.firstError(); first != nil {
 		err = first // the cause
 	}
@@ -78,7 +75,7 @@ func (c *Coordinator) startRaft() (*raftGroup, error) {
 	if r == nil {
 		return nil, errors.Join(err, transport.Close(), files.Close())
 	}
-	g := &raftGroup{raft: r, transport: transport, log: log, layer: layer, files: files, stores: disk, disk: timed, leaderCh: r.LeaderCh()}
+	g := &runningRaft{raft: r, transport: transport, log: log, layer: layer, files: files, stores: disk, disk: timed, leaderCh: r.LeaderCh()}
 	if err != nil {
 		return nil, errors.Join(err, g.close())
 	}
@@ -99,22 +96,22 @@ func newRaft(start func() (*raft.Raft, error)) (r *raft.Raft, err error) {
 
 // appliedIndex returns the index of the last entry that Raft has applied. While Raft starts, it returns
 // the highest index.
-func (c *Coordinator) appliedIndex() uint64 {
-	if g := c.group.Load(); g != nil {
+func (mb *Member) appliedIndex() uint64 {
+	if g := mb.running.Load(); g != nil {
 		return g.raft.AppliedIndex()
 	}
 	return math.MaxUint64
 }
 
-func (c *Coordinator) raftConfig(log *raftLogger) *raft.Config {
+func (d *directory) raftConfig(log *raftLogger) *raft.Config {
 	conf := raft.DefaultConfig()
-	conf.LocalID = serverID(c.config.ID, c.currentMember().Store)
-	conf.HeartbeatTimeout = c.config.Timings.LeaderTimeout
-	conf.ElectionTimeout = c.config.Timings.LeaderTimeout
-	conf.LeaderLeaseTimeout = c.config.Timings.LeaderTimeout
-	conf.TrailingLogs = c.config.SnapshotEntries / 2
-	conf.SnapshotThreshold = c.config.SnapshotEntries
-	conf.SnapshotInterval = c.config.Timings.RaftSnapshotInterval
+	conf.LocalID = serverID(d.config.ID, d.record().Store)
+	conf.HeartbeatTimeout = d.config.LeaderTimeout
+	conf.ElectionTimeout = d.config.LeaderTimeout
+	conf.LeaderLeaseTimeout = d.config.LeaderTimeout
+	conf.TrailingLogs = d.config.SnapshotEntries / 2
+	conf.SnapshotThreshold = d.config.SnapshotEntries
+	conf.SnapshotInterval = d.config.SnapshotInterval
 	conf.PreVoteDisabled = false
 	conf.NoLegacyTelemetry = true
 	conf.Logger = log
@@ -123,15 +120,15 @@ func (c *Coordinator) raftConfig(log *raftLogger) *raft.Config {
 
 // bootstrapRaft writes Raft's first configuration, which is the same on all founding members. It
 // first deletes what an interrupted attempt has left: Raft has never run here.
-func (c *Coordinator) bootstrapRaft(m member) error {
-	dir := c.config.DataDir
+func (d *directory) bootstrapRaft(m memberRecord) error {
+	dir := d.config.DataDir
 	if err := os.Remove(filepath.Join(dir, raftFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	if err := os.RemoveAll(filepath.Join(dir, snapshotsPath)); err != nil {
 		return err
 	}
-	conf := c.raftConfig(newRaftLogger(c.log))
+	conf := d.raftConfig(newRaftLogger(d.log))
 	store, snapshots, err := openRaftFiles(dir, conf)
 	if err != nil {
 		return err
@@ -145,20 +142,20 @@ func (c *Coordinator) bootstrapRaft(m member) error {
 	if err != nil {
 		return err
 	}
-	return c.updateMember(func(m *member) { m.RaftStarted = true })
+	return d.update(func(m *memberRecord) { m.RaftStarted = true })
 }
 
 // initReplacementVoter creates empty Raft state in a replacement data directory. The leader sends the
 // log and the configuration.
-func (c *Coordinator) initReplacementVoter() error {
-	store, _, err := openRaftFiles(c.config.DataDir, c.raftConfig(newRaftLogger(c.log)))
+func (d *directory) initReplacementVoter() error {
+	store, _, err := openRaftFiles(d.config.DataDir, d.raftConfig(newRaftLogger(d.log)))
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(store.Close(), syncDir(c.config.DataDir)); err != nil {
+	if err := errors.Join(store.Close(), syncDir(d.config.DataDir)); err != nil {
 		return err
 	}
-	return c.updateMember(func(m *member) { m.RaftStarted = true })
+	return d.update(func(m *memberRecord) { m.RaftStarted = true })
 }
 
 // openRaftFiles opens Raft's log and snapshots. The log's file contains its list of free pages. Without
@@ -182,25 +179,11 @@ func openRaftFiles(dir string, conf *raft.Config) (*raftboltdb.BoltStore, raft.S
 	return store, snapshots, nil
 }
 
-// transferTimeout limits the wait for another leader. Raft itself gives up earlier, unless its disk
-// is stalled.
-const transferTimeout = 2 * time.Second
-
-// transferLeadership hands leadership over to another member if this one leads. If that fails, the
-// others elect a leader by themselves.
-func (g *raftGroup) transferLeadership(ctx context.Context) {
-	if g.raft.State() == raft.Leader && ctx.Err() == nil {
-		ctx, cancel := context.WithTimeout(ctx, lifecycle.ShareOf(ctx, transferTimeout))
-		defer cancel()
-		_ = g.wait(ctx, g.raft.LeadershipTransfer())
-	}
-}
-
 // answerTimeout is how long close waits for the results of commands under way.
 const answerTimeout = 100 * time.Millisecond
 
 // close stops Raft, and waits for its end. If the disk hangs, that takes until the disk responds.
-func (g *raftGroup) close() error {
+func (g *runningRaft) close() error {
 	g.closeOnce.Do(func() {
 		g.log.stopping.Store(true)
 		// Raft never answers a command that it has committed, but not applied, when it stops.
@@ -232,4 +215,58 @@ func (a memberAddresses) ServerAddr(id raft.ServerID) (raft.ServerAddress, error
 		return raft.ServerAddress(serverID(addr, store)), nil // streamLayer.Dial asks for that directory
 	}
 	return "", fmt.Errorf("initial-cluster does not name coordinator %s", id)
+}
+
+// raftLogger writes Raft's log, which uses hclog, to slog. Raft's errors become warnings, because most
+// of them only say that another member is down. Errors that stop this coordinator are logged
+// separately.
+type raftLogger struct {
+	hclog.InterceptLogger
+	out      *slog.Logger
+	stopping atomic.Bool // Raft is stopping: its messages become debug messages
+}
+
+func newRaftLogger(to *slog.Logger) *raftLogger {
+	l := &raftLogger{out: to.With("component", "raft")}
+	l.InterceptLogger = hclog.NewInterceptLogger(&hclog.LoggerOptions{Output: io.Discard, Level: hclog.Off})
+	l.RegisterSink(l)
+	return l
+}
+
+// Accept implements hclog.SinkAdapter.
+func (l *raftLogger) Accept(_ string, level hclog.Level, msg string, args ...any) {
+	to := slogLevel(level)
+	if l.stopping.Load() {
+		to = slog.LevelDebug
+	}
+	ctx := context.Background()
+	if !l.out.Enabled(ctx, to) {
+		return
+	}
+	for i := 1; i < len(args); i += 2 {
+		if f, ok := args[i].(hclog.Format); ok && len(f) > 0 {
+			args[i] = formatLazy(f)
+		}
+	}
+	l.out.Log(ctx, to, msg, args...) //nolint:sloglint // the message is Raft's
+}
+
+func slogLevel(l hclog.Level) slog.Level {
+	switch l {
+	case hclog.Trace, hclog.Debug:
+		return slog.LevelDebug
+	case hclog.Warn, hclog.Error:
+		return slog.LevelWarn
+	default:
+		return slog.LevelInfo
+	}
+}
+
+// formatLazy formats hclog.Fmt values.
+func formatLazy(f hclog.Format) string {
+	pattern, ok := f[0].(string)
+	if !ok {
+		return fmt.Sprint(f...)
+	}
+	return fmt.Sprintf(pattern, f[1:]...)
 }

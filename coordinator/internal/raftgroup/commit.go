@@ -1,0 +1,146 @@
+package raftgroup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
+	"github.com/holdfast-io/holdfast/coordinator/protocol"
+	"github.com/holdfast-io/holdfast/coordinator/state"
+)
+
+var (
+	// ErrNotApplied means that a command is not in Raft's log, and never will be.
+	ErrNotApplied = errors.New("not applied")
+	// ErrOutcomeUnknown means that a command may have been applied, or may still be.
+	ErrOutcomeUnknown = errors.New("outcome unknown")
+	errNotRunning     = errors.New("raft is not running on this coordinator")
+	errMapUnconfirmed = errors.New("the leader is new, and waits for each node to report which map it has")
+)
+
+// enqueueTimeout limits the wait until Raft accepts a command.
+const enqueueTimeout = time.Second
+
+// Commit applies a command through Raft, as the leader. It returns when the command is applied, or
+// when ctx ends. Its error wraps ErrNotApplied or ErrOutcomeUnknown, or is the state machine's reason
+// to refuse the command.
+func (mb *Member) Commit(ctx context.Context, command state.Command) (state.Result, error) {
+	g := mb.running.Load()
+	if g == nil || g.raft.State() == raft.Shutdown {
+		return state.Result{}, fmt.Errorf("%w: %w", ErrNotApplied, errNotRunning)
+	}
+	if changesMap(command) && !mb.CanChangeMap() && !mb.fsm.IsFrozen() {
+		return state.Result{}, fmt.Errorf("%w: %w", ErrNotApplied, errMapUnconfirmed)
+	}
+	raw, err := state.Encode(command)
+	if err != nil {
+		return state.Result{}, err
+	}
+	if err := ctx.Err(); err != nil {
+		return state.Result{}, fmt.Errorf("%w: %w", ErrNotApplied, err)
+	}
+	start := time.Now()
+	future := g.raft.Apply(raw, lifecycle.TimeLeft(ctx, enqueueTimeout))
+	if err := g.wait(ctx, future); err != nil {
+		outcome := "unknown"
+		if errors.Is(err, ErrNotApplied) {
+			outcome = "not-applied"
+		}
+		mb.metrics.Commits.WithLabelValues(outcome).Inc()
+		return state.Result{}, err
+	}
+	mb.metrics.CommitSeconds.Observe(time.Since(start).Seconds())
+	result, ok := future.Response().(state.Result)
+	if !ok {
+		return state.Result{}, fmt.Errorf("%w: got %T from the state machine", ErrOutcomeUnknown, future.Response())
+	}
+	if result.Err != nil {
+		mb.metrics.Commits.WithLabelValues("refused").Inc()
+		return result, result.Err
+	}
+	mb.metrics.Commits.WithLabelValues("applied").Inc()
+	return result, nil
+}
+
+// CanChangeMap reports whether this coordinator leads, and knows which map each node has. Until then
+// the coordinators may have been restored from an old backup without knowing it. Their changes could
+// contradict what the nodes have adopted.
+func (mb *Member) CanChangeMap() bool {
+	return mb.Leading() && mb.detector.AllMapsCompared(mb.fsm.Map())
+}
+
+// changesMap reports whether a command may change the map of an existing cluster.
+func changesMap(command state.Command) bool {
+	switch command.(type) {
+	case state.CreateCluster, state.ReportForeignMap, state.ReportRestore, state.RecoverMap, state.AdoptAccess:
+		return false
+	}
+	return true
+}
+
+// CommitInternal is Commit for commands that no request waits for. The caller proposes a failed
+// command again if it is still needed.
+func (mb *Member) CommitInternal(command state.Command) (state.Result, error) {
+	ctx, cancel := context.WithTimeout(mb.scope.Context(), mb.config.RequestTimeout)
+	defer cancel()
+	return mb.Commit(ctx, command)
+}
+
+// barrier returns when this coordinator has applied everything that was in its log before the call.
+func (mb *Member) barrier(g *runningRaft) error {
+	ctx, cancel := context.WithTimeout(mb.scope.Context(), mb.config.RequestTimeout)
+	defer cancel()
+	return g.wait(ctx, g.raft.Barrier(lifecycle.TimeLeft(ctx, enqueueTimeout)))
+}
+
+// wait waits for a result of Raft, or for the end of ctx. Raft cannot cancel a command, so a goroutine
+// remains until Raft answers.
+func (g *runningRaft) wait(ctx context.Context, future raft.Future) error {
+	answered := make(chan error, 1)
+	g.unanswered.Add(1)
+	go func() {
+		defer g.unanswered.Add(-1)
+		answered <- future.Error()
+	}()
+	select {
+	case err := <-answered:
+		return outcome(err)
+	case <-ctx.Done():
+		return fmt.Errorf("%w: %w", ErrOutcomeUnknown, ctx.Err())
+	}
+}
+
+// outcome wraps Raft's error in ErrNotApplied or ErrOutcomeUnknown.
+//
+// Raft returns the first three errors only for commands that are not in its log. ErrLeadershipLost is
+// for commands in the log, which the next leader may commit. ErrRaftShutdown and errors of the disk
+// can mean either.
+func outcome(err error) error {
+	switch {
+	case err == nil:
+		return nil
+	case errors.Is(err, raft.ErrNotLeader), errors.Is(err, raft.ErrEnqueueTimeout), errors.Is(err, raft.ErrLeadershipTransferInProgress):
+		return fmt.Errorf("%w: %w", ErrNotApplied, err)
+	}
+	return fmt.Errorf("%w: %w", ErrOutcomeUnknown, err)
+}
+
+// ErrorReply returns the reply for a command that failed.
+func ErrorReply(operation string, err error) protocol.Reply {
+	code := protocol.Refused
+	switch {
+	case errors.Is(err, ErrNotApplied), errors.Is(err, state.ErrNoCluster), errors.Is(err, state.ErrPreviousMayRun):
+		code = protocol.Retry
+	case errors.Is(err, ErrOutcomeUnknown):
+		code = protocol.OutcomeUnknown
+	case errors.Is(err, state.ErrOperationReused):
+		code = protocol.OperationReused
+	case errors.Is(err, state.ErrStoreRemoved):
+		code = protocol.NodeRemoved
+	}
+	return protocol.Reply{Code: code, Text: fmt.Sprintf("%s: %v", operation, err)}
+}

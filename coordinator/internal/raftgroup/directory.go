@@ -1,0 +1,267 @@
+package raftgroup
+
+import (
+	"cmp"
+	"crypto/rand"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/cespare/xxhash/v2"
+	"github.com/gofrs/flock"
+
+	"github.com/holdfast-io/holdfast/coordinator/datadir"
+	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
+	"github.com/holdfast-io/holdfast/coordinator/protocol"
+	"github.com/holdfast-io/holdfast/coordinator/state"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+const (
+	memberFile    = "member.json"
+	memberFormat  = 3
+	raftFile      = "raft.db"
+	snapshotsPath = "snapshots"
+)
+
+// directory is the data directory, with member.json in memory and on disk.
+type directory struct {
+	config *Config
+	log    *slog.Logger
+	scope  *lifecycle.Scope
+
+	lock    *flock.Flock // is nil until open has locked the directory
+	writing sync.Mutex   // is held while member.json is changed
+	current atomic.Pointer[memberRecord]
+}
+
+// open creates and locks the directory, and reads member.json.
+func (d *directory) open() (err error) {
+	datadir.Restrict(d.config.DataDir, d.log)
+	if err := mkdirAllSynced(d.config.DataDir); err != nil {
+		return err
+	}
+	if d.lock, err = lockDir(d.config.DataDir); err != nil {
+		return err
+	}
+	m, err := loadRecord(d.config.DataDir, d.config.ID)
+	if err != nil {
+		return err
+	}
+	d.current.Store(m)
+	return nil
+}
+
+// record returns the content of member.json.
+func (d *directory) record() memberRecord { return *d.current.Load() }
+
+// update changes member.json on disk, and then in memory.
+func (d *directory) update(change func(*memberRecord)) error {
+	d.writing.Lock()
+	defer d.writing.Unlock()
+	next := d.record()
+	change(&next)
+	if err := d.scope.Step("write "+memberFile, func() error { return next.save(d.config.DataDir) }); err != nil {
+		return err
+	}
+	d.current.Store(&next)
+	return nil
+}
+
+// memberRecord is the content of member.json: what a coordinator knows about itself and the group without
+// Raft. It tells a new member from one with an emptied directory.
+type memberRecord struct {
+	Format int               `json:"format"`
+	ID     string            `json:"id"`
+	Store  partition.StoreID `json:"store_id"` // identifies the data directory
+	// Founders are the founding members with their data directories. They are written before Raft has
+	// any state.
+	Founders []founder `json:"group,omitempty"`
+	// Token is the token of Raft's connections in a replacement data directory. In a founding one it
+	// is 0, and follows from Founders.
+	Token uint64 `json:"token,omitempty"`
+	// RaftStarted is written before Raft runs for the first time. From then on Raft's files must exist.
+	RaftStarted bool `json:"started,omitempty"`
+	// RestoredThrough is the last Raft entry of a directory that MarkRestored has marked. It is zero
+	// when the group has recorded the restoration.
+	RestoredThrough state.RaftPosition `json:"restored,omitzero"`
+	// ClusterID, Application and Settings are what the cluster was created with, once this member has
+	// applied that.
+	ClusterID   string             `json:"cluster_id,omitempty"`
+	Application string             `json:"application,omitempty"`
+	Settings    partition.Settings `json:"settings,omitzero"`
+}
+
+// isReplacement reports whether this directory replaces a lost one of a founding member.
+func (m memberRecord) isReplacement() bool { return m.Token != 0 }
+
+// isRestored reports whether MarkRestored has marked the directory, and the group has not recorded that.
+func (m memberRecord) isRestored() bool { return m.RestoredThrough.Index != 0 }
+
+// founder is a founding member with its data directory, and its address at that time.
+type founder struct {
+	ID    string            `json:"id"`
+	Store partition.StoreID `json:"store_id"`
+	Addr  string            `json:"peer_addr"`
+}
+
+func sortFounders(g []founder) []founder {
+	slices.SortFunc(g, func(a, b founder) int { return cmp.Compare(a.ID, b.ID) })
+	return g
+}
+
+// founderIdentities returns the founders in the form of the protocol.
+func (m *memberRecord) founderIdentities() []protocol.CoordinatorIdentity {
+	out := make([]protocol.CoordinatorIdentity, len(m.Founders))
+	for i, g := range m.Founders {
+		out[i] = protocol.CoordinatorIdentity{ID: g.ID, Store: g.Store}
+	}
+	return out
+}
+
+// groupToken returns the token that Raft's connections begin with. It identifies the group.
+func (m *memberRecord) groupToken() uint64 {
+	if m.isReplacement() {
+		return m.Token
+	}
+	h := xxhash.New()
+	for _, g := range m.Founders {
+		fmt.Fprintf(h, "%s=%v\n", g.ID, g.Store)
+	}
+	return h.Sum64()
+}
+
+// loadRecord reads member.json, or creates it in an empty directory.
+func loadRecord(dir, id string) (*memberRecord, error) {
+	m, err := readRecord(dir)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		if _, err := os.Stat(filepath.Join(dir, raftFile)); err == nil {
+			return nil, fmt.Errorf("open %s: the directory is damaged: it has %s, but no %s", dir, raftFile, memberFile)
+		}
+		m := &memberRecord{Format: memberFormat, ID: id, Store: newStoreID()}
+		err := m.save(dir)
+		return m, err
+	case err != nil:
+		return nil, fmt.Errorf("open the coordinator's directory: %w", err)
+	case m.ID != id:
+		return nil, fmt.Errorf("open %s: the directory belongs to coordinator %q, not to %q", dir, m.ID, id)
+	}
+	if err := m.checkRaftFile(dir); err != nil {
+		return nil, fmt.Errorf("open %s: %w", dir, err)
+	}
+	return m, nil
+}
+
+// checkRaftFile returns an error if Raft has run in the directory, and its file is missing. Such a
+// member could vote committed changes away.
+func (m *memberRecord) checkRaftFile(dir string) error {
+	if _, err := os.Stat(filepath.Join(dir, raftFile)); m.RaftStarted && err != nil {
+		return fmt.Errorf("coordinator %s has run before, but %s is missing: %w", m.ID, raftFile, errReplaceMember(m.ID))
+	}
+	return nil
+}
+
+// readRecord reads member.json.
+func readRecord(dir string) (*memberRecord, error) {
+	path := filepath.Join(dir, memberFile)
+	raw, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	m := new(memberRecord)
+	if err := json.Unmarshal(raw, m); err != nil {
+		return nil, fmt.Errorf("read %s: %w", path, err)
+	}
+	if m.Format != memberFormat {
+		return nil, fmt.Errorf("read %s: got format %d, want %d; start the version of holdfast that wrote it", path, m.Format, memberFormat)
+	}
+	return m, nil
+}
+
+// save replaces member.json atomically and durably.
+func (m *memberRecord) save(dir string) error {
+	raw, err := json.MarshalIndent(m, "", "  ")
+	if err != nil {
+		return fmt.Errorf("write %s: %w", memberFile, err)
+	}
+	if err := writeFileAtomic(filepath.Join(dir, memberFile), append(raw, '\n')); err != nil {
+		return fmt.Errorf("write %s: %w", memberFile, err)
+	}
+	return nil
+}
+
+func newStoreID() (id partition.StoreID) {
+	for id == 0 {
+		var b [8]byte
+		_, _ = rand.Read(b[:]) // rand.Read never fails
+		id = partition.StoreID(binary.LittleEndian.Uint64(b[:]))
+	}
+	return id
+}
+
+// lockDir locks a data directory for this process.
+func lockDir(dir string) (*flock.Flock, error) {
+	lock := flock.New(filepath.Join(dir, "lock"))
+	if ok, err := lock.TryLock(); err != nil {
+		return nil, fmt.Errorf("lock directory %s: %w", dir, err)
+	} else if !ok {
+		return nil, fmt.Errorf("directory %s is in use: another process uses it, or a coordinator of this process has not stopped yet", dir)
+	}
+	return lock, nil
+}
+
+// writeFileAtomic writes and syncs a new file, and renames it to path.
+func writeFileAtomic(path string, content []byte) error {
+	temporary := path + ".new"
+	f, err := os.OpenFile(temporary, os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	if _, err = f.Write(content); err == nil {
+		err = f.Sync()
+	}
+	if err = errors.Join(err, f.Close()); err != nil {
+		return err
+	}
+	if err := os.Rename(temporary, path); err != nil {
+		return err
+	}
+	return syncDir(filepath.Dir(path))
+}
+
+// mkdirAllSynced creates a directory and its parents, and syncs each parent. Otherwise a power loss
+// could remove the directory with all its files, although these are synced.
+func mkdirAllSynced(path string) error {
+	parent := filepath.Dir(path)
+	if _, err := os.Stat(parent); errors.Is(err, fs.ErrNotExist) {
+		if err := mkdirAllSynced(parent); err != nil {
+			return err
+		}
+	}
+	err := os.Mkdir(path, 0o700)
+	if err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	exists := err != nil
+	if err := syncDir(parent); err != nil && !(exists && errors.Is(err, fs.ErrPermission)) {
+		return err // without permission to read the parent, this process has not created the directory
+	}
+	return nil
+}
+
+func syncDir(dir string) error {
+	d, err := os.Open(dir)
+	if err != nil {
+		return err
+	}
+	return errors.Join(d.Sync(), d.Close())
+}

@@ -1,0 +1,169 @@
+package raftgroup
+
+import (
+	"context"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
+	"github.com/holdfast-io/holdfast/coordinator/ownership"
+	"github.com/holdfast-io/holdfast/coordinator/protocol"
+)
+
+// leadership is a coordinator's view of its own leadership.
+type leadership struct {
+	ready            atomic.Bool   // it leads, and has applied everything committed before its election
+	diskStalled      atomic.Bool   // a write of Raft's log takes too long, so it must not lead
+	diskResumed      chan struct{} // has an element when the disk answers again
+	checkingRollback atomic.Bool   // checkRollback is running
+	followerLag      followerLag
+}
+
+// Leader returns the ID of the leader that this member knows, or "".
+func (mb *Member) Leader() string {
+	g := mb.running.Load()
+	if g == nil {
+		return ""
+	}
+	_, id := g.raft.LeaderWithID()
+	name, _ := splitStore(id)
+	return name
+}
+
+// Leading reports whether this member leads, and has applied everything that was committed before
+// its election.
+func (mb *Member) Leading() bool {
+	return mb.leadership.ready.Load() && !mb.leadership.diskStalled.Load()
+}
+
+// Term returns the latest Raft term that this coordinator knows, or 0 if Raft does not run.
+func (mb *Member) Term() uint64 {
+	g := mb.running.Load()
+	if g == nil || g.raft.State() == raft.Shutdown {
+		return 0
+	}
+	return g.raft.CurrentTerm()
+}
+
+// leadershipLoop founds or joins the group if necessary, and then follows Raft's elections.
+func (mb *Member) leadershipLoop() {
+	if mb.running.Load() == nil {
+		if err := mb.discoverGroup(); err != nil {
+			if mb.scope.Context().Err() == nil {
+				mb.scope.Fail(err)
+			}
+			return
+		}
+	}
+	g := mb.running.Load()
+	for {
+		select {
+		case <-mb.scope.Context().Done():
+			return
+		case isLeader := <-g.leaderCh:
+			mb.leadership.ready.Store(false)
+			mb.log.Info("leadership changed", "leading", isLeader)
+			if isLeader {
+				mb.becomeLeader(g)
+			}
+		case <-mb.leadership.diskResumed:
+			mb.resumeAfterStall(g)
+		}
+	}
+}
+
+// discoverGroup waits for the other members without a timeout, and starts Raft.
+func (mb *Member) discoverGroup() error {
+	err := mb.discovery.discover(mb.scope.Context(), noTimeout)
+	if err == nil {
+		err = mb.startGroup()
+	}
+	if err != nil {
+		return fmt.Errorf("join the group of coordinators: %w", err)
+	}
+	return nil
+}
+
+// becomeLeader makes this coordinator ready to lead, once it has applied everything that was committed
+// before its election. The first leader of the group creates the cluster.
+func (mb *Member) becomeLeader(g *runningRaft) {
+	for g.raft.State() == raft.Leader && mb.scope.Context().Err() == nil {
+		term := g.raft.CurrentTerm()
+		if err := mb.barrier(g); err != nil {
+			mb.log.Warn("new leader has not caught up; retrying", "err", err)
+			mb.scope.Sleep(RetryInterval)
+			continue
+		}
+		// This wait may last until an operator acts, and each barrier is an entry of Raft's log.
+		for mb.fsm.Map().ClusterID == "" && !mb.discovery.canCreateCluster() && g.raft.State() == raft.Leader && mb.scope.Context().Err() == nil {
+			mb.scope.Sleep(RetryInterval)
+		}
+		mb.detector.BecameLeader()
+		if mb.fsm.Map().ClusterID == "" && (!mb.discovery.canCreateCluster() || !mb.createCluster()) {
+			mb.scope.Sleep(RetryInterval)
+			continue
+		}
+		if !mb.commitRestored() {
+			mb.scope.Sleep(RetryInterval)
+			continue
+		}
+		if g.raft.State() != raft.Leader || g.raft.CurrentTerm() != term {
+			continue // it was elected again, and other leaders may have led in between
+		}
+		mb.leases.BecameLeader(term)
+		mb.metrics.Elections.Inc()
+		mb.leadership.ready.Store(true)
+		return
+	}
+}
+
+// ConfirmTerm reports whether this coordinator leads in a term, and a majority is still in it.
+func (mb *Member) ConfirmTerm(ctx context.Context, term uint64) bool {
+	votes := ownership.NewTermVotes(term, len(mb.peers)+1)
+	if !mb.Leading() || votes.Add(mb.config.ID, mb.Term()) { // alone in its group
+		return mb.Leading() && mb.Term() == term
+	}
+	type vote struct {
+		member string
+		term   uint64
+	}
+	replies := make(chan vote, len(mb.peers))
+	question := protocol.Encode(protocol.ConfirmTerm{})
+	for id, p := range mb.peers {
+		p.link.Call(question, lifecycle.TimeLeft(ctx, ownership.Lease), func(raw []byte, err error) {
+			reply := protocol.Reply{}
+			if err == nil {
+				reply, _ = decodeReply(raw) // without a term it does not count
+			}
+			replies <- vote{id, reply.Term}
+		})
+	}
+	for range mb.peers {
+		select {
+		case v := <-replies:
+			if votes.Add(v.member, v.term) {
+				return mb.Leading() && mb.Term() == term
+			}
+		case <-ctx.Done():
+			return false
+		}
+	}
+	return false
+}
+
+// transferTimeout limits the wait for another leader. Raft itself gives up earlier, unless its disk
+// is stalled.
+const transferTimeout = 2 * time.Second
+
+// TransferLeadership hands leadership over to another member if this one leads. If that fails, the
+// others elect a leader by themselves.
+func (mb *Member) TransferLeadership(ctx context.Context) {
+	if g := mb.running.Load(); g != nil && g.raft.State() == raft.Leader && ctx.Err() == nil {
+		ctx, cancel := context.WithTimeout(ctx, lifecycle.ShareOf(ctx, transferTimeout))
+		defer cancel()
+		_ = g.wait(ctx, g.raft.LeadershipTransfer())
+	}
+}

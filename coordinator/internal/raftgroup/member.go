@@ -1,0 +1,200 @@
+// Package raftgroup runs a coordinator as a member of the Raft group. It owns the data directory, the
+// links to the other members and Raft. It founds the group, follows the elections, and gives up
+// leadership when the disk stalls. All other parts of a coordinator change the map through
+// Member.Commit. The package decides nothing about nodes or partitions.
+package raftgroup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/holdfast-io/holdfast/coordinator/internal/fsm"
+	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
+	"github.com/holdfast-io/holdfast/coordinator/internal/metrics"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport"
+	"github.com/holdfast-io/holdfast/transport/certs"
+)
+
+// Config configures a member. The fields up to WrapStores are those of coordinator.Config, with the
+// defaults applied.
+type Config struct {
+	ID                string
+	DataDir           string
+	AdvertisePeerAddr string
+	InitialCluster    map[string]string
+	ClusterID         string
+	Application       string
+	Settings          partition.Settings
+
+	LeaderTimeout    time.Duration
+	SnapshotInterval time.Duration
+	TickInterval     time.Duration
+	RequestTimeout   time.Duration
+	DiskStallTimeout time.Duration
+	FoundingDelay    time.Duration
+	SnapshotEntries  uint64
+
+	Certificates *certs.Store
+	Network      transport.Network
+	WrapStores   func(Stores) Stores
+
+	Scope    *lifecycle.Scope
+	FSM      *fsm.FSM
+	Metrics  *metrics.Set
+	Detector Detector
+	Leases   Leases
+}
+
+// memberIDs returns the IDs of all members, sorted.
+func (c *Config) memberIDs() []string { return slices.Sorted(maps.Keys(c.InitialCluster)) }
+
+// Detector knows which maps the nodes have.
+type Detector interface {
+	// BecameLeader is called when a new leader has applied all earlier entries, before it commits any.
+	BecameLeader()
+	// AllMapsCompared reports whether the leader knows since then that no node has a newer map.
+	AllMapsCompared(*partition.Map) bool
+}
+
+// Leases are the leases that a leader gives to nodes.
+type Leases interface {
+	// Init is called before Raft starts. isNew means that no earlier leader can have given a lease.
+	Init(isNew bool)
+	// BecameLeader is called just before Leading returns true.
+	BecameLeader(term uint64)
+}
+
+// Member is this coordinator as a member of the Raft group. Call OpenDir, Connect, Join and Start in
+// this order. The other methods are safe for concurrent use.
+type Member struct {
+	config   *Config
+	log      *slog.Logger
+	scope    *lifecycle.Scope
+	fsm      *fsm.FSM
+	metrics  *metrics.Set
+	detector Detector
+	leases   Leases
+
+	dir        *directory
+	peers      map[string]*peer // the other members; only Connect changes the map
+	discovery  *Discovery
+	voters     *Voters
+	running    atomic.Pointer[runningRaft] // is nil until the group is founded
+	leadership leadership
+}
+
+// New returns a member that has opened nothing yet.
+func New(c Config) *Member {
+	mb := &Member{
+		config: &c, log: c.Scope.Logger(), scope: c.Scope, fsm: c.FSM, metrics: c.Metrics, detector: c.Detector, leases: c.Leases,
+		peers: make(map[string]*peer),
+	}
+	mb.dir = &directory{config: mb.config, log: mb.log, scope: mb.scope}
+	mb.discovery = &Discovery{
+		config: mb.config, log: mb.log, scope: mb.scope, fsm: mb.fsm, dir: mb.dir, peers: mb.peers, requests: newDiscoveryRequests(),
+	}
+	mb.voters = &Voters{running: &mb.running, peers: mb.peers}
+	mb.leadership.diskResumed = make(chan struct{}, 1)
+	return mb
+}
+
+// Discovery returns what this member knows about its cluster and its callers.
+func (mb *Member) Discovery() *Discovery { return mb.discovery }
+
+// Voters returns Raft's configuration.
+func (mb *Member) Voters() *Voters { return mb.voters }
+
+// OpenDir creates and locks the data directory, and reads member.json.
+func (mb *Member) OpenDir() error {
+	if err := mb.dir.open(); err != nil {
+		return err
+	}
+	m := mb.dir.record()
+	mb.leases.Init(m.ClusterID == "" && !m.isReplacement() && mb.config.ClusterID == "")
+	return mb.dir.checkSettings(m)
+}
+
+// UnlockDir unlocks the data directory, if OpenDir has locked it. Raft and all goroutines must have ended.
+func (mb *Member) UnlockDir() error {
+	if mb.dir.lock == nil {
+		return nil
+	}
+	return mb.dir.lock.Unlock()
+}
+
+// discoveryTimeout is how long Join waits for the other members. Usually they answer at once.
+const discoveryTimeout = time.Second
+
+// Join starts Raft if the group exists, or can be founded within discoveryTimeout. Otherwise it returns
+// nil, and leadershipLoop goes on waiting.
+func (mb *Member) Join(ctx context.Context) error {
+	if len(mb.dir.record().Founders) == 0 {
+		err := mb.scope.Step("reach the other coordinators", func() error {
+			return mb.discovery.discover(ctx, lifecycle.ShareOf(ctx, discoveryTimeout))
+		})
+		if errors.Is(err, errGroupIncomplete) {
+			return nil
+		} else if err != nil {
+			return err
+		}
+	}
+	return mb.startGroup()
+}
+
+// startGroup starts Raft. The group must be founded.
+func (mb *Member) startGroup() error {
+	if mb.dir.record().isReplacement() {
+		mb.leases.Init(false) // a replacement joins coordinators that may just have been restored
+	}
+	var g *runningRaft
+	err := mb.scope.Step("start Raft", func() (err error) {
+		g, err = mb.startRaft()
+		return err
+	})
+	if err != nil {
+		return fmt.Errorf("%w. If %s is damaged, replace it while most of the other coordinators run: %s", err, mb.config.DataDir, replaceSteps(mb.config.ID))
+	}
+	mb.running.Store(g)
+	return mb.scope.CloseOnStop(func() error { return mb.scope.Step("end Raft", g.close) })
+}
+
+// Start starts the goroutines that run until the coordinator stops.
+func (mb *Member) Start() {
+	mb.scope.Go(mb.leadershipLoop)
+	mb.scope.Go(mb.saveClusterSettings)
+	mb.scope.Go(mb.restoredLoop)
+	mb.scope.Go(mb.diskLoop)
+	mb.scope.Go(func() { mb.discovery.checkClusterOfPeers(mb.Leader) })
+}
+
+// Ready returns why this coordinator cannot serve requests now, or nil. While the group is being founded,
+// the error names the coordinators that are missing.
+func (mb *Member) Ready() error {
+	g := mb.running.Load()
+	switch {
+	case mb.scope.Context().Err() != nil:
+		return errors.New("the coordinator is shutting down")
+	case mb.discovery.BootstrapBlocked() != nil:
+		return mb.discovery.BootstrapBlocked()
+	case g == nil:
+		return mb.discovery.waitReason(mb.config.ID)
+	case mb.diskStallError() != nil:
+		return mb.diskStallError()
+	case mb.Leader() == "":
+		return errNoLeader
+	case mb.fsm.Map().ClusterID == "":
+		return errors.New("the cluster is being created")
+	case g.raft.State() == raft.Follower && time.Since(g.raft.LastContact()) > 2*mb.config.LeaderTimeout:
+		return errNoLeader // Raft has not noticed yet that the leader is gone
+	}
+	return nil
+}

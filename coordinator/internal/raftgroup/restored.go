@@ -1,0 +1,191 @@
+package raftgroup
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/holdfast-io/holdfast/coordinator/protocol"
+	"github.com/holdfast-io/holdfast/coordinator/state"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// RestoredDir is the result of MarkRestored.
+type RestoredDir struct {
+	ID        string             `json:"id"` // of the coordinator
+	ClusterID string             `json:"cluster_id"`
+	Last      state.RaftPosition `json:"last"` // the last Raft entry in the backup
+}
+
+// MarkRestored sets the mark in a data directory that no process uses: see coordinator.MarkRestored.
+func MarkRestored(dir string) (RestoredDir, error) {
+	m, err := markRestored(dir)
+	if err != nil {
+		return RestoredDir{}, fmt.Errorf("mark %s: %w", dir, err)
+	}
+	return RestoredDir{ID: m.ID, ClusterID: m.ClusterID, Last: m.RestoredThrough}, nil
+}
+
+func markRestored(dir string) (*memberRecord, error) {
+	if _, err := os.Stat(filepath.Join(dir, memberFile)); err != nil { // before lockDir creates a file
+		return nil, fmt.Errorf("it is not a coordinator's data directory: %w", err)
+	}
+	lock, err := lockDir(dir)
+	if err != nil {
+		return nil, err
+	}
+	defer lock.Unlock() //nolint:errcheck // the lock ends with the process at the latest
+	m, err := readRecord(dir)
+	switch {
+	case err != nil:
+		return nil, err
+	case !m.RaftStarted:
+		return nil, fmt.Errorf("coordinator %s has not joined a group yet, so there is nothing to restore", m.ID)
+	}
+	if err := m.checkRaftFile(dir); err != nil { // before openRaftFiles creates it
+		return nil, err
+	}
+	if m.RestoredThrough, err = lastEntry(dir); err != nil {
+		return nil, err
+	}
+	err = m.save(dir)
+	return m, err
+}
+
+// lastEntry returns the last entry of Raft's log and snapshots in a directory.
+func lastEntry(dir string) (last state.RaftPosition, err error) {
+	conf := raft.DefaultConfig()
+	conf.Logger = newRaftLogger(slog.New(slog.DiscardHandler))
+	store, snapshots, err := openRaftFiles(dir, conf)
+	if err != nil {
+		return last, err
+	}
+	defer func() { err = errors.Join(err, store.Close()) }()
+	index, err := store.LastIndex()
+	if err != nil {
+		return last, fmt.Errorf("read Raft's log: %w", err)
+	}
+	if index > 0 {
+		var l raft.Log
+		if err := store.GetLog(index, &l); err != nil {
+			return last, fmt.Errorf("read entry %d of Raft's log: %w", index, err)
+		}
+		last = state.RaftPosition{Term: l.Term, Index: l.Index}
+	}
+	list, err := snapshots.List()
+	if err != nil {
+		return last, fmt.Errorf("read Raft's snapshots: %w", err)
+	}
+	for _, s := range list {
+		if p := (state.RaftPosition{Term: s.Term, Index: s.Index}); p.IsAfter(last) {
+			last = p
+		}
+	}
+	if last.Index == 0 {
+		return last, errors.New("the log of Raft is empty")
+	}
+	return last, nil
+}
+
+// commitRestored freezes the map if this member's directory is marked. A new leader calls it before it
+// leads. It returns false if that failed.
+func (mb *Member) commitRestored() bool {
+	own := mb.dir.record()
+	if !own.isRestored() {
+		return true
+	}
+	if _, err := mb.CommitInternal(state.ReportRestore{LastEntry: own.RestoredThrough}); err != nil {
+		mb.log.Warn("restoration from a backup not recorded; retrying", "err", err)
+		return false
+	}
+	mb.clearRestored()
+	return true
+}
+
+// restoredLoop reports this member's mark to the leader. Only some of the directories may be marked,
+// and another member may lead.
+func (mb *Member) restoredLoop() {
+	for mb.scope.Context().Err() == nil {
+		own := mb.dir.record()
+		if !own.isRestored() {
+			return
+		}
+		if mb.reportRestore(own.RestoredThrough).Code == protocol.OK {
+			mb.clearRestored()
+			return
+		}
+		mb.scope.Sleep(RetryInterval)
+	}
+}
+
+// reportRestore makes one attempt to have the leader commit this member's mark.
+func (mb *Member) reportRestore(last state.RaftPosition) protocol.Reply {
+	ctx, cancel := context.WithTimeout(mb.scope.Context(), mb.config.RequestTimeout)
+	defer cancel()
+	request := protocol.ReportRestoreRequest{Term: last.Term, Index: last.Index}
+	if mb.Leading() {
+		return mb.RecordRestore(ctx, request)
+	}
+	return mb.Forward(ctx, protocol.Encode(request), mb.fsm.AccessVersion())
+}
+
+// RecordRestore commits a member's mark, as the leader.
+func (mb *Member) RecordRestore(ctx context.Context, m protocol.ReportRestoreRequest) protocol.Reply {
+	if _, err := mb.Commit(ctx, state.ReportRestore{LastEntry: state.RaftPosition{Term: m.Term, Index: m.Index}}); err != nil {
+		return ErrorReply("record a restoration", err)
+	}
+	return protocol.Reply{Code: protocol.OK}
+}
+
+// clearRestored removes the mark.
+func (mb *Member) clearRestored() {
+	mb.log.Warn("this coordinator was restored from a backup: the map is frozen until holdfast recover-map, unless that was done already")
+	if err := mb.dir.update(func(m *memberRecord) { m.RestoredThrough = state.RaftPosition{} }); err != nil {
+		mb.scope.Fail(err)
+	}
+}
+
+// MapMayBeStale reports whether this coordinator's map may belong to a lost history. It is then sent
+// only to processes without a map.
+func (mb *Member) MapMayBeStale() bool {
+	return mb.dir.record().isRestored() || mb.fsm.IsFrozen()
+}
+
+// rollbackCheckPause is the time between two checks for a rollback.
+const rollbackCheckPause = 100 * time.Millisecond
+
+// CheckRollback finds out whether the coordinators were restored from an old backup. It is called
+// when another process has a map that this coordinator does not know.
+//
+// A leader that has applied everything committed, and still does not know the map, belongs to another
+// history. It then freezes the map. Processes with a newer map keep it.
+func (mb *Member) CheckRollback(seen partition.Stamp) {
+	g := mb.running.Load()
+	if g == nil || !mb.Leading() {
+		return
+	}
+	if b := mb.fsm.FrozenMap(); b.Since != 0 && b.HighestVersion >= seen.Version || !mb.leadership.checkingRollback.CompareAndSwap(false, true) {
+		return
+	}
+	started := mb.scope.Go(func() {
+		defer mb.leadership.checkingRollback.Store(false)
+		if err := mb.barrier(g); err != nil {
+			return
+		}
+		if version := mb.fsm.Map().Version; mb.fsm.CompareStamp(seen) != state.KnownStamp {
+			if _, err := mb.CommitInternal(state.ReportForeignMap{Stamp: seen}); err == nil {
+				mb.log.Error("the coordinators have an older map than the nodes: it is frozen until holdfast recover-map", "version", version, "seen", seen.Version)
+			}
+		}
+		mb.scope.Sleep(rollbackCheckPause)
+	})
+	if !started {
+		mb.leadership.checkingRollback.Store(false)
+	}
+}

@@ -1,0 +1,128 @@
+package raftgroup
+
+import (
+	"crypto/rand"
+	"encoding/hex"
+	"errors"
+	"fmt"
+
+	"github.com/holdfast-io/holdfast/coordinator/state"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// SettingsWithDefaults returns the settings that a new cluster is created with.
+func SettingsWithDefaults(s partition.Settings) partition.Settings {
+	if s.Partitions == 0 {
+		s.Partitions = 256
+	}
+	if s.ReplicationFactor == 0 {
+		s.ReplicationFactor = 3
+	}
+	if s.MinInSync == 0 {
+		s.MinInSync = s.ReplicationFactor/2 + 1
+	}
+	if s.ExpectNodes == 0 {
+		s.ExpectNodes = s.ReplicationFactor
+	}
+	return s
+}
+
+// createCluster commits the cluster's ID and settings. It returns false if that failed.
+func (mb *Member) createCluster() bool {
+	command := state.CreateCluster{
+		ClusterID: mb.config.ClusterID, Recreated: mb.config.ClusterID != "", Application: mb.config.Application,
+		Settings: SettingsWithDefaults(mb.config.Settings),
+	}
+	if command.ClusterID == "" {
+		var id [16]byte
+		_, _ = rand.Read(id[:]) // never fails
+		command.ClusterID = hex.EncodeToString(id[:])
+	}
+	if command.Application == "" {
+		command.Application = state.DataNodeApplication
+	}
+	if _, err := mb.CommitInternal(command); err != nil {
+		mb.log.Warn("cluster not created; retrying", "err", err)
+		return false
+	}
+	_, unassigned := mb.discovery.callers.foreignTo(command.ClusterID)
+	if command.Recreated {
+		mb.log.Warn("coordinators recreated for an existing cluster: the map is frozen until holdfast recover-map", "cluster", command.ClusterID)
+	}
+	mb.log.Info("cluster created", "cluster", command.ClusterID, "settings", command.Settings, "elapsed", mb.scope.Now(), "nodes", unassigned)
+	if s := command.Settings; s.MinInSync == s.ReplicationFactor {
+		mb.log.Warn("every replica must have a write before it is acknowledged: while a node is down, its partitions accept no writes",
+			"replication_factor", s.ReplicationFactor, "min_in_sync", s.MinInSync)
+	}
+	return true
+}
+
+// saveClusterSettings waits until this member has applied the cluster's creation, and writes the
+// settings to member.json. It stops the coordinator if its own configuration differs.
+func (mb *Member) saveClusterSettings() {
+	for mb.fsm.Map().ClusterID == "" {
+		next := mb.fsm.NextMap()
+		if mb.fsm.Map().ClusterID != "" {
+			break
+		}
+		select {
+		case <-mb.scope.Context().Done():
+			return
+		case <-next:
+		}
+	}
+	m := mb.fsm.Map()
+	if mb.dir.record().ClusterID == m.ClusterID {
+		return
+	}
+	err := mb.dir.update(func(v *memberRecord) {
+		v.ClusterID, v.Application, v.Settings = m.ClusterID, m.Application, m.Settings
+	})
+	if err == nil {
+		err = mb.dir.checkSettings(mb.dir.record())
+	}
+	if err != nil {
+		mb.scope.Fail(err)
+	}
+}
+
+// checkSettings compares this coordinator's configuration with what the cluster was created with,
+// if this member knows that already.
+func (d *directory) checkSettings(m memberRecord) error {
+	if m.ClusterID == "" {
+		return nil
+	}
+	if given := d.config.ClusterID; given != "" && given != m.ClusterID {
+		return fmt.Errorf("cluster-id is %s, but the data directory belongs to cluster %s: give all coordinators the same cluster-id, and empty directories", given, m.ClusterID)
+	}
+	if err := compareSettings(d.config.Settings, m.Settings, d.config.Application, m.Application); err != nil {
+		return fmt.Errorf("join cluster %s: %w", m.ClusterID, err)
+	}
+	return nil
+}
+
+// compareSettings returns an error that names every given setting which differs from the stored
+// one. A zero value is not given.
+func compareSettings(given, stored partition.Settings, application, storedApplication string) error {
+	var errs []error
+	for _, f := range []struct {
+		name          string
+		given, stored int
+	}{
+		{"partitions", given.Partitions, stored.Partitions},
+		{"replication-factor", given.ReplicationFactor, stored.ReplicationFactor},
+		{"min-in-sync", given.MinInSync, stored.MinInSync},
+		{"expect-nodes", given.ExpectNodes, stored.ExpectNodes},
+	} {
+		if f.given != 0 && f.given != f.stored {
+			errs = append(errs, fmt.Errorf("%s is %d, but the cluster was created with %d", f.name, f.given, f.stored))
+		}
+	}
+	if given.Ephemeral && !stored.Ephemeral {
+		errs = append(errs, errors.New("ephemeral is set, but the cluster was created without it"))
+	}
+	if application != "" && application != storedApplication {
+		errs = append(errs, fmt.Errorf("application is %q, but the cluster was created for %q", application, storedApplication))
+	}
+	return errors.Join(errs...)
+}
