@@ -6,23 +6,84 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// maybeCommit commits and applies the entries that every in-sync replica has on disk (W3). A new
-// primary commits nothing before its no-op entry (T3).
-func (r *replica) maybeCommit() {
-	if r.role < Committing {
-		return
+// WaitCause is the reason why a primary does not commit its next entry.
+type WaitCause uint8
+
+const (
+	// NoWait means that nothing prevents a commit.
+	NoWait WaitCause = iota
+	// WaitTakeover means that a new primary waits for promises to end, or compares logs (L4, T1).
+	WaitTakeover
+	// WaitGrants means that a process may hold a read grant, although commits do not need its
+	// acknowledgement (C3, L6).
+	WaitGrants
+	// WaitMinInSync means that too few replicas are in sync (W3, C2).
+	WaitMinInSync
+	// WaitEpoch means that the primary's epoch is not on its disk yet (W4).
+	WaitEpoch
+	// WaitOwnDisk means that the primary has not synced an entry yet (W3).
+	WaitOwnDisk
+	// WaitReplica means that a replica has not acknowledged an entry. The replica is in sync, or the
+	// change in flight adds it (W3, C2).
+	WaitReplica
+	// WaitLearner means that a learner that is about to catch up has not acknowledged an entry (K2).
+	WaitLearner
+)
+
+var waitCauseNames = [...]string{
+	NoWait: "nothing", WaitTakeover: "the takeover", WaitGrants: "the end of read grants", WaitMinInSync: "more in-sync replicas",
+	WaitEpoch: "the epoch on disk", WaitOwnDisk: "the primary's disk", WaitReplica: "a replica", WaitLearner: "a learner",
+}
+
+// String returns what the primary waits for.
+func (c WaitCause) String() string { return waitCauseNames[c] }
+
+// CommitWait says what a primary waits for before it commits more entries.
+type CommitWait struct {
+	Cause WaitCause
+	Node  partition.NodeID // WaitReplica, WaitLearner: the node that is furthest behind
+}
+
+// commitLimit is the commit rule (W3), and answers why a write does not commit. It returns the last entry
+// that the primary may commit now, and what later entries wait for. It changes nothing.
+func (r *replica) commitLimit() (uint64, CommitWait) {
+	switch {
+	case r.role < Committing:
+		return r.committed, CommitWait{Cause: WaitTakeover}
+	case r.g.now < r.commitsBlockedUntil: // this case precedes the others, so that unblockCommits is armed
+		return r.committed, CommitWait{Cause: WaitGrants}
+	case r.isBelowMinInSync():
+		return r.committed, CommitWait{Cause: WaitMinInSync}
+	case r.adoptedDurable < r.conf.Epoch:
+		return r.committed, CommitWait{Cause: WaitEpoch}
 	}
 	upTo := r.durable
+	wait := CommitWait{Cause: WaitOwnDisk}
 	for _, pr := range r.progress {
-		if r.mustWaitFor(pr) || pr.finish.until != 0 {
-			upTo = min(upTo, pr.match)
+		switch {
+		case pr.match >= upTo:
+		case r.mustWaitFor(pr):
+			upTo, wait = pr.match, CommitWait{Cause: WaitReplica, Node: pr.node}
+		case pr.finish.until != 0:
+			upTo, wait = pr.match, CommitWait{Cause: WaitLearner, Node: pr.node}
 		}
 	}
-	if r.g.now < r.commitsBlockedUntil {
-		r.commitBlocked = true
-		return
+	switch {
+	case upTo < r.noopSequence: // a new primary commits nothing before its no-op entry (T3)
+		return r.committed, wait
+	case upTo == r.log.last().Sequence:
+		return upTo, CommitWait{Cause: NoWait}
 	}
-	if r.isBelowMinInSync() || upTo <= r.committed || upTo < r.noopSequence || r.adoptedDurable < r.conf.Epoch {
+	return upTo, wait
+}
+
+// maybeCommit commits and applies the entries that commitLimit allows, and answers their operations.
+func (r *replica) maybeCommit() {
+	upTo, wait := r.commitLimit()
+	if wait.Cause == WaitGrants {
+		r.commitBlocked = true
+	}
+	if upTo <= r.committed {
 		return
 	}
 	r.applyTo(upTo)

@@ -19,9 +19,10 @@ type Status struct {
 	Durable           uint64 // entries up to this one are on disk
 	Committed         uint64
 	Applied           uint64
-	LogBytes          int // of the log in memory
-	QueuedOperations  int // wait until the primary can handle them
-	PendingOperations int // wait for an entry to commit, or for the lease
+	CommitWait        CommitWait // what a primary waits for before it commits more; NoWait in other roles
+	LogBytes          int        // of the log in memory
+	QueuedOperations  int        // wait until the primary can handle them
+	PendingOperations int        // wait for an entry to commit, or for the lease
 	Learners          []LearnerStatus
 }
 
@@ -75,6 +76,9 @@ func (r *replica) status() Status {
 	}
 	if r.role >= Waiting && r.role < Serving && !r.isBelowMinInSync() {
 		s.NotServingSince = r.takeoverStartedAt
+	}
+	if r.role >= Waiting {
+		_, s.CommitWait = r.commitLimit()
 	}
 	if r.isPrimary() {
 		s.Learners = r.learnerStatuses()

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/holdfast-io/holdfast/coordinator/state"
+	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -211,6 +212,9 @@ func (w *world) describePartition(id partition.ID) string {
 		if status, ok := n.process.group(id).Status(id); ok {
 			s += fmt.Sprintf("; %s: %s epoch %d invalid %v log %d to %d durable %d committed %d queued %d", n.id, status.Role,
 				status.Epoch, status.Invalid, status.FirstSequence, status.Last, status.Durable, status.Committed, status.QueuedOperations)
+			if status.CommitWait.Cause != replica.NoWait {
+				s += fmt.Sprintf(" commits wait for %+v", status.CommitWait)
+			}
 		}
 	}
 	return s

@@ -20,7 +20,6 @@ const (
 	watchDir     = "dataplane/watch/"
 	stateDir     = "coordinator/state/"
 	ownershipDir = "coordinator/ownership/"
-	inSyncBelow  = "r.isBelowMinInSync() || "
 )
 
 func allRules() []rule { return slices.Concat(nodeRules, coordinatorRules) }
@@ -38,7 +37,7 @@ var nodeRules = []rule{
 	{"W3 a sync of later records counts for earlier ones too", []edit{{replicaDir + "records.go",
 		"slices.BinarySearchFunc(g.unsynced, after+1,", "slices.BinarySearchFunc(g.unsynced, after*0,"}}},
 	{"W3 the primary commits with fewer than min-in-sync replicas", []edit{{replicaDir + "commit.go",
-		"if " + inSyncBelow + "upTo <= r.committed", "if upTo <= r.committed"}}},
+		"case r.isBelowMinInSync():", "case false:"}}},
 	{"W4 a replica accepts messages of an older epoch", []edit{{replicaDir + "step.go",
 		"if m.Epoch < r.conf.Epoch {", "if false {"}}},
 	{"W5 a condition is compared with an entry that is not committed", []edit{{replicaDir + "unlogged.go",
@@ -99,7 +98,7 @@ var nodeRules = []rule{
 	{"L6 a reply to an earlier beacon returns a read grant", []edit{{replicaDir + "grant.go",
 		"ok && g.beaconID < beaconID && g.holder == from.Incarnation {", "ok && g.beaconID > 0 && g.holder == from.Incarnation {"}}},
 	{"C3 the primary commits without a removed replica while its read grant is valid", []edit{{replicaDir + "commit.go",
-		"if r.g.now < r.commitsBlockedUntil {", "if false {"}}},
+		"case r.g.now < r.commitsBlockedUntil:", "case false:"}}},
 	{"R1 a secondary answers reads of dirty keys", []edit{{replicaDir + "dirty_keys.go",
 		"return d.counts[counterOf(key)].Load() == 0", "return len(key) >= 0"}}},
 	{"R1 a secondary answers reads after its grant has expired", []edit{{replicaDir + "view.go",
