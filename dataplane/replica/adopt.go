@@ -8,6 +8,83 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// mapState is what the group knows of the partition map.
+type mapState struct {
+	current       *partition.Map
+	registered    bool   // the map names this incarnation; until then the node acts in no epoch (W4)
+	wasRegistered bool   // some map named it
+	fenced        bool   // for good: see Fence
+	frozenUpTo    uint64 // nothing is adopted before a map above this version; zero: not frozen
+}
+
+// SetMap gives the group the next map. The driver passes the maps in order. A map that names a
+// superseding incarnation of this node fences the group (F1).
+func (g *Shard) SetMap(now Time, m *partition.Map) {
+	g.advanceClock(now)
+	if g.fenced {
+		return
+	}
+	if g.supersededBy(m) {
+		g.Fence(now)
+		return
+	}
+	if g.frozenUpTo != 0 {
+		if m.Version <= g.frozenUpTo {
+			return // published before the copies were reported
+		}
+		// The recovered map may name lower incarnations than the lost history did. They are valid.
+		clear(g.peers)
+	}
+	g.current, g.frozenUpTo = m, 0
+	g.updateIncarnations(m)
+	if !g.registered {
+		return
+	}
+	for i := range m.Partitions {
+		c := &m.Partitions[i]
+		if g.cfg.Owns != nil && !g.cfg.Owns(c.ID) {
+			continue
+		}
+		r := g.replicas[c.ID]
+		if r == nil && !c.Contains(g.cfg.Self.Node) {
+			continue
+		}
+		if r == nil {
+			r = g.replica(c.ID)
+		}
+		r.followMap(c)
+		r.applyMove(m)
+		r.tryDrop()
+	}
+}
+
+// updateIncarnations takes the incarnations of all nodes from the map, unless a newer one is known,
+// and finds out whether the map names this one.
+func (g *Shard) updateIncarnations(m *partition.Map) {
+	for i := range m.Nodes {
+		n := &m.Nodes[i]
+		if p := g.peers[n.ID]; p.Store != n.Store || p.Incarnation.SupersededBy(n.Incarnation()) {
+			g.peers[n.ID] = Peer{Node: n.ID, Store: n.Store, Incarnation: n.Incarnation()}
+		}
+		if n.ID == g.cfg.Self.Node {
+			// A map restored from a backup may name an earlier incarnation. This one stays
+			// registered.
+			g.registered = n.Store == g.cfg.Self.Store &&
+				(n.Incarnation() == g.cfg.Self.Incarnation || g.registered && n.IncarnationNumber < g.cfg.Self.Incarnation.Number)
+		}
+	}
+	g.wasRegistered = g.wasRegistered || g.registered
+}
+
+// NotFrozen is the version for which Freeze changes nothing.
+const NotFrozen = 0
+
+// Freeze stops the replicas from adopting configurations until SetMap gets a map above version. The
+// driver calls it when the coordinators went back to an old map, before it reports what Copies
+// returns: they recover the map from these reports. Maps and messages of the lost history may still
+// arrive.
+func (g *Shard) Freeze(version uint64) { g.frozenUpTo = max(g.frozenUpTo, version) }
+
 // adopt switches to a newer configuration (W4). The adoption is not yet on disk when adopt returns.
 // Whatever acts in the new epoch waits for adoptedDurable.
 func (r *replica) adopt(c *partition.Configuration) {
@@ -156,4 +233,72 @@ func (r *replica) stepDown() {
 		r.answer(Answer{Tag: w.tag, Outcome: Unknown})
 	}
 	r.resetPrimary()
+}
+
+// Fence ends this incarnation's part in the cluster for good (F1): a newer incarnation has taken
+// its place, or the coordinators refuse it. From now on the group answers no node, serves nothing,
+// writes nothing, adopts no map and deletes no copy. Data on disk stays as it is. Logged writes get
+// Unknown, all other operations NotPrimary.
+func (g *Shard) Fence(now Time) {
+	g.advanceClock(now)
+	if g.fenced {
+		return
+	}
+	g.fenced, g.registered = true, false
+	for _, r := range g.sorted {
+		r.fence()
+	}
+	g.discardOutput()
+}
+
+// Fenced reports whether the group is fenced, by Fence or by a map.
+func (g *Shard) Fenced() bool { return g.fenced }
+
+// supersededBy reports whether the next map names a newer incarnation of this node.
+func (g *Shard) supersededBy(next *partition.Map) bool {
+	self := partition.Node{ID: g.cfg.Self.Node, Store: g.cfg.Self.Store, IncarnationNumber: g.cfg.Self.Incarnation.Number, IncarnationID: g.cfg.Self.Incarnation.ID}
+	return g.wasRegistered && g.current != nil && partition.IsSuperseded(g.current, next, &self)
+}
+
+// discardOutput removes all output except for answers to operations.
+func (g *Shard) discardOutput() {
+	g.sendQueue, g.unsynced, g.beacons.due = nil, nil, false
+	g.out = Output{Answers: g.out.Answers}
+}
+
+// fence ends the replica's role, and publishes a view that allows no reads.
+func (r *replica) fence() {
+	r.refuseUnlogged()
+	r.stepDown()
+	for _, op := range r.queue {
+		r.answer(Answer{Tag: op.Tag, Outcome: NotPrimary})
+	}
+	r.role, r.change, r.release, r.installingSnapshot = Idle, nil, release{}, false
+	r.follower, r.primary = follower{}, primary{}
+	r.sendQueued = false
+	r.publish()
+}
+
+// tryDrop deletes a copy that is no longer needed (K3): the map lists it in no role, in an epoch
+// that is not older than the copy's, and enough other replicas are in sync. The obligations of this
+// replica stay in memory. They bind a later copy in the same incarnation.
+func (r *replica) tryDrop() {
+	c := r.conf
+	if r.role != Idle || r.state == nil || c == nil || r.installingSnapshot || r.release.pending || !r.g.registered ||
+		c.Contains(r.self()) || c.Epoch < r.adopted || len(c.Replicas) < r.g.cfg.ReplicationFactor {
+		return
+	}
+	for i := range r.g.unsynced {
+		if r.g.unsynced[i].replica == r {
+			return // its last records are still on the way to the disk
+		}
+	}
+	r.g.cfg.Driver.Drop(r.id)
+	r.clearDirtyKeys(r.applied + 1)
+	r.log.reset(entry.Position{})
+	r.state, r.lineage, r.invalid, r.corruptReason, r.foreign = nil, 0, false, "", false
+	r.durable, r.committed, r.applied, r.flushed, r.accepted = 0, 0, 0, 0, 0
+	r.clock = loggedClock{}
+	r.follower = follower{}
+	r.publish()
 }

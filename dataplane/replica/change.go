@@ -11,7 +11,7 @@ import (
 
 // change is a change of the configuration that the primary proposed to the coordinators. It is in
 // flight from its first proposal until the map shows a higher epoch. No timeout or refusal ends it,
-// because a coordinator may still apply it (C1). withdraw.go has the one exception.
+// because a coordinator may still apply it (C1). changeNotSent is the one exception.
 type change struct {
 	partition.Change
 	proposedAt, retryAt Time
@@ -140,4 +140,164 @@ func joinNodes(nodes []partition.NodeID) string {
 		words[i] = string(n)
 	}
 	return strings.Join(words, ", ")
+}
+
+// unresponsive returns the secondaries that must be removed: those without a connection, and those
+// that left an entry or a beacon unanswered for too long (C3).
+func (r *replica) unresponsive() []partition.NodeID {
+	now, t := r.g.now, &r.g.cfg.Timings
+	var out []partition.NodeID
+	for _, pr := range r.progress {
+		if !pr.inSync {
+			continue
+		}
+		c := r.g.connections[pr.node]
+		disconnected := !c.up && now.Sub(max(c.since, r.tookOverAt)) >= t.ConnectionTimeout
+		ackLate := now.Sub(pr.progressAt) >= r.ackTimeout(pr) && (r.role == Comparing && !pr.probe.answered || r.role != Comparing && pr.match < r.log.last().Sequence)
+		beaconLate := now.Sub(pr.lease.repliedAt) >= t.SecondaryTimeout
+		if disconnected || ackLate || beaconLate {
+			out = append(out, pr.node)
+		}
+	}
+	return out
+}
+
+// ackTimeout returns how long a secondary may leave entries unanswered. It is three times as long
+// if one has a large value, which may have to wait for those of other partitions. With 16
+// connections that wrote 8 MiB each, healthy secondaries took up to 1.5 s. Beacons still detect a
+// failed node after SecondaryTimeout.
+func (r *replica) ackTimeout(pr *progress) time.Duration {
+	if pr.resumePoint() < pr.lastLarge {
+		return 3 * r.g.cfg.Timings.SecondaryTimeout
+	}
+	return r.g.cfg.Timings.SecondaryTimeout
+}
+
+func (r *replica) removalReason(accused []partition.NodeID) string {
+	reason := "does not respond to its primary: " + joinNodes(accused)
+	if corrupt := slices.DeleteFunc(slices.Clone(accused), func(n partition.NodeID) bool { return !r.progressOf(n).corrupt }); len(corrupt) > 0 {
+		reason += "; has a corrupt copy: " + joinNodes(corrupt)
+	}
+	return reason
+}
+
+// removeReplica proposes to remove a replica that responds, once no grant is out. Then no commit
+// has to wait for a grant (C3).
+func (r *replica) removeReplica(node partition.NodeID, reason string) {
+	if r.g.now < max(r.grants[node].until, r.unknownGrantsUntil) {
+		return
+	}
+	kept := slices.DeleteFunc(slices.Clone(r.conf.Replicas), func(c partition.Replica) bool { return c.Node == node })
+	r.proposeChange(kept, r.self(), reason, false)
+}
+
+// ChangeNotSent reports that one proposal of Output.Changes was never sent to a coordinator, and
+// will not be. The driver calls it at most once for each proposal, and never for one that a
+// coordinator may have received.
+func (g *Shard) ChangeNotSent(now Time, notSent partition.Change) {
+	g.advanceClock(now)
+	if r := g.replicas[notSent.Partition]; r != nil {
+		r.changeNotSent(&notSent)
+	}
+}
+
+// changeNotSent withdraws the change when no coordinator can have received any of its proposals.
+// The partition then commits with its present configuration (C1). Proposals that only raise the
+// epoch are not counted, because they leave the in-sync set as it is.
+func (r *replica) changeNotSent(notSent *partition.Change) {
+	c := r.change
+	if c == nil || notSent.Epoch != c.Epoch || notSent.Primary != c.Primary || !slices.Equal(notSent.Replicas, c.Replicas) {
+		return
+	}
+	if c.possiblySent--; c.possiblySent > 0 {
+		return
+	}
+	r.change = nil
+	r.nextChangeAt = r.g.now.Add(r.g.cfg.Timings.ChangeRetry)
+	r.blockCommits() // a learner that was to be added may hold a grant from when it was in sync
+	r.publish()
+	r.resumeCommits()
+}
+
+// reconsiderRemoval checks whether the accused replicas still do not respond. If one responds
+// again, the removal is no longer wanted. If all do, commits continue with them (see inSyncCount).
+func (r *replica) reconsiderRemoval() {
+	c := r.change
+	if len(c.accused) == 0 {
+		return
+	}
+	silent := 0
+	for _, node := range r.unresponsive() {
+		if slices.Contains(c.accused, node) {
+			silent++
+		}
+	}
+	c.raisesEpochOnly = silent < len(c.accused)
+	if allRespond := silent == 0; allRespond != c.allRespond {
+		c.allRespond = allRespond
+		r.resumeCommits()
+	}
+}
+
+// resumeCommits commits and answers whatever waited for the previous set of replicas.
+func (r *replica) resumeCommits() {
+	r.maybeCommit()
+	r.retryLeaseWaiters()
+	r.retryQueue()
+	r.queueSend()
+}
+
+// moveTargets are the nodes that the map's move of this partition is about, as its primary sees
+// them; "" for none.
+type moveTargets struct {
+	successor partition.NodeID // is to become primary
+	outgoing  partition.NodeID // is to leave the in-sync set
+	incoming  partition.NodeID // a learner that is to join the in-sync set
+	movedAway partition.NodeID // has left, or is about to: it is not added again
+}
+
+// applyMove takes the partition's move from the map. From now on the primary gives no read grants
+// that the next change would have to wait for.
+func (r *replica) applyMove(m *partition.Map) {
+	last := r.move
+	r.move = r.targetsOfMove(m)
+	if r.move.incoming != last.incoming {
+		r.throttled = false
+		r.queueSend() // the throttle may no longer apply to a learner
+	}
+	if r.move.successor != last.successor || r.move.outgoing != last.outgoing {
+		r.g.beacons.due = true
+	}
+}
+
+func (r *replica) targetsOfMove(m *partition.Map) (t moveTargets) {
+	move, underway := m.Move(r.id)
+	if !underway || r.conf == nil || r.conf.Primary != r.self() {
+		return t
+	}
+	t.successor = partition.Successor(move, r.conf)
+	t.outgoing = partition.OutgoingReplica(move, r.conf, r.g.cfg.MinInSync)
+	if move.To == "" || r.conf.InSync(move.To) {
+		t.movedAway = move.From
+	} else {
+		t.incoming = move.To
+	}
+	return t
+}
+
+// handOver proposes another primary if these conditions hold:
+//
+//   - All read grants have ended, so the successor does not wait for them (L4).
+//   - The successor is intact, has everything committed, and has answered in this epoch. If it missed the
+//     epoch, it could not tell which grants were given in it, and would block commits (L6).
+//   - The successor may take partitions over. A node that started recently may not (L5).
+func (r *replica) handOver(successor partition.NodeID, reason string) {
+	pr, reply := r.progressOf(successor), r.g.beacons.lastReplies[successor]
+	if reply.from != r.g.peers[successor] || reply.starting {
+		return
+	}
+	if pr == nil || !pr.isIntact() || !pr.knowsEpoch || pr.state != stateReplicate || pr.match < r.committed || r.g.now < max(r.lastGrantEnd(), r.unknownGrantsUntil) {
+		return
+	}
+	r.proposeChange(r.conf.Replicas, successor, reason, false)
 }

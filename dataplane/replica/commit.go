@@ -3,6 +3,7 @@ package replica
 import (
 	"slices"
 
+	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -173,5 +174,111 @@ func (r *replica) unblockCommits() {
 	if r.commitBlocked && r.g.now >= r.commitsBlockedUntil {
 		r.commitBlocked = false
 		r.maybeCommit()
+	}
+}
+
+// waiter is an operation whose answer waits until the log is committed up to sequence.
+type waiter struct {
+	sequence uint64
+	tag      any
+	deadline Time
+	verdict  *Answer // the answer, if nothing was logged (W5); nil: the entry at sequence is the operation's own
+}
+
+// addWaiter keeps the waiters sorted by sequence. A new one is nearly always the last.
+func (r *replica) addWaiter(w waiter) {
+	at := len(r.waiters)
+	for at > 0 && r.waiters[at-1].sequence > w.sequence {
+		at--
+	}
+	r.waiters = slices.Insert(r.waiters, at, w)
+}
+
+// answerWaiters answers the operations that waited for entries up to sequence.
+func (r *replica) answerWaiters(sequence uint64) {
+	n := 0
+	for n < len(r.waiters) && r.waiters[n].sequence <= sequence {
+		n++
+	}
+	done := r.waiters[:n]
+	r.waiters = r.waiters[n:]
+	for _, w := range done {
+		if w.verdict != nil {
+			r.answerUnderLease(w)
+			continue
+		}
+		r.answer(Answer{Tag: w.tag, Outcome: Done, Result: r.log.at(w.sequence).Result()})
+	}
+	clear(done) // frees the tags, although the array may stay
+	if len(r.waiters) == 0 {
+		r.waiters = nil
+	}
+}
+
+// uncommittedIndex finds a primary's uncommitted entries.
+type uncommittedIndex struct {
+	uncommitted            map[string]*entry.Entry // the newest of each key
+	uncommittedRequests    map[entry.RequestID]*entry.Entry
+	uncommittedIdempotency map[entry.IdempotencyID]*entry.Entry
+	unindexedUpTo          uint64 // entries up to this one are in none of the maps
+}
+
+// indexUncommitted indexes all uncommitted entries of the log.
+func (r *replica) indexUncommitted() {
+	r.uncommitted = map[string]*entry.Entry{}
+	r.uncommittedRequests, r.uncommittedIdempotency = map[entry.RequestID]*entry.Entry{}, nil
+	r.unindexedUpTo = r.committed
+	for s := r.committed + 1; ; s++ {
+		e := r.log.at(s)
+		if e == nil {
+			return
+		}
+		r.indexEntry(e)
+	}
+}
+
+func (r *replica) indexEntry(e *entry.Entry) {
+	for i := range e.WriteCount() {
+		w := e.Write(i)
+		r.uncommitted[string(w.Key)] = w
+	}
+	if !e.Request.IsZero() {
+		r.uncommittedRequests[e.Request] = e
+	}
+	r.indexIdempotency(e)
+}
+
+// unindexUpTo removes the entries up to sequence, which are committed and applied now.
+func (r *replica) unindexUpTo(sequence uint64) {
+	for s := sequence; len(r.uncommitted)+len(r.uncommittedRequests)+len(r.uncommittedIdempotency) > 0; s-- {
+		e := r.log.at(s)
+		if e == nil || s <= r.unindexedUpTo {
+			break
+		}
+		for i := range e.WriteCount() {
+			if w := e.Write(i); r.uncommitted[string(w.Key)] == w {
+				delete(r.uncommitted, string(w.Key))
+			}
+		}
+		if r.uncommittedRequests[e.Request] == e {
+			delete(r.uncommittedRequests, e.Request)
+		}
+		r.unindexIdempotency(e)
+	}
+	r.unindexedUpTo = sequence
+}
+
+func (r *replica) indexIdempotency(e *entry.Entry) {
+	if e.Idempotency != nil {
+		if r.uncommittedIdempotency == nil {
+			r.uncommittedIdempotency = map[entry.IdempotencyID]*entry.Entry{}
+		}
+		r.uncommittedIdempotency[e.Idempotency.ID] = e
+	}
+}
+
+func (r *replica) unindexIdempotency(e *entry.Entry) {
+	if e.Idempotency != nil && r.uncommittedIdempotency[e.Idempotency.ID] == e {
+		delete(r.uncommittedIdempotency, e.Idempotency.ID)
 	}
 }

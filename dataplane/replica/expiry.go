@@ -7,9 +7,24 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 )
 
-// isExpired reports whether a value has expired by this primary's logged time.
-func (r *replica) isExpired(v entry.Version) bool {
-	return v.Expires != 0 && v.Expires <= r.loggedNow()
+// readExpired answers a read of a key whose applied value has expired. The answer comes from an
+// uncommitted entry, so it waits until that entry commits (W5): a newer entry of the key, or the
+// deletion of the expired value.
+func (r *replica) readExpired(op Operation) {
+	e := r.uncommitted[string(op.Key)]
+	if e == nil || e.Kind == entry.Put && r.isExpired(e.Version()) {
+		if r.role != Serving || r.isCommitStalled() {
+			r.queue = append(r.queue, op)
+			return
+		}
+		e = r.deleteExpired(op.Key)
+	}
+	a := Answer{Tag: op.Tag, Outcome: NotFound}
+	if e.Kind == entry.Put {
+		a.Outcome, a.Value, a.Result = Found, e.Value, entry.Result{Sequence: e.Sequence, Existed: true}
+		a.Format, a.ExpiresIn = e.Format, e.Version().TimeLeft(r.loggedNow())
+	}
+	r.answerUnlogged(&op, e.Sequence, a)
 }
 
 // deleteExpired logs the deletion of an expired value. The primary reports the value as gone only

@@ -245,3 +245,126 @@ func TestWritesResumeSoonAfterSecondaryFails(t *testing.T) { // C3
 		c.want("put", Done)
 	}
 }
+
+func TestGrantEndsWithLease(t *testing.T) { // L6
+	t.Parallel()
+	c := clusterWithGrants(t, 3)
+	c.hold = func(from partition.NodeID, e Envelope) bool {
+		return from == "n3" && e.Message.Kind == BeaconReplyMessage
+	}
+	for range 30 {
+		c.advance(25 * time.Millisecond)
+		lease, grant := c.nodes["n1"].view.LeaseUntil, c.nodes["n2"].view.GrantUntil
+		if c.nodes["n1"].view.SoleReplica || lease == 0 {
+			t.Fatal("n1 needs no lease from n3")
+		}
+		if grant > lease {
+			t.Fatalf("n2's grant ends %v after its primary's lease, want it to end before", grant.Sub(lease))
+		}
+	}
+}
+
+// The holder's clock may be slower than the primary's.
+func TestPrimaryCountsGrantLongerThanHolder(t *testing.T) { // L6
+	t.Parallel()
+	c := clusterWithGrants(t, 3)
+	r := c.nodes["n1"].g.replicas[0]
+	granted := r.issueGrant(r.progressOf("n2"), 1<<40)
+	if granted == 0 {
+		t.Fatal("issueGrant gave no grant")
+	}
+	out, timings := r.grants["n2"].until.Sub(r.g.now), r.g.cfg.Timings
+	if least := time.Duration(float64(granted) * float64(timings.Promise) / float64(timings.Lease)); out < least {
+		t.Fatalf("the primary counts a grant of %v for %v, want at least %v", granted, out, least)
+	}
+}
+
+func TestGrantDoesNotCountFromArrival(t *testing.T) { // L6
+	t.Parallel()
+	c := clusterWithGrants(t, 3)
+	c.hold = func(_ partition.NodeID, e Envelope) bool { return e.To == "n2" && e.Message.Kind == BeaconMessage }
+	c.advance(300 * time.Millisecond) // a beacon is on its way
+	sent := c.now
+	if len(c.held) == 0 {
+		t.Fatal("n1 sent no beacon")
+	}
+	c.acceptChanges = false
+	c.advance(900 * time.Millisecond)
+	c.nodes["n2"].g.Step(c.now, c.held[0].from, &c.held[0].env.Message)
+	timings := c.nodes["n2"].g.cfg.Timings
+	if until := c.nodes["n2"].view.GrantUntil; until > sent.Add(timings.Lease) {
+		t.Fatalf("a beacon delayed by %v gave a grant for another %v", c.now.Sub(sent), until.Sub(c.now))
+	}
+}
+
+func TestOlderReplyReturnsNoGrant(t *testing.T) { // L6
+	t.Parallel()
+	c := clusterWithGrants(t, 3)
+	r := c.nodes["n1"].g.replicas[0]
+	was := r.grants["n2"]
+	if was.until <= c.now {
+		t.Fatal("n2 has no grant")
+	}
+	r.dropReturnedGrant(c.nodes["n2"].self, was.beaconID-1)
+	r.dropReturnedGrant(c.nodes["n2"].self, was.beaconID)
+	if r.grants["n2"] != was {
+		t.Fatal("an answer to an older beacon returned the grant")
+	}
+	r.dropReturnedGrant(c.nodes["n2"].self, was.beaconID+1)
+	if _, out := r.grants["n2"]; out {
+		t.Fatal("the answer to a newer beacon without a grant did not return the grant")
+	}
+}
+
+func TestShutdownRecallsGrantsInOneRound(t *testing.T) { // L4, L6
+	t.Parallel()
+	c := clusterWithGrants(t, 3)
+	n1 := c.nodes["n1"]
+	if n1.g.GrantsSettled(c.now) {
+		t.Fatal("GrantsSettled is true while other nodes may read")
+	}
+	n1.g.BeginShutdown(c.now)
+	c.settle()
+	if c.mayRead("n2") || c.mayRead("n3") {
+		t.Fatal("n2 or n3 may read after the grants were recalled")
+	}
+	if !n1.g.GrantsSettled(c.now) {
+		t.Fatal("GrantsSettled is false although all grants were returned")
+	}
+	c.do("n1", c.operation("put", Put, "k", "v"))
+	c.want("put", Done) // n1 serves until the map has another primary
+	c.setPrimary("n2", "n2", "n3")
+	c.settle()
+	if c.status("n2").Role != Serving {
+		t.Fatalf("n2 is %v, want serving", c.status("n2").Role)
+	}
+}
+
+func TestShutdownWaitsForUnreturnedGrant(t *testing.T) { // L4, L6
+	t.Parallel()
+	c := clusterWithGrants(t, 3)
+	n1 := c.nodes["n1"]
+	c.cut[[2]partition.NodeID{"n3", "n1"}] = true
+	n1.g.BeginShutdown(c.now)
+	c.settle()
+	if n1.g.GrantsSettled(c.now) {
+		t.Fatal("GrantsSettled is true although n3 has not answered")
+	}
+	c.advance(n1.g.cfg.Timings.Promise)
+	if !n1.g.GrantsSettled(c.now) {
+		t.Fatal("GrantsSettled is false although n3's grant has ended")
+	}
+}
+
+func TestLearnerOnStoppingNodeIsNotAdded(t *testing.T) { // L4, K2
+	t.Parallel()
+	c := clusterWithGrants(t, 3)
+	c.nodes["n3"].g.BeginShutdown(c.now)
+	c.setPrimary("n1", "n1", "n2")
+	c.advance(3 * time.Second)
+	if c.m.Partitions[0].InSync("n3") {
+		t.Fatal("n3 is in sync again, although it shuts down")
+	}
+	c.do("n1", c.operation("put", Put, "k", "v"))
+	c.want("put", Done)
+}

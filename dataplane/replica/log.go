@@ -1,7 +1,16 @@
 package replica
 
 import (
+	"cmp"
+	"slices"
+	"sort"
+	"sync/atomic"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+
 	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 // appendEntry adds an entry to the log in memory, and hands it to the disk.
@@ -58,5 +67,313 @@ func (r *replica) clearDirtyKeys(sequence uint64) {
 			return
 		}
 		r.dirtyKeys.remove(e)
+	}
+}
+
+// unsynced describes records of one replica that are not known to be on disk.
+type unsynced struct {
+	record  uint64 // the number of the last of them
+	replica *replica
+	last    entry.Position  // the last entry in them, or zero
+	adopted partition.Epoch // the epoch adopted with them, or zero
+}
+
+// writeRecords hands records of one replica to the driver.
+func (g *Shard) writeRecords(r *replica, last entry.Position, adopted partition.Epoch, records ...entry.Record) {
+	g.out.Records = append(g.out.Records, records...)
+	g.lastRecord += uint64(len(records))
+	g.unsynced = append(g.unsynced, unsynced{record: g.lastRecord, replica: r, last: last, adopted: adopted})
+}
+
+// Synced reports that the records numbered after+1 to upTo are on disk. The records of one
+// partition are synced in order. Those of another partition may overtake them.
+func (g *Shard) Synced(now Time, after, upTo uint64) {
+	g.advanceClock(now)
+	first, _ := slices.BinarySearchFunc(g.unsynced, after+1, func(run unsynced, record uint64) int { return cmp.Compare(run.record, record) })
+	n := first
+	for n < len(g.unsynced) && g.unsynced[n].record <= upTo {
+		run := g.unsynced[n]
+		run.replica.synced(run.last, run.adopted)
+		n++
+	}
+	g.unsynced = slices.Delete(g.unsynced, first, n)
+}
+
+// synced continues what waited for this replica's entries up to last, or for the adoption of an
+// epoch, to be on disk.
+func (r *replica) synced(last entry.Position, adopted partition.Epoch) {
+	if adopted > r.adoptedDurable {
+		r.adoptedDurable = adopted
+		if r.isPrimary() {
+			// The primary sent nothing in this epoch until now, so no replica can have answered
+			// (C3).
+			r.resetTimeouts()
+			r.g.beacons.due = true
+		}
+	}
+	if last.Sequence > r.durable && r.log.has(last) { // not if another entry has replaced it
+		r.durable = last.Sequence
+		r.diskTimer.stop(r.durable, r.g.now, &r.g.delays.disk)
+	}
+	switch r.role {
+	case Secondary, Learner:
+		r.scheduleAck(ackNow)
+		r.applyCommitted()
+	case Waiting:
+		r.maybeBecomePrimary()
+	case Comparing:
+		r.compareLogs()
+	case Committing, Serving:
+		r.maybeCommit()
+	case Idle:
+	}
+	r.queueSend()
+}
+
+// window is the part of a partition's log that is in memory: the entries after base, without gaps.
+// The entries up to base are committed and flushed, and are the same in every log of the lineage.
+type window struct {
+	base    entry.Position
+	entries []sizedEntry
+}
+
+// sizedEntry is an entry with the size of the log up to its end, so that the size of a range is one
+// subtraction.
+type sizedEntry struct {
+	*entry.Entry
+	cumulativeSize uint64
+}
+
+func (w *window) reset(base entry.Position) { *w = window{base: base} }
+
+func (w *window) last() entry.Position {
+	if n := len(w.entries); n > 0 {
+		return w.entries[n-1].Position
+	}
+	return w.base
+}
+
+// at returns the entry with that sequence; nil outside the window.
+func (w *window) at(sequence uint64) *entry.Entry {
+	if sequence <= w.base.Sequence || sequence > w.last().Sequence {
+		return nil
+	}
+	return w.entries[sequence-w.base.Sequence-1].Entry
+}
+
+// position returns the position of the entry with that sequence, which may be base.
+func (w *window) position(sequence uint64) (entry.Position, bool) {
+	if sequence == w.base.Sequence {
+		return w.base, true
+	}
+	if e := w.at(sequence); e != nil {
+		return e.Position, true
+	}
+	return entry.Position{}, false
+}
+
+// has reports whether the log has the entry at p (T2). Entries before base match every log of the
+// lineage, because they are committed.
+func (w *window) has(p entry.Position) bool {
+	switch {
+	case p.Sequence < w.base.Sequence:
+		return true
+	case p.Sequence == w.base.Sequence:
+		return p.Epoch == w.base.Epoch
+	}
+	e := w.at(p.Sequence)
+	return e != nil && e.Epoch == p.Epoch
+}
+
+// isContiguous reports whether the entries follow previous without a gap or a duplicate, and
+// whether their epochs neither decrease nor exceed highest (W2).
+func isContiguous(previous entry.Position, entries []*entry.Entry, highest partition.Epoch) bool {
+	for _, e := range entries {
+		if e == nil || e.Sequence != previous.Sequence+1 || e.Epoch < previous.Epoch || e.Epoch > highest {
+			return false
+		}
+		previous = e.Position
+	}
+	return true
+}
+
+func (w *window) append(e *entry.Entry) {
+	var total uint64
+	if n := len(w.entries); n > 0 {
+		total = w.entries[n-1].cumulativeSize
+	}
+	w.entries = append(w.entries, sizedEntry{e, total + uint64(e.Size())})
+}
+
+// truncate removes the entries after sequence. Slices that were returned before keep their
+// contents.
+func (w *window) truncate(sequence uint64) {
+	if sequence < w.last().Sequence {
+		n := int(sequence - w.base.Sequence)
+		w.entries = w.entries[:n:n]
+	}
+}
+
+// trim drops the entries up to sequence from memory.
+func (w *window) trim(sequence uint64) {
+	if e := w.at(sequence); e != nil {
+		n := sequence - w.base.Sequence
+		w.base = e.Position
+		clear(w.entries[:n]) // frees the values, although the array may stay
+		w.entries = w.entries[n:]
+		if cap(w.entries) > 64 && len(w.entries) < cap(w.entries)/4 {
+			w.entries = append([]sizedEntry(nil), w.entries...)
+		}
+	}
+}
+
+// bytes returns the size of the entries after from, up to and including to.
+func (w *window) bytes(from, to uint64) int {
+	return int(w.sizeUpTo(to) - w.sizeUpTo(from))
+}
+
+func (w *window) sizeUpTo(sequence uint64) uint64 {
+	switch {
+	case len(w.entries) == 0:
+		return 0
+	case sequence <= w.base.Sequence:
+		return w.entries[0].cumulativeSize - uint64(w.entries[0].Size())
+	case sequence >= w.last().Sequence:
+		return w.entries[len(w.entries)-1].cumulativeSize
+	}
+	return w.entries[sequence-w.base.Sequence-1].cumulativeSize
+}
+
+// after returns the next entries after sequence, at most limit bytes. If the first one is larger,
+// it returns that one alone. sequence must not be before base.
+func (w *window) after(sequence uint64, limit int) []*entry.Entry {
+	var out []*entry.Entry
+	size := 0
+	for s := sequence + 1; ; s++ {
+		e := w.at(s)
+		if e == nil || size > 0 && size+e.Size() > limit {
+			return out
+		}
+		if out == nil {
+			out = make([]*entry.Entry, 0, min(w.last().Sequence-sequence, 64))
+		}
+		out = append(out, e)
+		size += e.Size()
+	}
+}
+
+// between returns the entries after from, up to and including to. All of them are in the window.
+func (w *window) between(from, to uint64) []*entry.Entry {
+	out := make([]*entry.Entry, 0, to-from)
+	for s := from + 1; s <= to; s++ {
+		out = append(out, w.at(s))
+	}
+	return out
+}
+
+// findConflictByEpoch returns the last sequence where this log may match one that ends at p: the
+// last entry with neither a higher sequence nor a higher epoch than p, but not before base. It
+// relies on epochs that never decrease along a log.
+func (w *window) findConflictByEpoch(p entry.Position) uint64 {
+	if p.Sequence <= w.base.Sequence {
+		return w.base.Sequence
+	}
+	n := min(len(w.entries), int(p.Sequence-w.base.Sequence))
+	i := sort.Search(n, func(i int) bool { return w.entries[i].Epoch > p.Epoch })
+	return w.base.Sequence + uint64(i)
+}
+
+// loggedClock tells a partition's logged time (Q5): that of the last entry, plus the time since
+// this replica made or received it. So a new primary continues from the present time, and not from
+// the time of the last entry.
+type loggedClock struct {
+	last  entry.LoggedTime // the newest time that is known
+	at    Time             // when this replica made or received it
+	entry entry.LoggedTime // of the last entry, or of the applied state; the next one is not earlier
+}
+
+// now returns the logged time at now.
+func (c *loggedClock) now(now Time) entry.LoggedTime {
+	return c.last + entry.LoggedTime(max(0, now.Sub(c.at))/time.Millisecond)
+}
+
+// advance returns the logged time for a new entry of this primary. Fractions of a millisecond count
+// for the next entry, because entries may follow faster than that.
+func (c *loggedClock) advance(now Time) entry.LoggedTime {
+	t := c.now(now)
+	c.at = c.at.Add(time.Duration(t-c.last) * time.Millisecond)
+	c.last, c.entry = t, t
+	return t
+}
+
+// observeEntry takes the time of the newest entry. It may be earlier than what is known: this primary has not
+// received the last commit update of the one before. If the time did not follow it back, values would end
+// too early after the next failover.
+func (c *loggedClock) observeEntry(t entry.LoggedTime, now Time) {
+	if c.entry = t; t != c.last {
+		c.last, c.at = t, now
+	}
+}
+
+// observeUpdate takes the time of a commit update, which may be older than the last entry.
+func (c *loggedClock) observeUpdate(t entry.LoggedTime, now Time) {
+	if t >= c.entry {
+		c.last, c.at = t, now
+	}
+}
+
+// loggedNow returns the partition's logged time at this input.
+func (r *replica) loggedNow() entry.LoggedTime { return r.clock.now(r.g.now) }
+
+// isExpired reports whether a value has expired by this primary's logged time.
+func (r *replica) isExpired(v entry.Version) bool {
+	return v.Expires != 0 && v.Expires <= r.loggedNow()
+}
+
+// DirtyKeys tells readers outside the executor which keys have entries that are not applied yet
+// (R1). It counts entries by a hash of their keys. So a clean key may look dirty, but never the
+// other way round. An entry counts from before it is handed to the disk until its value is
+// readable.
+//
+// The replica's owner updates it. IsClean is safe for concurrent use.
+type DirtyKeys struct {
+	counts [dirtyKeyCounters]atomic.Uint32
+	total  atomic.Uint32
+}
+
+// Under load a partition has some dozens of unapplied entries. With 512 counters, a clean key
+// rarely shares one with them. They take 2 KiB for each replica.
+const (
+	dirtyKeyBits     = 9
+	dirtyKeyCounters = 1 << dirtyKeyBits
+)
+
+// counterOf returns the index of a key's counter. The keys of one partition share some bits of
+// their hash, so the hash is mixed first.
+func counterOf(key []byte) uint64 {
+	const golden = 0x9e3779b97f4a7c15
+	return xxhash.Sum64(key) * golden >> (64 - dirtyKeyBits)
+}
+
+// IsClean reports whether the key has no unapplied entry. A value that is read from the state after
+// this call was the newest one at some moment since the call.
+func (d *DirtyKeys) IsClean(key []byte) bool { return d.counts[counterOf(key)].Load() == 0 }
+
+// AllClean reports whether there is no unapplied entry. The state as it is after this call was the
+// newest one at some moment since the call. Lists need this, because they also show which keys have
+// no value.
+func (d *DirtyKeys) AllClean() bool { return d.total.Load() == 0 }
+
+func (d *DirtyKeys) add(e *entry.Entry) {
+	for i := range e.WriteCount() {
+		d.total.Add(1)
+		d.counts[counterOf(e.Write(i).Key)].Add(1)
+	}
+}
+
+func (d *DirtyKeys) remove(e *entry.Entry) {
+	for i := range e.WriteCount() {
+		d.counts[counterOf(e.Write(i).Key)].Add(^uint32(0))
+		d.total.Add(^uint32(0))
 	}
 }

@@ -77,3 +77,90 @@ type Operation struct {
 	Deadline Time // on this node's clock; an operation not logged by then never is
 	Tag      any  // for the driver: returned in the Answer
 }
+
+// Outcome is the result of an Operation.
+type Outcome uint8
+
+const (
+	// Done means that a write is committed, and applied on this replica. Answer.Result has details.
+	Done Outcome = iota + 1
+	// Found means that a read found a value.
+	Found
+	// NotFound means that a Get or Touch found no value. Nothing was logged.
+	NotFound
+	// PreconditionFailed means that the condition does not hold. Nothing was logged.
+	PreconditionFailed
+	// NotPrimary means that this replica is not the partition's primary in the operation's epoch.
+	// Nothing was logged. Answer.Configuration is the newest that the replica knows.
+	NotPrimary
+	// TimedOut means that the deadline passed, or a later attempt arrived, before the operation was
+	// logged. This attempt will not be logged later.
+	TimedOut
+	// Unknown means that the write was logged, and that this replica cannot tell whether it
+	// commits.
+	Unknown
+	// Forgotten means that the request ID is below its origin's lowest open counter (Q3).
+	Forgotten
+	// StorageFailed means that this replica cannot read its own storage. Nothing was logged.
+	StorageFailed
+	// LeaseExpired means that the answer was delayed past its lease, and so proves nothing. See
+	// Answer.CheckLease.
+	LeaseExpired
+	// Overloaded means that this node, or another one that must log the write, has too little
+	// memory. Nothing was logged. If Answer.Epoch is set, the replica looked up the request ID
+	// first. If not, the operation never reached the replica.
+	Overloaded
+	// DiskFull means that the disk of this node, or of another one that must log the write, is
+	// nearly full. Nothing was logged.
+	DiskFull
+	// InProgress means that another attempt with the same Idempotency-Key is logged and not yet
+	// committed. Nothing was logged for this attempt (Q2).
+	InProgress
+	// KeyReused means that the Idempotency-Key belongs to a different request. Nothing was logged
+	// for this one (Q2).
+	KeyReused
+	// Decided means that a transaction wrote nothing: its branch is empty, reads, or was refused.
+	// Answer.Value has the encoded transaction.Result.
+	Decided
+
+	// LastOutcome is the highest Outcome.
+	LastOutcome = Decided
+)
+
+// Answer ends an Operation. Each operation gets exactly one.
+type Answer struct {
+	Tag       any // of the Operation
+	Outcome   Outcome
+	Partition partition.ID
+	Epoch     partition.Epoch // in which the replica answered; zero: it had none
+	Lineage   uint32
+	// Result is set for Done. For Found and PreconditionFailed, Result.Sequence is that of the
+	// current value, or zero if there is none.
+	Result        entry.Result
+	Value         []byte        // Found, Decided
+	OmittedSize   int           // Found, Decided: the size of a value omitted because of MaxValueSize, else zero
+	Format        entry.Format  // Found
+	ExpiresIn     time.Duration // Found: time until the value expires, in whole milliseconds; zero: it never expires
+	Configuration *partition.Configuration
+	// Leased means that the answer is valid only before LeaseUntil (L3, W5). See CheckLease.
+	Leased     bool
+	LeaseUntil Time
+}
+
+// OmitLongValue removes a value larger than maxSize bytes, and sets OmittedSize. Zero means no
+// limit.
+func (a *Answer) OmitLongValue(maxSize int) {
+	if maxSize > 0 && len(a.Value) > maxSize {
+		a.Value, a.OmittedSize = nil, len(a.Value)
+	}
+}
+
+// CheckLease returns the answer, or LeaseExpired if the answer's lease has ended. The driver reads
+// the clock after the input that produced the answer, and passes that reading as now. It may retry
+// an operation whose lease expired.
+func (a Answer) CheckLease(now Time) Answer {
+	if a.Leased && now >= a.LeaseUntil {
+		return Answer{Tag: a.Tag, Outcome: LeaseExpired, Partition: a.Partition, Epoch: a.Epoch}
+	}
+	return a
+}

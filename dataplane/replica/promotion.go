@@ -70,22 +70,6 @@ func (r *replica) isCaughtUp(pr *progress) bool {
 	return pr.state == stateReplicate && pr.knowsEpoch && pr.match >= r.committed && pr.match >= r.noopSequence
 }
 
-// hasNoUnpromisedGrants reports whether all grants that were given without the learner's promise
-// have ended (L7).
-func (r *replica) hasNoUnpromisedGrants(pr *progress) bool {
-	return r.g.now >= pr.lease.unpromisedUntil || r.g.now >= max(r.lastGrantEnd(), r.unknownGrantsUntil)
-}
-
-// recallGrants takes all grants back while they prevent the addition of a learner (L7). This takes
-// one round, which is faster than waiting for their end.
-func (r *replica) recallGrants() {
-	needed := r.role == Serving && r.change == nil && slices.ContainsFunc(r.progress, func(pr *progress) bool { return r.isPromotable(pr) && !r.hasNoUnpromisedGrants(pr) })
-	if needed && !r.recallingGrants {
-		r.g.beacons.due = true
-	}
-	r.recallingGrants = needed
-}
-
 // removalsWindow is how long a removal counts for the backoff (K3).
 const removalsWindow = time.Minute
 

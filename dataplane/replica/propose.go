@@ -50,50 +50,6 @@ func (r *replica) retryStalled() {
 	}
 }
 
-// read answers a read under the lease (L3). Until the no-op entry is committed, keys with
-// uncommitted entries wait (T3).
-func (r *replica) read(op Operation) {
-	if r.role < Committing || !r.hasLease() || r.role == Committing && r.uncommitted[string(op.Key)] != nil {
-		r.queue = append(r.queue, op)
-		return
-	}
-	value, version, ok, err := r.state.Get(op.Key)
-	if err == nil && ok && r.isExpired(version) {
-		r.readExpired(op)
-		return
-	}
-	a := Answer{Tag: op.Tag, Outcome: Found, Value: value, Result: entry.Result{Sequence: version.Sequence, Existed: ok}}
-	a.Format, a.ExpiresIn = version.Format, version.TimeLeft(r.loggedNow())
-	switch {
-	case err != nil:
-		r.answer(Answer{Tag: op.Tag, Outcome: StorageFailed})
-		return
-	case !ok:
-		a.Outcome = NotFound
-	}
-	r.answerLeased(a)
-}
-
-// readExpired answers a read of a key whose applied value has expired. The answer comes from an
-// uncommitted entry, so it waits until that entry commits (W5): a newer entry of the key, or the
-// deletion of the expired value.
-func (r *replica) readExpired(op Operation) {
-	e := r.uncommitted[string(op.Key)]
-	if e == nil || e.Kind == entry.Put && r.isExpired(e.Version()) {
-		if r.role != Serving || r.isCommitStalled() {
-			r.queue = append(r.queue, op)
-			return
-		}
-		e = r.deleteExpired(op.Key)
-	}
-	a := Answer{Tag: op.Tag, Outcome: NotFound}
-	if e.Kind == entry.Put {
-		a.Outcome, a.Value, a.Result = Found, e.Value, entry.Result{Sequence: e.Sequence, Existed: true}
-		a.Format, a.ExpiresIn = e.Format, e.Version().TimeLeft(r.loggedNow())
-	}
-	r.answerUnlogged(&op, e.Sequence, a)
-}
-
 // isCommitStalled reports whether a new entry would not commit soon: too few replicas are in sync,
 // or too many bytes wait already.
 func (r *replica) isCommitStalled() bool {
@@ -221,4 +177,116 @@ func (r *replica) newestValue(key []byte) ([]byte, entry.Version, error) {
 	}
 	value, version, _, err := r.state.Get(key)
 	return value, version, err
+}
+
+// maxRequestsInDoubt is how many requests in doubt a primary remembers. With more it proposes a higher epoch,
+// which ends all their attempts.
+const maxRequestsInDoubt = 10_000
+
+// isEndedAttempt records the operation's attempt, and reports whether a later attempt of its request has
+// arrived in this epoch. Then it must not be logged: the later one may have been answered with "not
+// applied" (Q4).
+func (r *replica) isEndedAttempt(op *Operation) bool {
+	latest := r.attempts[op.Request]
+	if op.Attempt > latest {
+		if r.attempts == nil {
+			r.attempts = map[entry.RequestID]int{}
+		}
+		r.attempts[op.Request] = op.Attempt
+	}
+	return op.Attempt < latest
+}
+
+// answerKnownIdempotencyKey answers a write whose Idempotency-Key is known, and reports whether it
+// is (Q2). It looks among uncommitted entries first, and then in the state.
+func (r *replica) answerKnownIdempotencyKey(op *Operation) bool {
+	if op.Idempotency == nil {
+		return false
+	}
+	if e := r.uncommittedIdempotency[op.Idempotency.ID]; e != nil {
+		if e.Idempotency.Fingerprint == op.Idempotency.Fingerprint {
+			r.answer(Answer{Tag: op.Tag, Outcome: InProgress})
+		} else {
+			r.answerUnlogged(op, e.Sequence, Answer{Tag: op.Tag, Outcome: KeyReused})
+		}
+		return true
+	}
+	first, found, err := r.state.IdempotencyResult(op.Idempotency.ID)
+	switch {
+	case err != nil:
+		r.answer(Answer{Tag: op.Tag, Outcome: StorageFailed})
+	case !found:
+		return false
+	case first.Fingerprint != op.Idempotency.Fingerprint:
+		r.answerUnlogged(op, 0, Answer{Tag: op.Tag, Outcome: KeyReused})
+	default:
+		r.answer(Answer{Tag: op.Tag, Outcome: Done, Result: first.Result})
+	}
+	return true
+}
+
+// Backpressure is the set of resources that a node lacks for more writes. It does not affect
+// safety: a refused write was not logged.
+type Backpressure uint8
+
+const (
+	// MemoryPressure means that too many bytes in memory are not flushed to a file yet.
+	MemoryPressure Backpressure = 1 << iota
+	// DiskPressure means that the disk is nearly full.
+	DiskPressure
+	// LargeValuePressure means that there is no memory for more large values.
+	LargeValuePressure
+
+	// NoBackpressure means that the node lacks nothing.
+	NoBackpressure Backpressure = 0
+	// AllBackpressure has all bits set.
+	AllBackpressure = MemoryPressure | DiskPressure | LargeValuePressure
+)
+
+// SetBackpressure sets what this node lacks. Primaries on other nodes learn it with the next answer
+// to their beacons.
+func (g *Shard) SetBackpressure(now Time, s Backpressure) {
+	g.advanceClock(now)
+	g.backpressure = s
+}
+
+// backpressure returns what this node lacks, or any other that must log this primary's entries. A
+// secondary cannot refuse entries, so the primary refuses the write.
+func (r *replica) backpressure() Backpressure {
+	s := r.g.backpressure
+	for _, pr := range r.progress {
+		if a := r.g.beacons.lastReplies[pr.node]; r.mustWaitFor(pr) && a.from == r.g.peers[pr.node] {
+			s |= a.backpressure
+		}
+	}
+	return s
+}
+
+// refusal returns the outcome of a write that is refused; zero: it is accepted. Deletes are
+// accepted on a full disk, because their entries are small and free space later. A Touch logs the
+// value again, which may be large.
+func (s Backpressure) refusal(op *Operation) Outcome {
+	switch {
+	case s&DiskPressure != 0 && op.Action != Delete:
+		return DiskFull
+	case s&MemoryPressure != 0, s&LargeValuePressure != 0 && (len(op.Value) >= LargeValue || op.Action == Touch):
+		return Overloaded
+	}
+	return 0
+}
+
+// refusalOf is refusal for the writes of a transaction.
+func (s Backpressure) refusalOf(writes []entry.Entry) Outcome {
+	size, deletesOnly := 0, true
+	for i := range writes {
+		size += len(writes[i].Value)
+		deletesOnly = deletesOnly && writes[i].Kind == entry.Delete
+	}
+	switch {
+	case s&DiskPressure != 0 && !deletesOnly:
+		return DiskFull
+	case s&MemoryPressure != 0, s&LargeValuePressure != 0 && size >= LargeValue:
+		return Overloaded
+	}
+	return 0
 }

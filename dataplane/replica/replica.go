@@ -1,6 +1,8 @@
 package replica
 
 import (
+	"slices"
+
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -134,3 +136,107 @@ func (r *replica) isEligible() bool {
 
 // resetPrimary forgets the state of a primary, except for queued operations and recent removals.
 func (r *replica) resetPrimary() { r.primary = primary{queue: r.queue, removals: r.removals} }
+
+// step handles a message about this partition. A message of another epoch is answered with
+// WrongEpoch, and has no other effect (W4).
+func (r *replica) step(from Peer, m *Message) {
+	if m.Configuration != nil && m.Configuration.ID == r.id {
+		r.adopt(m.Configuration)
+	}
+	if r.conf == nil {
+		return
+	}
+	if m.Kind == WrongEpoch {
+		r.onWrongEpoch(from, m)
+		return
+	}
+	if m.Epoch < r.conf.Epoch {
+		r.send(from.Node, Message{Kind: WrongEpoch, Configuration: r.conf})
+		return
+	}
+	if m.Epoch > r.conf.Epoch {
+		// The sender repeats the message with its configuration, unless the map brings that first.
+		r.send(from.Node, Message{Kind: WrongEpoch})
+		return
+	}
+	switch m.Kind {
+	case Probe:
+		r.onProbe(from)
+	case Append:
+		r.onAppend(from, m)
+	case Fetch:
+		r.onFetch(from, m)
+	case ProbeReply:
+		r.onProbeReply(from, m)
+	case FetchReply:
+		r.onFetchReply(from, m)
+	case Ack:
+		r.onAck(from, m)
+	case Reject:
+		r.onReject(from, m)
+	case ReleasePromise:
+		r.onRelease(from, m.Last.Epoch)
+	case HashCheck:
+		r.onHashCheck(from, m)
+	case HashReply:
+		r.onHashReply(from, m)
+	case MarkCorrupt:
+		r.onMarkCorrupt(from, m)
+	case WrongEpoch, BeaconMessage, BeaconReplyMessage:
+	}
+}
+
+// tick runs everything of one replica that depends on time.
+func (r *replica) tick() {
+	switch r.role {
+	case Waiting:
+		r.maybeBecomePrimary()
+	case Comparing:
+		r.compareLogs()
+		r.maybeProposeChange()
+	case Committing, Serving:
+		r.unblockCommits()
+		r.checkProgress()
+		r.awaitLearners()
+		r.recallGrants()
+		r.maybeProposeChange()
+		if r.role == Serving {
+			r.checkHashes()
+		}
+	case Idle:
+		r.tryRelease()
+		r.tryDrop()
+	case Secondary, Learner:
+		r.tryRelease()
+		r.tickAck()
+		r.tellCorrupt()
+	}
+	r.trim(r.flushed) // a learner may no longer need the entries that were kept for it
+	r.timeOutOperations()
+}
+
+// timeOutOperations answers the operations whose deadline has passed. A logged write may still
+// commit, so its outcome is unknown.
+func (r *replica) timeOutOperations() {
+	now := r.g.now
+	r.queue = slices.DeleteFunc(r.queue, func(op Operation) bool {
+		if now < op.Deadline {
+			return false
+		}
+		r.answer(Answer{Tag: op.Tag, Outcome: TimedOut})
+		return true
+	})
+	timedOut := func(w waiter) bool {
+		if now < w.deadline {
+			return false
+		}
+		out := Unknown
+		if w.verdict != nil {
+			out = TimedOut
+		}
+		r.answer(Answer{Tag: w.tag, Outcome: out})
+		return true
+	}
+	r.waiters = slices.DeleteFunc(r.waiters, timedOut)
+	r.leaseWaiters = slices.DeleteFunc(r.leaseWaiters, timedOut)
+}

@@ -228,3 +228,28 @@ func (r *replica) onWrongEpoch(from Peer, m *Message) {
 		pr.knowsEpoch = false
 	}
 }
+
+// isPaused reports whether nothing is sent to the learner now. There are no pauses below
+// min-in-sync, because nothing is written then.
+func (r *replica) isPaused(pr *progress) bool {
+	return !pr.inSync && r.g.now < pr.pace.pausedUntil && !r.isBelowMinInSync()
+}
+
+// isThrottledCatchUp reports whether the next entry for the replica is backlog that the throttle
+// limits.
+func (r *replica) isThrottledCatchUp(pr *progress) bool {
+	return !pr.inSync && pr.node == r.move.incoming && pr.state == stateReplicate && pr.next <= pr.backlogEnd
+}
+
+// waitForThrottle reports whether the next entry must wait for AllowCatchUp. The wait does not
+// count as a lack of progress if the learner has acknowledged everything that it was sent.
+func (r *replica) waitForThrottle(pr *progress) bool {
+	if t := &r.g.throttle; !r.isThrottledCatchUp(pr) || !t.limited || t.available > 0 {
+		return false
+	}
+	r.g.throttle.throttled, r.throttled = true, true
+	if pr.lastSent <= pr.match {
+		pr.progressAt = r.g.now
+	}
+	return true
+}

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"fmt"
 	"maps"
 	"slices"
 	"time"
@@ -9,7 +10,7 @@ import (
 )
 
 // A write waits for every in-sync replica (W3), so one slow disk or process delays all writes.
-// Primaries measure how long each node takes to acknowledge entries. avoid_slow.go acts on it.
+// Primaries measure how long each node takes to acknowledge entries. avoidSlow acts on these times.
 
 const (
 	// slowAck is the least acknowledgement time that counts as slow.
@@ -139,4 +140,130 @@ func (g *Shard) SlowNodes() (nodes []partition.NodeID) {
 	}
 	slices.Sort(nodes)
 	return nodes
+}
+
+// stopwatch measures how long a disk takes to write an entry. It times one entry at a time.
+type stopwatch struct {
+	sequence uint64 // of the entry that is timed; zero: none
+	since    Time
+}
+
+// start times an entry, unless another one is being timed.
+func (w *stopwatch) start(sequence uint64, now Time) {
+	if w.sequence == 0 {
+		w.sequence, w.since = sequence, now
+	}
+}
+
+// stop adds the measured time to d, if the timed entry is among those up to sequence.
+func (w *stopwatch) stop(sequence uint64, now Time, d *delay) {
+	if w.sequence != 0 && sequence >= w.sequence {
+		d.add(now.Sub(w.since))
+		w.sequence = 0
+	}
+}
+
+// delay is how long one node takes to write entries to disk, and whether it is slow (C7).
+type delay struct {
+	peer         Peer
+	sum, squares float64 // of the times in this interval, in nanoseconds
+
+	ackTime  time.Duration // of the last interval with measurements; zero: none yet
+	measured bool          // the last interval had measurements
+	slowFor  time.Duration // slow intervals minus others; intervals without measurements do not count
+	slowAt   Time          // the last slow interval
+	slow     bool          // slow for SlowReplicaAfter, and not steady for SteadyAfter since
+}
+
+func (d *delay) add(took time.Duration) {
+	s := float64(max(took, 1)) // zero would count as no measurement
+	d.sum, d.squares = d.sum+s, d.squares+s*s
+}
+
+// endInterval computes ackTime, and starts the next interval. ackTime is a mean weighted by
+// duration, because more requests meet a long wait than a short one. So a process that stops
+// repeatedly is as slow as its stops are long.
+func (d *delay) endInterval() {
+	if d.measured = d.sum > 0; d.measured {
+		d.ackTime = time.Duration(d.squares / d.sum)
+	}
+	d.discard()
+}
+
+// discard forgets the times of this interval.
+func (d *delay) discard() { d.sum, d.squares = 0, 0 }
+
+func (d *delay) isMuchSlowerThan(others time.Duration) bool {
+	return others > 0 && d.ackTime >= slowAck && d.ackTime >= slowAckFactor*others
+}
+
+// update counts the last interval. It reports whether the node has just become slow.
+func (d *delay) update(slow bool, now Time, t *Timings) (becameSlow bool) {
+	switch {
+	case !d.measured:
+	case slow:
+		d.slowFor, d.slowAt = d.slowFor+slowCheckInterval, now
+	default:
+		d.slowFor = max(0, d.slowFor-slowCheckInterval)
+	}
+	if d.slow {
+		d.slowFor, d.slow = 0, now.Sub(d.slowAt) < t.SteadyAfter
+		return false
+	}
+	d.slow = d.slowFor >= t.SlowReplicaAfter
+	return d.slow
+}
+
+// avoidSlow proposes a change if a slow node delays writes: a primary with a slow disk hands over
+// (C8), any other removes a slow replica (C7). The removed replica stays a learner, keeps its data,
+// and is added again once its node is steady.
+func (r *replica) avoidSlow() {
+	if r.g.delays.disk.slow {
+		if to := r.quickestReplica(); to != "" {
+			r.handOver(to, fmt.Sprintf("slow disk on %s: hand over to %s", r.self(), to))
+		}
+		return
+	}
+	if pr := r.slowReplica(); pr != nil {
+		r.removeReplica(pr.node, fmt.Sprintf("slow: %s acknowledges writes after %v", pr.node, r.g.delayOf(pr.node).ackTime.Round(time.Millisecond)))
+	}
+}
+
+// mayRemoveSlow reports whether a replica may be removed because its node is slow: only the slowest
+// one of the partition, only if enough others stay in sync, and only if this node's disk is not
+// slow.
+func (r *replica) mayRemoveSlow(pr *progress) bool {
+	if !pr.inSync || !r.g.isSlow(pr.node) || r.g.delays.disk.slow || len(r.conf.Replicas) <= r.g.cfg.MinInSync {
+		return false
+	}
+	return !slices.ContainsFunc(r.progress, func(o *progress) bool {
+		return o != pr && r.g.isSlow(o.node) && (!o.inSync || r.g.delayOf(o.node).ackTime > r.g.delayOf(pr.node).ackTime)
+	})
+}
+
+// slowReplica returns the slow replica that writes wait for now; nil if there is none. So a
+// partition without writes keeps its replicas.
+func (r *replica) slowReplica() *progress {
+	for _, pr := range r.progress {
+		if pr.match < r.log.last().Sequence && r.mayRemoveSlow(pr) {
+			return pr
+		}
+	}
+	return nil
+}
+
+// quickestReplica returns the in-sync replica on the quickest node, if that is much quicker than
+// this node's disk; otherwise "".
+func (r *replica) quickestReplica() partition.NodeID {
+	var best *delay
+	for _, pr := range r.progress {
+		d := r.g.delayOf(pr.node)
+		if pr.inSync && !d.slow && d.ackTime > 0 && (best == nil || d.ackTime < best.ackTime) {
+			best = d
+		}
+	}
+	if best == nil || !r.g.delays.disk.isMuchSlowerThan(best.ackTime) {
+		return ""
+	}
+	return best.peer.Node
 }

@@ -1,7 +1,11 @@
 package replica
 
 import (
+	"errors"
+	"fmt"
+	"slices"
 	"testing"
+	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/partition"
@@ -118,5 +122,220 @@ func TestEligibleReplicaTakesNoSnapshot(t *testing.T) { // C5
 	c.settle()
 	if c.nodes["n3"].g.WantsSnapshot(SnapshotMeta{Lineage: 7, Applied: entry.Position{Sequence: 100, Epoch: 1}}) {
 		t.Fatal("WantsSnapshot is true for an eligible replica")
+	}
+}
+
+// clusterNeedingSnapshot returns a cluster in which n3 restarts with an empty disk, and the logs of
+// the others no longer have its entries in memory. With onlyPrimary, n1 is the only replica in
+// sync.
+func clusterNeedingSnapshot(t *testing.T, onlyPrimary bool) *cluster {
+	t.Helper()
+	c := clusterWithoutN3(t)
+	g := c.nodes["n1"].g
+	g.cfg.LogRetention, g.cfg.DegradedLogRetention = 1, 1
+	for i := range 20 {
+		c.put(fmt.Sprint(i))
+	}
+	if onlyPrimary {
+		c.kill("n2")
+		c.configure(func(conf *partition.Configuration) { conf.Replicas = conf.Replicas[:1] })
+	}
+	g.Trim(0, g.replicas[0].applied)
+	c.nodes["n3"].disk = nil
+	c.restart("n3")
+	return c
+}
+
+// put writes a key.
+func (c *cluster) put(key string) {
+	c.do("n1", c.operation(key, Put, key, "v"))
+	c.want(key, Done)
+}
+
+// failSnapshots moves the clock, and makes every snapshot fail. It returns the number of snapshot
+// requests, and the longest time between two.
+func (c *cluster) failSnapshots(d time.Duration) (requests int, longest time.Duration) {
+	g, last := c.nodes["n1"].g, c.now
+	for end := c.now.Add(d); c.now < end; {
+		c.advance(25 * time.Millisecond)
+		for _, o := range c.snapshotRequests {
+			requests++
+			longest, last = max(longest, c.now.Sub(last)), c.now
+			g.StartSnapshotSend(c.now, o)
+			g.FinishSnapshotSend(c.now, o, errors.New("damaged"))
+		}
+		c.snapshotRequests = nil
+	}
+	return requests, longest
+}
+
+// The time between retries grows, until the learner reconnects.
+func TestFailedSnapshotBacksOff(t *testing.T) { // K1
+	t.Parallel()
+	c := clusterNeedingSnapshot(t, false)
+	g := c.nodes["n1"].g
+	if requests, _ := c.failSnapshots(10 * time.Second); requests < 4 || requests > 8 {
+		t.Errorf("got %d snapshot requests in 10 s, want 4 to 8", requests)
+	}
+	if requests, _ := c.failSnapshots(5 * time.Minute); requests < 8 || requests > 15 {
+		t.Errorf("got %d snapshot requests in 5 min, want 8 to 15", requests)
+	}
+	g.SetConnected(c.now, "n3", false)
+	g.SetConnected(c.now, "n3", true)
+	if requests, _ := c.failSnapshots(time.Second); requests == 0 {
+		t.Error("got no snapshot request within 1 s after the learner reconnected")
+	}
+}
+
+// Too few replicas are in sync to commit anything.
+func TestFailedSnapshotIsRetriedSoonWhenCommitsWait(t *testing.T) { // K1
+	t.Parallel()
+	c := clusterNeedingSnapshot(t, true)
+	if requests, longest := c.failSnapshots(2 * time.Minute); requests == 0 || longest > maxUrgentSnapshotRetryDelay+time.Second {
+		t.Errorf("got %d snapshot requests, up to %v apart; want at most %v", requests, longest, maxUrgentSnapshotRetryDelay)
+	}
+}
+
+// A learner installed a snapshot after several failures, and the sender saw another failure. The
+// learner is probed soon, and continues from the snapshot.
+func TestInstalledSnapshotIsNotSentAgain(t *testing.T) { // K1
+	t.Parallel()
+	c := clusterNeedingSnapshot(t, false)
+	n1, n3 := c.nodes["n1"], c.nodes["n3"]
+	failed, installed := 0, 0
+	for end, key := c.now.Add(10*time.Minute), 100; c.now < end && !c.m.Partitions[0].InSync("n3"); key++ {
+		c.advance(250 * time.Millisecond)
+		c.put(fmt.Sprint(key))
+		n1.g.Trim(0, n1.g.replicas[0].applied)
+		for _, o := range c.snapshotRequests {
+			n1.g.StartSnapshotSend(c.now, o)
+			if failed++; failed > 7 {
+				meta := SnapshotMeta{Epoch: o.Epoch, Lineage: 7, ID: o.ID, Applied: n1.state.applied}
+				if !n3.g.StartSnapshotInstall(meta) {
+					t.Fatal("the learner refuses the snapshot")
+				}
+				n3.state = newTestState()
+				n3.state.applied = meta.Applied
+				n3.g.FinishSnapshotInstall(c.now, meta, n3.state)
+				installed++
+			}
+			n1.g.FinishSnapshotSend(c.now, o, errors.New("the answer was lost"))
+		}
+		c.snapshotRequests = nil
+	}
+	if installed != 1 || !c.m.Partitions[0].InSync("n3") {
+		t.Errorf("got %d installed snapshots, n3 in sync %t; want 1 and true", installed, c.m.Partitions[0].InSync("n3"))
+	}
+}
+
+// An old primary returns with entries that no other replica has. The new primary first replicates
+// to it, and then gets a Reject. This is no progress, so the backoff continues.
+func TestFailedSnapshotBacksOffWhenLogsDiffer(t *testing.T) { // K1
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.waitUntilServing("n1")
+	c.put("a")
+	for _, to := range []partition.NodeID{"n2", "n3"} {
+		c.cut[[2]partition.NodeID{"n1", to}] = true
+	}
+	for i := range 100 {
+		key := fmt.Sprint("u", i)
+		c.nodes["n1"].g.Propose(c.now, c.operation(key, Put, key, "v"))
+		c.settle()
+	}
+	c.kill("n1")
+	c.configure(func(conf *partition.Configuration) { conf.Primary, conf.Replicas = "n2", conf.Replicas[1:] })
+	c.waitUntilServing("n2")
+	g := c.nodes["n2"].g
+	g.cfg.LogRetention, g.cfg.DegradedLogRetention = 1, 1
+	for i := range 30 {
+		key := fmt.Sprint("w", i)
+		c.do("n2", c.operation(key, Put, key, "v"))
+		c.want(key, Done)
+	}
+	g.Trim(0, g.replicas[0].applied)
+	clear(c.cut)
+	c.restart("n1")
+	requests := 0
+	for end := c.now.Add(5 * time.Minute); c.now < end; {
+		c.advance(25 * time.Millisecond)
+		for _, o := range c.snapshotRequests {
+			requests++
+			g.StartSnapshotSend(c.now, o)
+			g.FinishSnapshotSend(c.now, o, errors.New("damaged"))
+		}
+		c.snapshotRequests = nil
+	}
+	if requests < 8 || requests > 18 {
+		t.Errorf("got %d snapshot requests in 5 min, want 8 to 18", requests)
+	}
+}
+
+// Commits wait for a replica that a change in flight adds.
+func TestSnapshotIsUrgentWhenCommitsWait(t *testing.T) { // K1, C2
+	t.Parallel()
+	c := clusterWithoutN3(t)
+	r := c.nodes["n1"].g.replicas[0]
+	pr := &progress{node: "n3", snapshot: snapshotSend{failures: 20}}
+	if pause := r.snapshotRetryDelay(pr); pause != maxSnapshotRetryDelay {
+		t.Errorf("learner: got retry delay %v, want %v", pause, maxSnapshotRetryDelay)
+	}
+	r.change = &change{Change: partition.Change{Replicas: append(slices.Clone(r.conf.Replicas), partition.Replica{Node: "n3"})}}
+	if pause := r.snapshotRetryDelay(pr); pause != maxUrgentSnapshotRetryDelay {
+		t.Errorf("replica to be added: got retry delay %v, want %v", pause, maxUrgentSnapshotRetryDelay)
+	}
+}
+
+// Progress of the learner ends the backoff.
+func TestProgressEndsSnapshotBackoff(t *testing.T) { // K1
+	t.Parallel()
+	c := clusterNeedingSnapshot(t, false)
+	n1, n3 := c.nodes["n1"], c.nodes["n3"]
+	c.failSnapshots(time.Minute)
+	pr := n1.g.replicas[0].progressOf("n3")
+	if pr.snapshot.failures < 5 {
+		t.Fatalf("got %d failures, want at least 5", pr.snapshot.failures)
+	}
+	for len(c.snapshotRequests) == 0 {
+		c.advance(25 * time.Millisecond)
+	}
+	meta := SnapshotMeta{Epoch: c.snapshotRequests[0].Epoch, Lineage: 7, ID: c.snapshotRequests[0].ID, Applied: n1.state.applied}
+	n1.g.StartSnapshotSend(c.now, c.snapshotRequests[0])
+	if !n3.g.StartSnapshotInstall(meta) {
+		t.Fatal("the learner refuses the snapshot")
+	}
+	n3.state = newTestState()
+	n3.state.applied = meta.Applied
+	n3.g.FinishSnapshotInstall(c.now, meta, n3.state)
+	n1.g.FinishSnapshotSend(c.now, c.snapshotRequests[0], errors.New("the answer was lost"))
+	c.put("more")
+	c.advance(2 * time.Second)
+	if pr = n1.g.replicas[0].progressOf("n3"); pr.snapshot.failures != 0 || !c.m.Partitions[0].InSync("n3") {
+		t.Errorf("got %d failures, n3 in sync %t; want 0 and true", pr.snapshot.failures, c.m.Partitions[0].InSync("n3"))
+	}
+}
+
+// A waiting request is no longer valid when its learner has restarted, or another node is primary.
+func TestSnapshotRequestEndsWithIncarnationOrPrimary(t *testing.T) { // K1
+	t.Parallel()
+	c := clusterWithoutN3(t)
+	g := c.nodes["n1"].g
+	r := g.replicas[0]
+	request := c.requestSnapshot(r.progressOf("n3"))
+	other := request
+	other.ID++
+	if g.StartSnapshotSend(c.now, other) {
+		t.Error("a request with another ID is valid")
+	}
+	if !g.StartSnapshotSend(c.now, request) {
+		t.Error("the request is not valid")
+	}
+	c.restart("n3")
+	if g.StartSnapshotSend(c.now, request) {
+		t.Error("the request is valid after its learner has restarted")
+	}
+	c.setPrimary("n2", "n1", "n2")
+	if g.StartSnapshotSend(c.now, request) {
+		t.Error("the request is valid although another node is primary")
 	}
 }

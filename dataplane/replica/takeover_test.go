@@ -151,3 +151,45 @@ func TestSkippedEpochIsATakeover(t *testing.T) { // C6
 		t.Fatalf("got a log that ends at %d, want one no-op entry after %d", s.Last, last)
 	}
 }
+
+// A new primary writes none of the fetched entries if they have a gap.
+func TestFetchedEntriesThatAreNotContiguousAreRefused(t *testing.T) { // T1
+	t.Parallel()
+	c, n2 := clusterFetching(t)
+	last := c.status("n2").Last
+	c.forge("n3", "n2", Message{
+		Kind: FetchReply, Previous: n2.g.replicas[0].log.last(),
+		Entries: []*entry.Entry{put(last+1, 2), put(last+3, 2)},
+	})
+	if got := c.status("n2").Last; got != last {
+		t.Errorf("got a log that ends at %d, want %d", got, last)
+	}
+	if f := n2.findings; len(f) != 1 || f[0].Kind != InvalidEntries || f[0].Sender != "n3" {
+		t.Errorf("got findings %+v, want InvalidEntries from n3", f)
+	}
+}
+
+// clusterFetching returns a cluster in which n2 takes over, and fetches entries from n3.
+func clusterFetching(t *testing.T) (*cluster, *testNode) {
+	t.Helper()
+	c := newCluster(t, 3)
+	c.waitUntilServing("n1")
+	c.do("n1", c.operation("put", Put, "k", "v"))
+	c.acceptChanges = false
+	c.hold = func(from partition.NodeID, e Envelope) bool {
+		return from == "n3" && e.Message.Kind != BeaconReplyMessage
+	}
+	c.configure(func(conf *partition.Configuration) { conf.Primary = "n2" })
+	for range 200 {
+		if c.status("n2").Role == Comparing {
+			break
+		}
+		c.advance(25 * time.Millisecond)
+	}
+	c.forge("n3", "n2", Message{Kind: ProbeReply, Last: entry.Position{Sequence: 100, Epoch: 1}, First: 90})
+	n2 := c.nodes["n2"]
+	if r := n2.g.replicas[0]; r.fetchingFrom != "n3" {
+		t.Fatalf("n2 is %v and fetches from %q, want n3", r.role, r.fetchingFrom)
+	}
+	return c, n2
+}

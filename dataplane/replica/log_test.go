@@ -8,6 +8,29 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+func TestWindowComparesEpochOfBase(t *testing.T) { // T2
+	t.Parallel()
+	var w window
+	w.reset(entry.Position{Sequence: 5, Epoch: 3})
+	w.append(put(6, 4))
+	for _, test := range []struct {
+		at   entry.Position
+		want bool
+	}{
+		{entry.Position{Sequence: 4, Epoch: 1}, true}, // before base, every entry is committed
+		{entry.Position{Sequence: 5, Epoch: 3}, true},
+		{entry.Position{Sequence: 5, Epoch: 2}, false},
+		{entry.Position{Sequence: 5, Epoch: 4}, false},
+		{entry.Position{Sequence: 6, Epoch: 4}, true},
+		{entry.Position{Sequence: 6, Epoch: 3}, false},
+		{entry.Position{Sequence: 7, Epoch: 4}, false},
+	} {
+		if got := w.has(test.at); got != test.want {
+			t.Errorf("has(%+v): got %t, want %t", test.at, got, test.want)
+		}
+	}
+}
+
 func TestLoggedTimeContinuesAfterFailover(t *testing.T) { // Q5
 	t.Parallel()
 	c := newCluster(t, 3)
@@ -95,5 +118,35 @@ func TestLoggedTimeKeepsFractionsOfAMillisecond(t *testing.T) { // Q5
 	}
 	if clock.last < 2999 || clock.last > 3000 {
 		t.Fatalf("logged time grew by %d ms, want 3000", clock.last)
+	}
+}
+
+// A log is truncated where it differs, never to the committed sequence that the replica knows.
+// Otherwise entries would be lost that were acknowledged, and whose commit update has not arrived.
+func TestLogIsNotTruncatedToCommitted(t *testing.T) { // T2
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.waitUntilServing("n1")
+	c.hold = func(from partition.NodeID, e Envelope) bool {
+		return from == "n1" && e.Message.Kind == Append && len(e.Message.Entries) == 0 // commit updates
+	}
+	c.do("n1", c.operation("put", Put, "k", "v"))
+	c.want("put", Done)
+	before := c.status("n2")
+	if before.Committed >= before.Last {
+		t.Fatal("n2 received the commit update")
+	}
+	c.kill("n1")
+	c.configure(func(conf *partition.Configuration) {
+		conf.Primary, conf.Replicas = "n3", conf.Replicas[1:]
+	})
+	if after := c.status("n2"); after.Last < before.Last {
+		t.Fatalf("n2 truncated its log from %d to %d", before.Last, after.Last)
+	}
+	c.advance(2 * time.Second)
+	for _, id := range []partition.NodeID{"n2", "n3"} {
+		if e := c.nodes[id].g.replicas[0].log.at(before.Last); e == nil || e.Kind != entry.Put {
+			t.Errorf("%s: got entry %+v, want the acknowledged value", id, e)
+		}
 	}
 }

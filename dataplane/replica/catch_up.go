@@ -3,8 +3,50 @@ package replica
 import (
 	"fmt"
 	"math"
+	"sort"
 	"time"
+
+	"github.com/holdfast-io/holdfast/partition"
 )
+
+// Trim reports that a partition's entries up to sequence are flushed, so recovery does not need
+// them. The group keeps flushed entries in memory for learners, within Config.LogRetention or
+// DegradedLogRetention.
+func (g *Shard) Trim(id partition.ID, sequence uint64) {
+	if r := g.replicas[id]; r != nil {
+		r.trim(sequence)
+	}
+}
+
+// trim removes flushed entries from memory, except for those that learners in progress need (K1),
+// and as many as the retention allows.
+func (r *replica) trim(flushed uint64) {
+	r.flushed = max(r.flushed, min(flushed, r.applied))
+	retention := r.retention()
+	upTo := r.flushed
+	for _, pr := range r.progress {
+		if retained, ok := pr.retained(r.g.now); ok {
+			upTo = min(upTo, retained)
+		}
+	}
+	base, last := r.log.base.Sequence, r.log.last().Sequence
+	if upTo <= base || r.log.bytes(base, last) <= retention {
+		return
+	}
+	r.log.trim(base + uint64(sort.Search(int(upTo-base), func(n int) bool {
+		return r.log.bytes(base+uint64(n), last) <= retention
+	})))
+}
+
+// retention returns how many bytes of this log stay in memory. It is more while a replica is
+// missing, because that replica will need the entries that are written meanwhile.
+func (r *replica) retention() int {
+	total := r.g.cfg.LogRetention
+	if r.conf != nil && len(r.conf.Learners)+len(r.conf.Eligible) > 0 {
+		total = r.g.cfg.DegradedLogRetention
+	}
+	return total / max(1, len(r.g.sorted))
+}
 
 // A learner that is slower than the writes would make its primary keep ever more of the log in
 // memory (K1). Writes do not wait for it. Instead the primary pauses the learner, when its entries
@@ -79,8 +121,56 @@ func (r *replica) pauseLearner(pr *progress, retained int) {
 	})
 }
 
-// isPaused reports whether nothing is sent to the learner now. There are no pauses below
-// min-in-sync, because nothing is written then.
-func (r *replica) isPaused(pr *progress) bool {
-	return !pr.inSync && r.g.now < pr.pace.pausedUntil && !r.isBelowMinInSync()
+// throttle limits how fast primaries send the backlog to learners that a move brings: the entries
+// that were in the log when replication started. New entries are not throttled, or a learner would
+// never catch up with fast writers. Replicas that return are not throttled either, because until
+// they are in sync, one disk fewer has each acknowledged write.
+type throttle struct {
+	limited   bool
+	available int  // bytes; negative after a message that was larger than the rest
+	throttled bool // a learner waits
+}
+
+// AllowCatchUp allows that many more bytes of backlog. A negative number removes the limit. There
+// is none at first.
+func (g *Shard) AllowCatchUp(now Time, bytes int) {
+	g.advanceClock(now)
+	t := &g.throttle
+	if t.limited = bytes >= 0; t.limited {
+		t.available += bytes
+	} else {
+		t.available = 0
+	}
+	if !t.throttled || t.limited && t.available <= 0 {
+		return
+	}
+	t.throttled = false
+	for _, r := range g.sorted {
+		if r.throttled {
+			r.throttled = false
+			r.queueSend()
+		}
+	}
+}
+
+// CatchUpBacklog returns how many bytes AllowCatchUp must allow for all backlog that waits. It is
+// zero if no learner waits.
+func (g *Shard) CatchUpBacklog() (bytes int) {
+	if !g.throttle.throttled {
+		return 0
+	}
+	for _, r := range g.sorted {
+		if !r.throttled || !r.isPrimary() {
+			continue
+		}
+		for _, pr := range r.progress {
+			if r.isThrottledCatchUp(pr) {
+				bytes += r.log.bytes(pr.next-1, min(pr.backlogEnd, r.log.last().Sequence))
+			}
+		}
+	}
+	if bytes > 0 {
+		bytes += max(0, -g.throttle.available)
+	}
+	return bytes
 }

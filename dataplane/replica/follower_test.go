@@ -141,3 +141,58 @@ func TestLostCommitUpdateIsResent(t *testing.T) {
 		t.Errorf("n3: got committed %d, want %d", got, n1.Committed)
 	}
 }
+
+func put(sequence uint64, epoch partition.Epoch) *entry.Entry {
+	return &entry.Entry{Position: entry.Position{Sequence: sequence, Epoch: epoch}, Kind: entry.Put, Key: []byte("k"), Value: []byte("forged")}
+}
+
+// forge delivers a message that the sender did not send.
+func (c *cluster) forge(from, to partition.NodeID, m Message) {
+	c.t.Helper()
+	m.Epoch = c.m.Partitions[0].Epoch
+	c.deliver(delivery{c.nodes[from].self, Envelope{To: to, Message: m}})
+	c.settle()
+}
+
+// If entries have a gap, none of them is written. Once applied, a missing entry could not be
+// noticed.
+func TestEntriesThatAreNotContiguousAreRefused(t *testing.T) { // W2
+	t.Parallel()
+	for _, test := range []struct {
+		name     string
+		previous entry.Position
+		entries  []*entry.Entry
+	}{
+		{"gap after previous", entry.Position{Sequence: 3, Epoch: 2}, []*entry.Entry{put(5, 2)}},
+		{"gap between entries", entry.Position{Sequence: 3, Epoch: 2}, []*entry.Entry{put(4, 2), put(6, 2)}},
+		{"gap after known entries", entry.Position{Sequence: 2, Epoch: 1}, []*entry.Entry{put(3, 2), put(5, 2)}},
+		{"duplicate entry", entry.Position{Sequence: 3, Epoch: 2}, []*entry.Entry{put(4, 2), put(4, 2)}},
+		{"wrong order", entry.Position{Sequence: 3, Epoch: 2}, []*entry.Entry{put(5, 2), put(4, 2)}},
+		{"decreasing epoch", entry.Position{Sequence: 3, Epoch: 2}, []*entry.Entry{put(4, 2), put(5, 1)}},
+		{"epoch above the present one", entry.Position{Sequence: 3, Epoch: 2}, []*entry.Entry{put(4, 2), put(5, 3)}},
+		{"nil entry", entry.Position{Sequence: 3, Epoch: 2}, []*entry.Entry{put(4, 2), nil}},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			t.Parallel()
+			c := newCluster(t, 3)
+			c.waitUntilServing("n1")
+			c.do("n1", c.operation("first", Put, "k", "v"))
+			c.configure(func(*partition.Configuration) {})
+			c.do("n1", c.operation("second", Put, "k", "w")) // sequence 3, epoch 2
+			n2 := c.nodes["n2"]
+			written, before := len(n2.disk), c.status("n2")
+			c.hold = func(from partition.NodeID, _ Envelope) bool { return from == "n2" }
+			c.forge("n1", "n2", Message{Kind: Append, Previous: test.previous, Entries: test.entries, Committed: 9})
+			after := c.status("n2")
+			if len(n2.disk) != written || after.Last != before.Last || after.Committed != before.Committed {
+				t.Errorf("got %d new records and a log that ends at %d, want 0 and %d", len(n2.disk)-written, after.Last, before.Last)
+			}
+			if f := n2.findings; len(f) != 1 || f[0].Kind != InvalidEntries || f[0].Sender != "n1" {
+				t.Errorf("got findings %+v, want InvalidEntries from n1", f)
+			}
+			c.deliverHeld(anyMessage)
+			c.do("n1", c.operation("third", Put, "k", "x"))
+			c.want("third", Done) // replication continues
+		})
+	}
+}

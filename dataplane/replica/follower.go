@@ -3,58 +3,11 @@ package replica
 import (
 	"fmt"
 	"slices"
+	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/partition"
 )
-
-// step handles a message about this partition. A message of another epoch is answered with
-// WrongEpoch, and has no other effect (W4).
-func (r *replica) step(from Peer, m *Message) {
-	if m.Configuration != nil && m.Configuration.ID == r.id {
-		r.adopt(m.Configuration)
-	}
-	if r.conf == nil {
-		return
-	}
-	if m.Kind == WrongEpoch {
-		r.onWrongEpoch(from, m)
-		return
-	}
-	if m.Epoch < r.conf.Epoch {
-		r.send(from.Node, Message{Kind: WrongEpoch, Configuration: r.conf})
-		return
-	}
-	if m.Epoch > r.conf.Epoch {
-		// The sender repeats the message with its configuration, unless the map brings that first.
-		r.send(from.Node, Message{Kind: WrongEpoch})
-		return
-	}
-	switch m.Kind {
-	case Probe:
-		r.onProbe(from)
-	case Append:
-		r.onAppend(from, m)
-	case Fetch:
-		r.onFetch(from, m)
-	case ProbeReply:
-		r.onProbeReply(from, m)
-	case FetchReply:
-		r.onFetchReply(from, m)
-	case Ack:
-		r.onAck(from, m)
-	case Reject:
-		r.onReject(from, m)
-	case ReleasePromise:
-		r.onRelease(from, m.Last.Epoch)
-	case HashCheck:
-		r.onHashCheck(from, m)
-	case HashReply:
-		r.onHashReply(from, m)
-	case MarkCorrupt:
-		r.onMarkCorrupt(from, m)
-	case WrongEpoch, BeaconMessage, BeaconReplyMessage:
-	}
-}
 
 // isFollowing reports whether this replica follows the sender as its primary.
 func (r *replica) isFollowing(from Peer) bool {
@@ -186,4 +139,51 @@ func (r *replica) applyCommitted() {
 	if r.state != nil && !r.invalid {
 		r.applyTo(min(r.leaderCommit, r.matched, r.durable))
 	}
+}
+
+// ackUrgency says when a follower sends its next acknowledgement. Each one costs a frame, and wakes
+// up the primary. So a follower acknowledges entries once, when they are on disk. It acknowledges a
+// commit update together with the next entries.
+type ackUrgency uint8
+
+const (
+	ackNone       ackUrgency = iota
+	ackLater                 // after a commit update: before the primary would repeat it (Timings.ResendAfter)
+	ackWhenSynced            // after entries: when they are on disk, at the latest with the next tick
+	ackNow
+)
+
+// commitAckDelay returns how long a commit update may stay unacknowledged.
+func (r *replica) commitAckDelay() time.Duration { return r.g.cfg.Timings.ResendAfter / 2 }
+
+// scheduleAck schedules an acknowledgement, unless a more urgent one is scheduled.
+func (r *replica) scheduleAck(urgency ackUrgency) {
+	if r.ackDue == ackNone {
+		r.ackDueSince = r.g.now
+	}
+	r.ackDue = max(r.ackDue, urgency)
+	if r.ackDue == ackNow {
+		r.queueSend()
+	}
+}
+
+// tickAck sends the acknowledgements whose time has come.
+func (r *replica) tickAck() {
+	if r.ackDue == ackWhenSynced || r.ackDue == ackLater && r.g.now.Sub(r.ackDueSince) >= r.commitAckDelay() {
+		r.scheduleAck(ackNow)
+	}
+}
+
+// sendAck acknowledges the entries that are on disk and match the primary's log, once the epoch is
+// on disk too (W2, W4).
+func (r *replica) sendAck() {
+	if r.ackDue != ackNow || r.invalid || r.adoptedDurable < r.conf.Epoch || r.conf.Primary == "" || r.isSilent() {
+		return
+	}
+	r.ackDue, r.ackedSinceProbe = ackNone, true
+	r.send(r.conf.Primary, Message{
+		Kind:      Ack,
+		Last:      entry.Position{Sequence: min(r.matched, r.durable), Epoch: r.conf.Epoch},
+		Committed: r.committed,
+	})
 }

@@ -1,0 +1,170 @@
+package replica
+
+import (
+	"slices"
+
+	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// View is what readers outside the executor may know of a replica. It is immutable. A replica
+// publishes a new View for each change (Driver.Publish).
+type View struct {
+	Epoch       partition.Epoch
+	Lineage     uint32
+	Serving     bool // a primary whose no-op entry is committed: its applied values are the newest acknowledged
+	SoleReplica bool // no other replica is in sync, so reads need no lease
+	LeaseUntil  Time
+	// GrantUntil is the end of a secondary's read grant in this epoch (L6); zero: no grant. Under a
+	// grant, only keys that DirtyKeys reports as clean may be read.
+	GrantUntil Time
+	DirtyKeys  *DirtyKeys
+}
+
+// MayReadClean reports whether a secondary may return a value as a linearizable answer (R1). The
+// reader takes these steps, in this order:
+//
+//  1. load a view that has a grant;
+//  2. check that the key is clean (DirtyKeys.IsClean);
+//  3. read the value;
+//  4. load the view again, v, and check that the epoch is still the same;
+//  5. read the clock, and pass it as now.
+func (v *View) MayReadClean(now Time) bool {
+	return v != nil && now < v.GrantUntil
+}
+
+// MayRead reports whether a primary may return a value as a linearizable answer (L3). The reader
+// first reads the value, then loads v, then reads the clock and passes it as now.
+func (v *View) MayRead(now Time) bool {
+	return v != nil && v.Serving && (v.SoleReplica || now < v.LeaseUntil)
+}
+
+// publish hands readers outside the executor a new View, if anything in it changed.
+func (r *replica) publish() {
+	v := View{Lineage: r.lineage, DirtyKeys: r.dirtyKeys}
+	if r.conf != nil {
+		v.Epoch = r.conf.Epoch
+	}
+	if r.role == Serving {
+		v.Serving = true
+		v.LeaseUntil, v.SoleReplica = r.lease()
+	}
+	if r.role == Secondary {
+		v.GrantUntil = r.grantUntil
+	}
+	if r.view == nil || *r.view != v {
+		r.view = &v
+		r.g.cfg.Driver.Publish(r.id, r.view)
+	}
+}
+
+// read answers a read under the lease (L3). Until the no-op entry is committed, keys with
+// uncommitted entries wait (T3).
+func (r *replica) read(op Operation) {
+	if r.role < Committing || !r.hasLease() || r.role == Committing && r.uncommitted[string(op.Key)] != nil {
+		r.queue = append(r.queue, op)
+		return
+	}
+	value, version, ok, err := r.state.Get(op.Key)
+	if err == nil && ok && r.isExpired(version) {
+		r.readExpired(op)
+		return
+	}
+	a := Answer{Tag: op.Tag, Outcome: Found, Value: value, Result: entry.Result{Sequence: version.Sequence, Existed: ok}}
+	a.Format, a.ExpiresIn = version.Format, version.TimeLeft(r.loggedNow())
+	switch {
+	case err != nil:
+		r.answer(Answer{Tag: op.Tag, Outcome: StorageFailed})
+		return
+	case !ok:
+		a.Outcome = NotFound
+	}
+	r.answerLeased(a)
+}
+
+// lease returns when this primary's lease ends: the earliest end of the leases that commits need
+// (L3, C2). A sole in-sync replica needs no lease.
+func (r *replica) lease() (until Time, alone bool) {
+	until, alone = 0, true
+	for _, pr := range r.progress {
+		if !r.mustWaitFor(pr) {
+			continue
+		}
+		if alone || pr.lease.until < until {
+			until = pr.lease.until
+		}
+		alone = false
+	}
+	return until, alone
+}
+
+// hasLease reports whether the lease holds at the time of this input. Answers that rely on it are
+// marked, and the driver checks them again before it sends them (Answer.CheckLease).
+func (r *replica) hasLease() bool {
+	until, alone := r.lease()
+	return alone || r.g.now < until
+}
+
+// answerLeased gives an answer that is valid only under the lease (L3, W5).
+func (r *replica) answerLeased(a Answer) {
+	until, alone := r.lease()
+	a.Leased, a.LeaseUntil = !alone, until
+	r.answer(a)
+}
+
+// Some operations log nothing: a write whose condition fails, a delete or touch of an absent key, a
+// read of an expired value. Their answer, the verdict, is a read at the moment when the operation was
+// evaluated. Later entries of the key do not change it (W5).
+//
+// A verdict is given when two things hold:
+//
+//   - The entries that it relies on are committed, by this primary, in the same epoch.
+//   - The lease holds after that. So no other primary has served, and every write that was
+//     acknowledged before the operation arrived was in this log when it was evaluated.
+//
+// A higher epoch voids a verdict, even if the primary stays the same. An answer names its epoch,
+// and so proves that no attempt in an earlier epoch was logged (Q4). An older verdict cannot prove
+// that: another attempt may have been logged after it.
+
+// answerUnlogged gives a verdict once the log is committed up to sequence, which is the newest
+// entry that it relies on.
+func (r *replica) answerUnlogged(op *Operation, sequence uint64, verdict Answer) {
+	w := waiter{sequence: sequence, tag: op.Tag, deadline: op.Deadline, verdict: &verdict}
+	if sequence > r.committed {
+		r.addWaiter(w)
+		return
+	}
+	r.answerUnderLease(w)
+}
+
+// answerUnderLease gives a verdict, or keeps it until the primary has a lease.
+func (r *replica) answerUnderLease(w waiter) {
+	if !r.hasLease() {
+		r.leaseWaiters = append(r.leaseWaiters, w)
+		return
+	}
+	r.answerLeased(*w.verdict)
+}
+
+// retryLeaseWaiters gives the verdicts that waited for the lease.
+func (r *replica) retryLeaseWaiters() {
+	waiting := r.leaseWaiters
+	r.leaseWaiters = nil
+	for _, w := range waiting {
+		r.answerUnderLease(w)
+	}
+}
+
+// refuseUnlogged refuses all operations whose verdicts wait. Nothing was logged for them, so their
+// senders may retry.
+func (r *replica) refuseUnlogged() {
+	refused := func(w waiter) bool {
+		if w.verdict == nil {
+			return false
+		}
+		r.answer(Answer{Tag: w.tag, Outcome: NotPrimary, Configuration: r.conf})
+		return true
+	}
+	r.waiters = slices.DeleteFunc(r.waiters, refused)
+	r.leaseWaiters = slices.DeleteFunc(r.leaseWaiters, refused)
+}
