@@ -257,11 +257,11 @@ func (e *Executor) handleOutput() {
 		e.outbox.add(s.number, s.output.Messages)
 	}
 	e.outbox.flush()
-	var t replica.Time // the clock is read once, after the steps that produced the answers (Answer.CheckLease)
+	t := replica.NoTime // the clock is read once, after the steps that produced the answers (Answer.CheckLease)
 	for _, s := range e.touched {
 		s.touched = false
 		for i := range s.output.Answers {
-			if t == 0 {
+			if t == replica.NoTime {
 				t = e.Now()
 			}
 			e.answer(t, &s.output.Answers[i])

@@ -77,7 +77,7 @@ func (p Published) Read(op *replica.Operation, now func() replica.Time) (replica
 		return replica.Answer{}, metrics.ReadForwarded
 	}
 	if v := before.view; !v.Serving {
-		if v.GrantUntil == 0 {
+		if v.GrantUntil == replica.NoTime {
 			return replica.Answer{}, metrics.ReadForwarded
 		}
 		if !v.DirtyKeys.IsClean(op.Key) {

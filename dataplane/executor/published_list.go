@@ -83,7 +83,7 @@ func (p Published) scan(id partition.ID, stale bool) *replicaScan {
 		return nil
 	}
 	at := p[id].Load()
-	if at == nil || !stale && (at.view == nil || !at.view.Serving && (at.view.GrantUntil == 0 || !at.view.DirtyKeys.AllClean())) {
+	if at == nil || !stale && (at.view == nil || !at.view.Serving && (at.view.GrantUntil == replica.NoTime || !at.view.DirtyKeys.AllClean())) {
 		return nil
 	}
 	s, err := at.state.Scan()

@@ -79,7 +79,7 @@ func (s *Status) add(r *replica.Status) {
 	if r.Role >= replica.Committing && r.Last > r.Committed {
 		s.Uncommitted = max(s.Uncommitted, r.Last-r.Committed)
 	}
-	if r.NotServingSince != 0 {
+	if r.NotServingSince != replica.NoTime {
 		s.PendingTakeovers = append(s.PendingTakeovers, PendingTakeover{Partition: r.Partition, Epoch: r.Epoch, Since: r.NotServingSince})
 	}
 	if r.CorruptReason != "" {

@@ -31,8 +31,8 @@ func TestLowerEpochThanOnDiskIsNotAdopted(t *testing.T) { // W4
 	}
 	c.advance(3 * time.Second)
 	for _, n := range c.sorted() {
-		if s, ok := n.g.Status(0); ok {
-			t.Fatalf("%s is %v in epoch %d, want no configuration below epoch %d", n.self.Node, s.Role, s.Epoch, n.g.replicas[0].adopted)
+		if s, ok := n.shard.Status(0); ok {
+			t.Fatalf("%s is %v in epoch %d, want no configuration below epoch %d", n.self.Node, s.Role, s.Epoch, n.shard.replicas[0].adopted)
 		}
 	}
 }
@@ -44,22 +44,22 @@ func TestFrozenShardAdoptsNothingBeforeNextMap(t *testing.T) {
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
 	n := c.nodes["n2"]
-	n.g.Freeze(c.m.Version + 1)
+	n.shard.Freeze(c.m.Version + 1)
 	later := c.m.Partitions[0]
 	later.Epoch, later.Replicas = later.Epoch+1, later.Replicas[:2]
-	n.g.Step(c.now, c.nodes["n1"].self, &Message{Kind: Probe, Epoch: later.Epoch, Configuration: &later})
+	n.shard.Step(c.now, c.nodes["n1"].self, &Message{Kind: Probe, Epoch: later.Epoch, Configuration: &later})
 	old := *c.m // published before the report, and delivered after it
 	old.Version++
 	old.Partitions = []partition.Configuration{later}
-	n.g.SetMap(c.now, &old)
-	if s, _ := n.g.Status(0); s.Epoch >= later.Epoch {
-		t.Errorf("got epoch %d while the group is frozen, want less than %d", s.Epoch, later.Epoch)
+	n.shard.SetMap(c.now, &old)
+	if s, _ := n.shard.Status(0); s.Epoch >= later.Epoch {
+		t.Errorf("got epoch %d while the shard is frozen, want less than %d", s.Epoch, later.Epoch)
 	}
 	next := *c.m
 	next.Version += 2
-	n.g.SetMap(c.now, &next)
-	n.g.Step(c.now, c.nodes["n1"].self, &Message{Kind: Probe, Epoch: later.Epoch, Configuration: &later})
-	if s, _ := n.g.Status(0); s.Epoch != later.Epoch {
+	n.shard.SetMap(c.now, &next)
+	n.shard.Step(c.now, c.nodes["n1"].self, &Message{Kind: Probe, Epoch: later.Epoch, Configuration: &later})
+	if s, _ := n.shard.Status(0); s.Epoch != later.Epoch {
 		t.Errorf("got epoch %d after the next map, want %d", s.Epoch, later.Epoch)
 	}
 }
@@ -78,7 +78,7 @@ func TestMapOfRestoredCoordinatorsIsAdopted(t *testing.T) {
 	restored.Version = 1
 	c.m = &restored
 	for _, n := range c.sorted() {
-		n.g.SetMap(c.now, c.m)
+		n.shard.SetMap(c.now, c.m)
 	}
 	c.configure(func(conf *partition.Configuration) { conf.Primary = "n2" })
 	c.waitUntilServing("n2") // after the end of n1's read grants
@@ -98,7 +98,7 @@ func TestRestoredMapWithEarlierIncarnationStopsNoNode(t *testing.T) { // W4
 	restored.Version = 0
 	c.m = &restored
 	for _, n := range c.sorted() {
-		n.g.SetMap(c.now, c.m)
+		n.shard.SetMap(c.now, c.m)
 	}
 	c.advance(3 * maxTickDelay)
 	c.do("n1", c.operation("put", Put, "k", "v"))
@@ -126,7 +126,7 @@ func TestReplicasRetainNoOldMap(t *testing.T) {
 	t.Parallel()
 	const partitions = 128
 	m := manyPartitions(partitions)
-	g := NewShard(Config{
+	shard := NewShard(Config{
 		Self: Peer{Node: "n1", Store: 101, Incarnation: partition.Incarnation{Number: 1}}, MinInSync: 2, ReplicationFactor: 3,
 		Driver: &testNode{},
 	})
@@ -135,9 +135,9 @@ func TestReplicasRetainNoOldMap(t *testing.T) {
 	var versions []weak.Pointer[partition.Configuration] // one from each version
 	take := func() {
 		versions = append(versions, weak.Make(&m.Partitions[0]))
-		g.SetMap(now, m)
-		g.TakeOutput(&out)
-		g.Synced(now, 0, g.lastRecord)
+		shard.SetMap(now, m)
+		shard.TakeOutput(&out)
+		shard.Synced(now, 0, shard.lastRecord)
 	}
 	take()
 	for i := range partitions {
@@ -152,9 +152,9 @@ func TestReplicasRetainNoOldMap(t *testing.T) {
 		}
 		m, now = next, now.Add(100*time.Millisecond)
 		take()
-		g.Tick(now)
+		shard.Tick(now)
 	}
-	g.TakeOutput(&out)
+	shard.TakeOutput(&out)
 	out = Output{}
 	alive := 0
 	for range 10 {
@@ -172,7 +172,7 @@ func TestReplicasRetainNoOldMap(t *testing.T) {
 	if alive != 1 {
 		t.Errorf("got %d of %d versions of the map in memory, want only the newest", alive, len(versions))
 	}
-	runtime.KeepAlive(g)
+	runtime.KeepAlive(shard)
 	runtime.KeepAlive(m)
 }
 
@@ -186,15 +186,15 @@ func (c *cluster) supersede(id partition.NodeID, store partition.StoreID, incarn
 			m.Nodes[i].Store, m.Nodes[i].IncarnationNumber, m.Nodes[i].IncarnationID = store, incarnation, 0
 		}
 	}
-	c.nodes[id].g.SetMap(c.now, &m)
+	c.nodes[id].shard.SetMap(c.now, &m)
 }
 
-// wantSilent fails the test if the group has output other than answers.
+// wantSilent fails the test if the shard has output other than answers.
 func wantSilent(t *testing.T, n *testNode) {
 	t.Helper()
-	n.g.TakeOutput(&n.out)
+	n.shard.TakeOutput(&n.out)
 	if len(n.out.Messages)+len(n.out.Records)+len(n.out.Changes)+len(n.out.SnapshotRequests)+len(n.out.Findings) > 0 {
-		t.Errorf("got output %+v from a fenced group, want only answers", n.out)
+		t.Errorf("got output %+v from a fenced shard, want only answers", n.out)
 	}
 	for _, a := range n.out.Answers {
 		n.c.answers[a.Tag.(string)] = a
@@ -225,15 +225,15 @@ func TestSupersededIncarnationIsFenced(t *testing.T) {
 			wantSilent(t, n)
 			c.want("logged", Unknown)
 			c.want("too early", NotPrimary)
-			if !n.g.Fenced() || n.view.MayRead(c.now) || n.view.MayReadClean(c.now) {
-				t.Errorf("got fenced %t, view %+v; want true, and no reads", n.g.Fenced(), n.view)
+			if !n.shard.Fenced() || n.view.MayRead(c.now) || n.view.MayReadClean(c.now) {
+				t.Errorf("got fenced %t, view %+v; want true, and no reads", n.shard.Fenced(), n.view)
 			}
-			n.g.Propose(c.now, c.operation("after", Get, "k", ""))
+			n.shard.Propose(c.now, c.operation("after", Get, "k", ""))
 			wantSilent(t, n)
 			c.want("after", NotPrimary)
-			n.g.SetMap(c.now, c.m) // an older map does not end the fence
-			n.g.BeginShutdown(c.now)
-			n.g.Tick(c.now.Add(time.Second))
+			n.shard.SetMap(c.now, c.m) // an older map does not end the fence
+			n.shard.BeginShutdown(c.now)
+			n.shard.Tick(c.now.Add(time.Second))
 			wantSilent(t, n)
 			if c.status("n1").Serving {
 				t.Error("a fenced replica serves")
@@ -254,11 +254,11 @@ func TestFencedReplicaSendsNoAck(t *testing.T) {
 	n.stalled = true
 	c.do("n1", c.operation("put", Put, "k", "v"))
 	c.wantNoAnswer("put")
-	n.g.Fence(c.now)
+	n.shard.Fence(c.now)
 	if n.view.MayReadClean(c.now) {
 		t.Error("a fenced replica may read under its grant")
 	}
-	n.g.Synced(c.now, 0, n.lastRecord)
+	n.shard.Synced(c.now, 0, n.lastRecord)
 	wantSilent(t, n)
 	n.stalled = false
 	c.settle()
@@ -276,7 +276,7 @@ func TestUnregisteredIncarnationIsNotFenced(t *testing.T) {
 	n.start(0)
 	c.supersede("n3", 103, 2) // the registration of an earlier incarnation was late
 	c.supersede("n3", 999, 1)
-	if n.g.Fenced() {
+	if n.shard.Fenced() {
 		t.Error("an incarnation that no map has named is fenced")
 	}
 }
@@ -307,7 +307,7 @@ func clusterWithFourReplicas(t *testing.T) *cluster {
 }
 
 func (c *cluster) hasCopy(node partition.NodeID) (has bool) {
-	c.nodes[node].g.Copies(func(Copy) { has = true })
+	c.nodes[node].shard.Copies(func(Copy) { has = true })
 	return has
 }
 
@@ -355,7 +355,7 @@ func TestOlderMapDeletesNoCopy(t *testing.T) { // K3
 	if !c.hasCopy("n4") {
 		t.Fatal("n4 has no copy")
 	}
-	n4.g.SetMap(c.now, &before)
+	n4.shard.SetMap(c.now, &before)
 	c.advance(3 * time.Second)
 	if !c.hasCopy("n4") {
 		t.Fatal("a map that is older than the copy deleted it")

@@ -9,8 +9,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// beacons is the state of a group's beacons. One beacon goes to each other node, and covers all
-// partitions of the group (L1).
+// beacons is the state of a shard's beacons. One beacon goes to each other node, and covers all
+// partitions of the shard (L1).
 type beacons struct {
 	lastID      uint64
 	lastSentAt  Time
@@ -18,10 +18,10 @@ type beacons struct {
 	due         bool // beacons are sent as soon as the interval allows
 	sent        map[partition.NodeID][]sentBeacon
 	lastReplies map[partition.NodeID]peerReply        // the newest answer of each node
-	received    map[partition.NodeID]*receivedBeacons // by the node that sent them
+	received    map[partition.NodeID]*receivedBeacons // the key is the node that sent the beacons
 }
 
-// sentBeacon is kept until an answer to it no longer extends a lease.
+// sentBeacon is a beacon whose answer may still extend a lease.
 type sentBeacon struct {
 	id     uint64
 	at     Time
@@ -34,12 +34,12 @@ type peerReply struct {
 	beaconID     uint64
 	backpressure Backpressure
 	shuttingDown bool
-	starting     bool // it cannot take partitions over yet (L5)
+	starting     bool // the node cannot take partitions over yet (L5)
 }
 
 // The interval between two beacons to a node is at least minBeaconInterval, and at least
-// beaconIntervalPerPartition for each partition of the group. This limits how many beacons both
-// sides remember, however many events make one due.
+// beaconIntervalPerPartition for each partition of the shard. These bounds limit how many beacons both
+// sides remember, however many events make a beacon due.
 const (
 	minBeaconInterval          = 10 * time.Millisecond
 	beaconIntervalPerPartition = 20 * time.Microsecond
@@ -53,78 +53,78 @@ func newBeacons(self Peer) beacons {
 	}
 }
 
-// beaconCutoff returns the time before which beacons, and answers to them, no longer count: their
-// leases and grants have ended. Both sides forget beacons by age. If they kept a fixed number, a
-// busy primary would forget beacons whose answers are still on the way, and lose its leases.
-func (g *Shard) beaconCutoff() Time { return g.now.Add(-g.cfg.Timings.Promise) }
+// beaconCutoff returns the time before which beacons and their answers no longer count: their leases
+// and grants have ended. Both sides forget beacons by age. If each side kept a fixed number, a busy
+// primary would forget beacons whose answers are still on the way, and lose its leases.
+func (s *Shard) beaconCutoff() Time { return s.now.Add(-s.cfg.Timings.Promise) }
 
 // shouldSendBeacons reports whether beacons are due, and the interval since the last ones is long
-// enough. Otherwise a later input sends them.
-func (g *Shard) shouldSendBeacons() bool {
-	interval := max(minBeaconInterval, time.Duration(len(g.sorted))*beaconIntervalPerPartition)
-	return g.beacons.due && (g.beacons.lastSentAt == 0 || g.now.Sub(g.beacons.lastSentAt) >= interval)
+// enough. Otherwise a later input sends the beacons.
+func (s *Shard) shouldSendBeacons() bool {
+	interval := max(minBeaconInterval, time.Duration(len(s.sorted))*beaconIntervalPerPartition)
+	return s.beacons.due && (s.beacons.lastSentAt == NoTime || s.now.Sub(s.beacons.lastSentAt) >= interval)
 }
 
 // sendBeacons claims the partitions that this node is primary of. Each replica's node gets one
 // beacon (L1).
-func (g *Shard) sendBeacons() {
-	g.beacons.due = false
-	g.beacons.lastSentAt, g.beacons.nextAt = g.now, g.now.Add(g.cfg.Timings.BeaconInterval)
+func (s *Shard) sendBeacons() {
+	s.beacons.due = false
+	s.beacons.lastSentAt, s.beacons.nextAt = s.now, s.now.Add(s.cfg.Timings.BeaconInterval)
 	claims := map[partition.NodeID][]Claim{}
-	g.beacons.lastID++ // shared by all beacons of this call
-	for _, r := range g.sorted {
+	s.beacons.lastID++ // all beacons of this call share the ID
+	for _, r := range s.sorted {
 		if !r.isPrimary() || r.adoptedDurable < r.conf.Epoch {
 			continue
 		}
 		for _, pr := range r.progress {
 			claims[pr.node] = append(claims[pr.node], Claim{
 				Partition: r.id, Epoch: r.conf.Epoch, Configuration: r.configurationFor(pr),
-				Grant: r.issueGrant(pr, g.beacons.lastID),
+				Grant: r.issueGrant(pr, s.beacons.lastID),
 			})
 		}
 	}
 	for _, node := range slices.SortedFunc(maps.Keys(claims), compareNodes) {
-		b := &Beacon{ID: g.beacons.lastID, Lease: g.cfg.Timings.Lease, Claims: claims[node]}
-		if a := g.beacons.lastReplies[node]; a.from == g.peers[node] {
+		b := &Beacon{ID: s.beacons.lastID, Lease: s.cfg.Timings.Lease, Claims: claims[node]}
+		if a := s.beacons.lastReplies[node]; a.from == s.peers[node] {
 			b.LastReply = a.beaconID
 		}
-		cutoff := g.beaconCutoff()
-		sent := slices.DeleteFunc(g.beacons.sent[node], func(s sentBeacon) bool { return s.at < cutoff })
-		g.beacons.sent[node] = append(sent, sentBeacon{id: b.ID, at: g.now, claims: b.Claims})
-		g.send(node, Message{Kind: BeaconMessage, Beacon: b})
+		cutoff := s.beaconCutoff()
+		sent := slices.DeleteFunc(s.beacons.sent[node], func(old sentBeacon) bool { return old.at < cutoff })
+		s.beacons.sent[node] = append(sent, sentBeacon{id: b.ID, at: s.now, claims: b.Claims})
+		s.send(node, Message{Kind: BeaconMessage, Beacon: b})
 	}
 }
 
 // onBeaconReply extends the leases of the promised partitions. A lease counts from when the beacon
 // was sent (L3).
-func (g *Shard) onBeaconReply(from Peer, a *BeaconReply) {
-	at := slices.IndexFunc(g.beacons.sent[from.Node], func(s sentBeacon) bool { return s.id == a.ID })
+func (s *Shard) onBeaconReply(from Peer, a *BeaconReply) {
+	at := slices.IndexFunc(s.beacons.sent[from.Node], func(b sentBeacon) bool { return b.id == a.ID })
 	if at < 0 {
 		return
 	}
-	sent := g.beacons.sent[from.Node][at]
-	if last := g.beacons.lastReplies[from.Node]; last.from != from || last.beaconID < sent.id {
-		g.beacons.lastReplies[from.Node] = peerReply{
+	sent := s.beacons.sent[from.Node][at]
+	if last := s.beacons.lastReplies[from.Node]; last.from != from || last.beaconID < sent.id {
+		s.beacons.lastReplies[from.Node] = peerReply{
 			from: from, beaconID: sent.id, backpressure: a.Backpressure,
 			shuttingDown: a.ShuttingDown || last.from == from && last.shuttingDown, starting: a.Starting,
 		}
 	}
 	if a.ShuttingDown {
-		g.dropGrantsTo(from)
+		s.dropGrantsTo(from)
 	}
 	refused := map[partition.ID]bool{}
 	for _, refusal := range a.Refused {
 		refused[refusal.Partition] = true
-		if r := g.replicas[refusal.Partition]; r != nil && r.conf != nil && refusal.Configuration != nil && refusal.Configuration.ID == r.id {
+		if r := s.replicas[refusal.Partition]; r != nil && r.conf != nil && refusal.Configuration != nil && refusal.Configuration.ID == r.id {
 			r.adopt(refusal.Configuration)
 		}
 	}
 	for _, c := range sent.claims {
-		r := g.replicas[c.Partition]
+		r := s.replicas[c.Partition]
 		if refused[c.Partition] {
 			continue
 		}
-		if c.Grant == 0 {
+		if c.Grant == NoGrant {
 			r.dropReturnedGrant(from, sent.id)
 		}
 		if !r.isPrimary() || sent.at < r.tookOverAt {
@@ -132,10 +132,10 @@ func (g *Shard) onBeaconReply(from Peer, a *BeaconReply) {
 		}
 		if pr := r.progressOf(from.Node); pr != nil && pr.store == from.Store {
 			hadLease := r.hasLease()
-			pr.lease.until = max(pr.lease.until, sent.at.Add(g.cfg.Timings.Lease))
-			pr.lease.repliedAt = g.now
+			pr.lease.until = max(pr.lease.until, sent.at.Add(s.cfg.Timings.Lease))
+			pr.lease.repliedAt = s.now
 			r.publish()
-			if !hadLease && r.hasLease() { // otherwise the queue waits for something else, and it can be long
+			if !hadLease && r.hasLease() { // a retry is useless otherwise, and the queue can be long
 				r.retryLeaseWaiters()
 				r.retryQueue()
 			}
@@ -147,9 +147,9 @@ func (g *Shard) onBeaconReply(from Peer, a *BeaconReply) {
 type receivedBeacons struct {
 	from          Peer
 	highestID     uint64
-	replies       []sentReply // to the beacons that may still extend a grant
-	forgottenID   uint64      // the highest ID no longer in replies; its duplicates do not count
-	shutdownID    uint64      // the first beacon that was answered with ShuttingDown; zero: none
+	replies       []sentReply // the answers to the beacons that may still extend a grant
+	forgottenID   uint64      // the highest ID no longer in replies; duplicates of forgotten beacons do not count
+	shutdownID    uint64      // the first beacon that was answered with ShuttingDown, or noID
 	shutdownKnown bool        // the sender has received such an answer
 }
 
@@ -159,26 +159,26 @@ type sentReply struct {
 	at Time
 }
 
-// onBeacon promises the claimed partitions, or refuses them (L1, L2), and takes the read grants
+// onBeacon promises or refuses each claimed partition (L1, L2), and takes the read grants
 // (L6).
-func (g *Shard) onBeacon(from Peer, b *Beacon) {
-	reply := &BeaconReply{ID: b.ID, Backpressure: g.backpressure, ShuttingDown: g.shuttingDown, Starting: g.inStartupWait()}
-	received := g.beacons.receivedFrom(from)
-	if g.shuttingDown {
+func (s *Shard) onBeacon(from Peer, b *Beacon) {
+	reply := &BeaconReply{ID: b.ID, Backpressure: s.backpressure, ShuttingDown: s.shuttingDown, Starting: s.inStartupWait()}
+	received := s.beacons.receivedFrom(from)
+	if s.shuttingDown {
 		received.recordShutdown(b)
 	}
-	newest := b.ID > received.highestID // a delayed beacon must not renew a grant that a newer one took back
+	newest := b.ID > received.highestID // a delayed beacon must not renew a grant that a newer beacon took back
 	received.highestID = max(received.highestID, b.ID)
 	since, known := received.repliedAt(b.LastReply)
-	tooLong := b.Lease > g.cfg.Timings.Lease // this node stored a shorter longest promise (L5)
-	length := g.promiseDuration(b.Lease)
+	tooLong := b.Lease > s.cfg.Timings.Lease // this node stored a shorter longest promise (L5)
+	length := s.promiseDuration(b.Lease)
 	for i := range b.Claims {
 		c := &b.Claims[i]
-		if !g.owns(c.Partition) {
+		if !s.owns(c.Partition) {
 			reply.Refused = append(reply.Refused, RefusedClaim{Partition: c.Partition})
 			continue
 		}
-		r := g.replica(c.Partition)
+		r := s.replica(c.Partition)
 		if tooLong || !r.acceptClaim(from, c) {
 			refusal := RefusedClaim{Partition: c.Partition}
 			if r.conf != nil && r.conf.Epoch > c.Epoch {
@@ -188,12 +188,12 @@ func (g *Shard) onBeacon(from Peer, b *Beacon) {
 			continue
 		}
 		r.promise(from, c.Epoch, length)
-		if newest && !g.shuttingDown {
+		if newest && !s.shuttingDown {
 			r.receiveGrant(from, c, since, known)
 		}
 	}
-	received.recordReply(b.ID, g.now, g.beaconCutoff())
-	g.send(from.Node, Message{Kind: BeaconReplyMessage, Reply: reply})
+	received.recordReply(b.ID, s.now, s.beaconCutoff())
+	s.send(from.Node, Message{Kind: BeaconReplyMessage, Reply: reply})
 }
 
 // acceptClaim reports whether the sender gets this node's promise for the partition. A node that
@@ -209,20 +209,20 @@ func (r *replica) acceptClaim(from Peer, c *Claim) bool {
 }
 
 // promiseDuration returns how long the promise for a lease lasts: G/L times as long, rounded up.
-func (g *Shard) promiseDuration(lease time.Duration) time.Duration {
-	t := &g.cfg.Timings
+func (s *Shard) promiseDuration(lease time.Duration) time.Duration {
+	t := &s.cfg.Timings
 	if lease <= 0 || lease >= t.Lease {
 		return t.Promise
 	}
 	hi, lo := bits.Mul64(uint64(lease), uint64(t.Promise))
-	length, rest := bits.Div64(hi, lo, uint64(t.Lease)) // no overflow: lease is below t.Lease
+	length, rest := bits.Div64(hi, lo, uint64(t.Lease)) // the quotient cannot overflow, because lease is below t.Lease
 	if rest > 0 {
 		length++
 	}
 	return time.Duration(length)
 }
 
-// receivedFrom returns the record of one incarnation's beacons. A new incarnation starts a new one.
+// receivedFrom returns the record of one incarnation's beacons. A new incarnation starts a new record.
 func (b *beacons) receivedFrom(from Peer) *receivedBeacons {
 	r := b.received[from.Node]
 	if r == nil || r.from != from {
@@ -246,7 +246,7 @@ func (r *receivedBeacons) recordReply(id uint64, at, cutoff Time) {
 	r.replies = append(r.replies, sentReply{id: id, at: at})
 }
 
-// repliedAt returns when a beacon was first answered; false if that is not known.
+// repliedAt returns when a beacon was first answered; false if the time is not known.
 func (r *receivedBeacons) repliedAt(id uint64) (Time, bool) {
 	for _, a := range r.replies {
 		if a.id == id {
@@ -259,7 +259,7 @@ func (r *receivedBeacons) repliedAt(id uint64) (Time, bool) {
 // recordShutdown records the first beacon answered with ShuttingDown, and whether the sender has
 // received such an answer.
 func (r *receivedBeacons) recordShutdown(b *Beacon) {
-	if r.shutdownID == 0 {
+	if r.shutdownID == noID {
 		r.shutdownID = b.ID
 	} else if b.LastReply >= r.shutdownID {
 		r.shutdownKnown = true

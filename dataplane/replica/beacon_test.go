@@ -32,8 +32,8 @@ func TestFrequentBeaconsKeepLeasesAndGrants(t *testing.T) { // L1, L3, L6
 					c.deliver(way[0].delivery)
 					way = way[1:]
 				}
-				c.nodes["n1"].g.SetBackpressure(c.now, 0) // any input advances the group's clock
-				c.nodes["n1"].g.beacons.due = true
+				c.nodes["n1"].shard.SetBackpressure(c.now, 0) // any input advances the shard's clock
+				c.nodes["n1"].shard.beacons.due = true
 				c.settle()
 				if !c.nodes["n1"].view.MayRead(c.now) {
 					t.Fatalf("n1 lost its lease while %d %s are on the way", len(way), name)
@@ -99,7 +99,7 @@ func TestReplyToBeaconBeforeTakeoverDoesNotCount(t *testing.T) { // L3
 	c.now = c.now.Add(time.Millisecond)
 	c.configure(func(conf *partition.Configuration) { conf.Primary = "n1" })
 	c.settle()
-	r := c.nodes["n1"].g.replicas[0]
+	r := c.nodes["n1"].shard.replicas[0]
 	if len(early) == 0 || r.role < Comparing {
 		t.Fatalf("got %d held replies, n1 %v; want some, and comparing", len(early), r.role)
 	}
@@ -145,7 +145,7 @@ func TestReplyToEarlierIncarnationDoesNotCount(t *testing.T) { // L3
 	for _, d := range early {
 		c.deliver(d)
 	}
-	if pr := c.nodes["n1"].g.replicas[0].progressOf("n3"); pr.lease.until != 0 {
+	if pr := c.nodes["n1"].shard.replicas[0].progressOf("n3"); pr.lease.until != 0 {
 		t.Fatal("the answer to a beacon of an earlier incarnation gave a lease")
 	}
 }
@@ -159,7 +159,7 @@ func TestClaimOfOldPrimaryIsRefused(t *testing.T) { // L4
 	c.nodes["n1"].withoutMap = true
 	c.hold = func(_ partition.NodeID, e Envelope) bool { return e.To == "n1" }
 	c.configure(func(conf *partition.Configuration) { conf.Primary = "n2" })
-	c.advance(c.nodes["n2"].g.cfg.Timings.Promise + 100*time.Millisecond)
+	c.advance(c.nodes["n2"].shard.cfg.Timings.Promise + 100*time.Millisecond)
 	if role := c.status("n2").Role; role < Comparing {
 		t.Fatalf("n2 is %v, want its wait for the promise to n1 to be over", role)
 	}

@@ -13,7 +13,7 @@ import (
 // batches of 64 writes.
 func BenchmarkWrite(b *testing.B) {
 	node := &testNode{}
-	g := NewShard(Config{
+	shard := NewShard(Config{
 		Self: Peer{Node: "n1", Store: 1, Incarnation: partition.Incarnation{Number: 1}}, MinInSync: 2, ReplicationFactor: 3,
 		Driver: node,
 	})
@@ -27,27 +27,27 @@ func BenchmarkWrite(b *testing.B) {
 	m.Partitions = []partition.Configuration{conf}
 	peers := []Peer{{"n2", 2, partition.Incarnation{Number: 1}}, {"n3", 3, partition.Incarnation{Number: 1}}}
 	now := Time(time.Second)
-	g.SetMap(now, m)
+	shard.SetMap(now, m)
 	var out Output
-	// pump syncs and acknowledges everything until the group has no more output.
+	// pump syncs and acknowledges everything until the shard has no more output.
 	pump := func() {
 		for {
-			g.TakeOutput(&out)
+			shard.TakeOutput(&out)
 			if out.LastRecord == 0 && len(out.Messages) == 0 {
 				return
 			}
 			if out.LastRecord != 0 {
-				g.Synced(now, 0, out.LastRecord)
+				shard.Synced(now, 0, out.LastRecord)
 			}
 			for i := range out.Messages {
 				e := &out.Messages[i]
 				from := peers[e.To[1]-'2']
 				switch e.Message.Kind {
 				case Probe:
-					g.Step(now, from, &Message{Kind: ProbeReply, Epoch: 1})
+					shard.Step(now, from, &Message{Kind: ProbeReply, Epoch: 1})
 				case Append:
 					last := e.Message.Previous.Sequence + uint64(len(e.Message.Entries))
-					g.Step(now, from, &Message{Kind: Ack, Epoch: 1, Last: entry.Position{Sequence: last, Epoch: 1}})
+					shard.Step(now, from, &Message{Kind: Ack, Epoch: 1, Last: entry.Position{Sequence: last, Epoch: 1}})
 				}
 			}
 		}
@@ -59,14 +59,14 @@ func BenchmarkWrite(b *testing.B) {
 	for b.Loop() {
 		for range 64 {
 			counter++
-			g.Propose(now, Operation{
+			shard.Propose(now, Operation{
 				Action: Put, Epoch: 1, Key: key, Value: value, Deadline: now + 1<<40, Tag: b,
 				Request: entry.RequestID{Origin: 9, Incarnation: 1, Counter: counter}, LowestOpen: counter,
 			})
 		}
 		pump()
 		clear(node.state.requests)
-		g.Trim(0, counter)
+		shard.Trim(0, counter)
 	}
 	b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(counter), "ns/write")
 }

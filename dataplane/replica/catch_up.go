@@ -9,23 +9,23 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Trim reports that a partition's entries up to sequence are flushed, so recovery does not need
-// them. The group keeps flushed entries in memory for learners, within Config.LogRetention or
+// Trim reports that a partition's entries up to sequence are flushed, so recovery does not need these
+// entries. The shard keeps flushed entries in memory for learners, within Config.LogRetention or
 // DegradedLogRetention.
-func (g *Shard) Trim(id partition.ID, sequence uint64) {
-	if r := g.replicas[id]; r != nil {
+func (s *Shard) Trim(id partition.ID, sequence uint64) {
+	if r := s.replicas[id]; r != nil {
 		r.trim(sequence)
 	}
 }
 
-// trim removes flushed entries from memory, except for those that learners in progress need (K1),
+// trim removes flushed entries from memory, except for the entries that learners in progress need (K1),
 // and as many as the retention allows.
 func (r *replica) trim(flushed uint64) {
 	r.flushed = max(r.flushed, min(flushed, r.applied))
 	retention := r.retention()
 	upTo := r.flushed
 	for _, pr := range r.progress {
-		if retained, ok := pr.retained(r.g.now); ok {
+		if retained, ok := pr.retained(r.shard.now); ok {
 			upTo = min(upTo, retained)
 		}
 	}
@@ -38,46 +38,47 @@ func (r *replica) trim(flushed uint64) {
 	})))
 }
 
-// retention returns how many bytes of this log stay in memory. It is more while a replica is
+// retention returns how many bytes of this log stay in memory. The limit is higher while a replica is
 // missing, because that replica will need the entries that are written meanwhile.
 func (r *replica) retention() int {
-	total := r.g.cfg.LogRetention
+	total := r.shard.cfg.LogRetention
 	if r.conf != nil && len(r.conf.Learners)+len(r.conf.Eligible) > 0 {
-		total = r.g.cfg.DegradedLogRetention
+		total = r.shard.cfg.DegradedLogRetention
 	}
-	return total / max(1, len(r.g.sorted))
+	return total / max(1, len(r.shard.sorted))
 }
 
 // A learner that is slower than the writes would make its primary keep ever more of the log in
-// memory (K1). Writes do not wait for it. Instead the primary pauses the learner, when its entries
-// exceed the limit, or when it has come no closer to the end of the log for learnerStallTimeout.
+// memory (K1). Writes do not wait for it. Instead the primary pauses the learner, when the retained
+// entries exceed the limit, or when the learner has come no closer to the end of the log for
+// learnerStallTimeout.
 
 const learnerStallTimeout = time.Minute
 
 // pace shows whether a learner keeps up with the writes.
 type pace struct {
-	minLag      int  // the fewest bytes of log that it lacked since replication started
-	minLagAt    Time // when that was
-	pauses      int  // since it was last in sync
-	pausedUntil Time // nothing is sent to it until then
+	minLag      int  // the fewest bytes of log that the learner lacked since replication started
+	minLagAt    Time // when the learner had that lag
+	pauses      int  // the pauses since the learner was last in sync
+	pausedUntil Time // the primary sends the learner nothing until then
 }
 
 // reset restarts the measurement.
 func (p *pace) reset(now Time) { p.minLag, p.minLagAt = math.MaxInt, now }
 
 // SetLearnerLogLimit sets how many bytes of its log a primary keeps in memory for one learner
-// alone, from the next tick on. A negative number means no limit, which is the default.
-func (g *Shard) SetLearnerLogLimit(now Time, bytes int) {
-	g.advanceClock(now)
+// alone, from the next tick on. The default is Unlimited.
+func (s *Shard) SetLearnerLogLimit(now Time, bytes int) {
+	s.advanceClock(now)
 	if bytes < 0 {
 		bytes = math.MaxInt
 	}
-	g.learnerLogLimit = bytes
+	s.learnerLogLimit = bytes
 }
 
 // retainedFor returns how many bytes of flushed entries stay in memory for the learner alone.
 func (r *replica) retainedFor(pr *progress) int {
-	from, retains := pr.retained(r.g.now)
+	from, retains := pr.retained(r.shard.now)
 	if pr.inSync || !retains || from >= r.flushed {
 		return 0
 	}
@@ -86,8 +87,8 @@ func (r *replica) retainedFor(pr *progress) int {
 	return max(0, min(beyond, r.log.bytes(from, r.flushed)))
 }
 
-// pauseSlowLearners pauses the learners that are slower than the writes, except for one that is
-// being added: entries commit only with it.
+// pauseSlowLearners pauses the learners that are slower than the writes, except for a learner that is
+// being added: commits need that learner.
 func (r *replica) pauseSlowLearners() {
 	if r.role < Committing {
 		return
@@ -99,22 +100,22 @@ func (r *replica) pauseSlowLearners() {
 		retained := r.retainedFor(pr)
 		lag := r.log.bytes(pr.match, r.log.last().Sequence)
 		if retained == 0 || pr.state != stateReplicate || r.isThrottledCatchUp(pr) || lag < pr.pace.minLag {
-			pr.pace.minLag, pr.pace.minLagAt = lag, r.g.now
+			pr.pace.minLag, pr.pace.minLagAt = lag, r.shard.now
 		}
-		if retained > r.g.learnerLogLimit || r.g.now.Sub(pr.pace.minLagAt) >= learnerStallTimeout {
+		if retained > r.shard.learnerLogLimit || r.shard.now.Sub(pr.pace.minLagAt) >= learnerStallTimeout {
 			r.pauseLearner(pr, retained)
 		}
 	}
 }
 
-// pauseLearner stops replication to a learner for a while, and frees the entries that were kept for
-// it. The pause doubles each time. A snapshot under way is useless without these entries, and is
+// pauseLearner stops replication to a learner for a while, and frees the entries that were kept for the
+// learner. The pause doubles each time. A snapshot under way is useless without these entries, and is
 // cancelled (IsSnapshotSendActive).
 func (r *replica) pauseLearner(pr *progress, retained int) {
-	pause := r.g.cfg.Timings.ReadmitBackoff << min(pr.pace.pauses, 3)
-	pr.pace = pace{pauses: pr.pace.pauses + 1, pausedUntil: r.g.now.Add(pause), minLagAt: r.g.now}
+	pause := r.shard.cfg.Timings.ReadmitBackoff << min(pr.pace.pauses, 3)
+	pr.pace = pace{pauses: pr.pace.pauses + 1, pausedUntil: r.shard.now.Add(pause), minLagAt: r.shard.now}
 	pr.state, pr.match, pr.lastSent, pr.ackTimer = stateProbe, 0, 0, stopwatch{}
-	pr.snapshot.id, pr.snapshot.started, pr.snapshot.retainUntil = 0, false, 0
+	pr.snapshot.id, pr.snapshot.started, pr.snapshot.retainUntil = noID, false, NoTime
 	r.report(Finding{
 		Kind: LearnerPaused, Partition: r.id, Sequence: r.log.last().Sequence, Learner: pr.node,
 		Reason: fmt.Sprintf("slower than the writes: %d bytes of log were kept in memory for it", retained), Pause: pause,
@@ -123,19 +124,18 @@ func (r *replica) pauseLearner(pr *progress, retained int) {
 
 // throttle limits how fast primaries send the backlog to learners that a move brings: the entries
 // that were in the log when replication started. New entries are not throttled, or a learner would
-// never catch up with fast writers. Replicas that return are not throttled either, because until
-// they are in sync, one disk fewer has each acknowledged write.
+// never catch up with fast writers. Replicas that return are not throttled either, because one disk
+// fewer has each acknowledged write until such a replica is in sync.
 type throttle struct {
 	limited   bool
-	available int  // bytes; negative after a message that was larger than the rest
+	available int  // the bytes that may be sent; negative after a message that was larger than the rest
 	throttled bool // a learner waits
 }
 
-// AllowCatchUp allows that many more bytes of backlog. A negative number removes the limit. There
-// is none at first.
-func (g *Shard) AllowCatchUp(now Time, bytes int) {
-	g.advanceClock(now)
-	t := &g.throttle
+// AllowCatchUp allows that many more bytes of backlog. Unlimited removes the limit. A new shard has no limit.
+func (s *Shard) AllowCatchUp(now Time, bytes int) {
+	s.advanceClock(now)
+	t := &s.throttle
 	if t.limited = bytes >= 0; t.limited {
 		t.available += bytes
 	} else {
@@ -145,7 +145,7 @@ func (g *Shard) AllowCatchUp(now Time, bytes int) {
 		return
 	}
 	t.throttled = false
-	for _, r := range g.sorted {
+	for _, r := range s.sorted {
 		if r.throttled {
 			r.throttled = false
 			r.queueSend()
@@ -153,13 +153,13 @@ func (g *Shard) AllowCatchUp(now Time, bytes int) {
 	}
 }
 
-// CatchUpBacklog returns how many bytes AllowCatchUp must allow for all backlog that waits. It is
-// zero if no learner waits.
-func (g *Shard) CatchUpBacklog() (bytes int) {
-	if !g.throttle.throttled {
+// CatchUpBacklog returns how many bytes AllowCatchUp must allow for all backlog that waits. The result
+// is zero if no learner waits.
+func (s *Shard) CatchUpBacklog() (bytes int) {
+	if !s.throttle.throttled {
 		return 0
 	}
-	for _, r := range g.sorted {
+	for _, r := range s.sorted {
 		if !r.throttled || !r.isPrimary() {
 			continue
 		}
@@ -170,7 +170,7 @@ func (g *Shard) CatchUpBacklog() (bytes int) {
 		}
 	}
 	if bytes > 0 {
-		bytes += max(0, -g.throttle.available)
+		bytes += max(0, -s.throttle.available)
 	}
 	return bytes
 }

@@ -42,10 +42,10 @@ func TestLearnerBehindLogGetsSnapshot(t *testing.T) { // K1
 	for _, k := range []string{"a", "b", "c"} {
 		c.do("n1", c.operation(k, Put, k, k))
 	}
-	r := c.nodes["n1"].g.replicas[0]
-	r.g.cfg.LogRetention, r.g.cfg.DegradedLogRetention = 1, 1
+	r := c.nodes["n1"].shard.replicas[0]
+	r.shard.cfg.LogRetention, r.shard.cfg.DegradedLogRetention = 1, 1
 	r.progress = slices.DeleteFunc(r.progress, func(pr *progress) bool { return pr.node == "n3" })
-	c.nodes["n1"].g.Trim(0, 4)
+	c.nodes["n1"].shard.Trim(0, 4)
 	if r.log.base.Sequence != 4 {
 		t.Fatalf("got log base %d, want 4", r.log.base.Sequence)
 	}
@@ -58,19 +58,19 @@ func TestLearnerBehindLogGetsSnapshot(t *testing.T) { // K1
 	request := c.snapshotRequests[0]
 	meta := SnapshotMeta{Epoch: request.Epoch, Lineage: 7, ID: request.ID, Applied: c.nodes["n1"].state.applied}
 	n3 := c.nodes["n3"]
-	if !n3.g.WantsSnapshot(meta) {
+	if !n3.shard.WantsSnapshot(meta) {
 		t.Fatal("the learner refuses the snapshot")
 	}
 	n3.state = newTestState()
 	n3.state.applied = meta.Applied
-	n3.g.FinishSnapshotInstall(c.now, meta, n3.state)
-	c.nodes["n1"].g.FinishSnapshotSend(c.now, request, nil)
+	n3.shard.FinishSnapshotInstall(c.now, meta, n3.state)
+	c.nodes["n1"].shard.FinishSnapshotSend(c.now, request, nil)
 	c.advance(2 * time.Second)
 	if !c.m.Partitions[0].InSync("n3") {
 		t.Fatalf("n3 is not in sync: %+v", c.status("n1"))
 	}
 	// No entry follows the snapshot, but the learner knows the time (Q5).
-	primary, learner := r.loggedNow(), n3.g.replicas[0].loggedNow()
+	primary, learner := r.loggedNow(), n3.shard.replicas[0].loggedNow()
 	if learner > primary || primary-learner > 100 {
 		t.Errorf("got logged time %d at the learner, want that of the primary, %d", learner, primary)
 	}
@@ -115,7 +115,7 @@ func TestLearnerCatchesUpWithLogBeyondInflightLimit(t *testing.T) { // K1
 	c.advance(time.Second)
 	c.kill("n1")
 	c.restart("n1") // it does not know which entries are committed
-	c.nodes["n1"].g.cfg.MaxInflightBytes = 2000
+	c.nodes["n1"].shard.cfg.MaxInflightBytes = 2000
 	c.restart("n2")
 	c.advance(5 * time.Second)
 	if !c.m.Partitions[0].InSync("n2") {
@@ -129,8 +129,8 @@ func TestEntriesAreRetainedForMissingReplica(t *testing.T) { // K1
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
-	r := c.nodes["n1"].g.replicas[0]
-	r.g.cfg.LogRetention, r.g.cfg.DegradedLogRetention = 1, 1<<20
+	r := c.nodes["n1"].shard.replicas[0]
+	r.shard.cfg.LogRetention, r.shard.cfg.DegradedLogRetention = 1, 1<<20
 	c.kill("n3")
 	c.advance(time.Second)
 	before := c.status("n1").Last
@@ -139,7 +139,7 @@ func TestEntriesAreRetainedForMissingReplica(t *testing.T) { // K1
 	}
 	r.progress = slices.DeleteFunc(r.progress, func(pr *progress) bool { return pr.node == "n3" })
 	last := c.status("n1").Last
-	c.nodes["n1"].g.Trim(0, last)
+	c.nodes["n1"].shard.Trim(0, last)
 	if r.log.base.Sequence > before {
 		t.Fatalf("got log base %d, want at most %d, which n3 has", r.log.base.Sequence, before)
 	}
@@ -148,7 +148,7 @@ func TestEntriesAreRetainedForMissingReplica(t *testing.T) { // K1
 	if !c.m.Partitions[0].InSync("n3") || len(c.snapshotRequests) > 0 {
 		t.Fatalf("n3 did not catch up from the log: %+v, snapshot requests %+v", c.status("n1"), c.snapshotRequests)
 	}
-	c.nodes["n1"].g.Trim(0, last)
+	c.nodes["n1"].shard.Trim(0, last)
 	if r.log.base.Sequence < last {
 		t.Errorf("got log base %d, want %d: no replica is missing", r.log.base.Sequence, last)
 	}
@@ -159,15 +159,15 @@ func TestEntriesAreRetainedForMissingReplica(t *testing.T) { // K1
 func TestRetainedLogIsFreedWithoutFlush(t *testing.T) { // K1
 	t.Parallel()
 	c := clusterWithoutN3(t)
-	g := c.nodes["n1"].g
-	g.cfg.LogRetention, g.cfg.DegradedLogRetention = 1000, 4000
-	r := g.replicas[0]
+	shard := c.nodes["n1"].shard
+	shard.cfg.LogRetention, shard.cfg.DegradedLogRetention = 1000, 4000
+	r := shard.replicas[0]
 	c.startSnapshot(r.progressOf("n3"))
 	for i := range 100 {
 		tag := fmt.Sprint(i)
 		c.do("n1", c.operation(tag, Put, tag, strings.Repeat("v", 100)))
 		c.want(tag, Done)
-		g.Trim(0, r.applied)
+		shard.Trim(0, r.applied)
 	}
 	if held := c.status("n1").LogBytes; held < 20_000 {
 		t.Fatalf("got %d bytes of log for the learner, want at least 20,000", held)
@@ -184,9 +184,9 @@ func TestRetainedLogIsFreedWithoutFlush(t *testing.T) { // K1
 func TestEntriesAfterSnapshotAreRetained(t *testing.T) { // K1
 	t.Parallel()
 	c := clusterWithoutN3(t)
-	g := c.nodes["n1"].g
-	g.cfg.LogRetention, g.cfg.DegradedLogRetention = 1, 1
-	r := g.replicas[0]
+	shard := c.nodes["n1"].shard
+	shard.cfg.LogRetention, shard.cfg.DegradedLogRetention = 1, 1
+	r := shard.replicas[0]
 	pr := r.progressOf("n3")
 	request := c.startSnapshot(pr)
 	at := r.applied
@@ -195,13 +195,13 @@ func TestEntriesAfterSnapshotAreRetained(t *testing.T) { // K1
 		c.do("n1", c.operation(tag, Put, tag, "v"))
 		c.want(tag, Done)
 	}
-	g.FinishSnapshotSend(c.now, request, nil)
-	g.Trim(0, r.applied)
+	shard.FinishSnapshotSend(c.now, request, nil)
+	shard.Trim(0, r.applied)
 	if r.log.base.Sequence > at {
 		t.Errorf("got log base %d, want at most %d, the position of the snapshot", r.log.base.Sequence, at)
 	}
 	c.advance(2 * learnerIdleTimeout) // the learner does not answer
-	g.Trim(0, r.applied)
+	shard.Trim(0, r.applied)
 	if r.log.base.Sequence < r.applied {
 		t.Errorf("got log base %d after the timeout, want %d", r.log.base.Sequence, r.applied)
 	}
@@ -210,9 +210,9 @@ func TestEntriesAfterSnapshotAreRetained(t *testing.T) { // K1
 // startSnapshot makes n1 request a snapshot for a learner, and starts to send it.
 func (c *cluster) startSnapshot(pr *progress) SnapshotRequest {
 	c.t.Helper()
-	g := c.nodes["n1"].g
+	shard := c.nodes["n1"].shard
 	request := c.requestSnapshot(pr)
-	if !g.StartSnapshotSend(c.now, request) {
+	if !shard.StartSnapshotSend(c.now, request) {
 		c.t.Fatal("the snapshot request is not valid")
 	}
 	return request
@@ -220,7 +220,7 @@ func (c *cluster) startSnapshot(pr *progress) SnapshotRequest {
 
 // requestSnapshot makes n1 request a snapshot for a learner.
 func (c *cluster) requestSnapshot(pr *progress) SnapshotRequest {
-	r := c.nodes["n1"].g.replicas[0]
+	r := c.nodes["n1"].shard.replicas[0]
 	r.requestSnapshot(pr)
 	return SnapshotRequest{Partition: 0, To: pr.node, Epoch: r.conf.Epoch, ID: pr.snapshot.id}
 }
@@ -231,23 +231,23 @@ func (c *cluster) requestSnapshot(pr *progress) SnapshotRequest {
 func TestQueuedSnapshotRetainsNothing(t *testing.T) { // K1
 	t.Parallel()
 	c := clusterWithoutN3(t)
-	g := c.nodes["n1"].g
-	g.cfg.LogRetention, g.cfg.DegradedLogRetention = 1, 1
-	r := g.replicas[0]
+	shard := c.nodes["n1"].shard
+	shard.cfg.LogRetention, shard.cfg.DegradedLogRetention = 1, 1
+	r := shard.replicas[0]
 	write := func(what string) {
 		for i := range 20 {
 			tag := fmt.Sprint(what, i)
 			c.do("n1", c.operation(tag, Put, tag, "v"))
 			c.want(tag, Done)
 		}
-		g.Trim(0, r.applied)
+		shard.Trim(0, r.applied)
 	}
 	request := c.requestSnapshot(r.progressOf("n3"))
 	write("waits")
 	if r.log.base.Sequence < r.applied {
 		t.Errorf("got log base %d while the request waits, want %d", r.log.base.Sequence, r.applied)
 	}
-	if !g.StartSnapshotSend(c.now, request) {
+	if !shard.StartSnapshotSend(c.now, request) {
 		t.Fatal("the snapshot request is not valid")
 	}
 	at := r.applied
@@ -264,9 +264,9 @@ func clusterWithStalledLearner(t *testing.T, limit int, writes int) *cluster {
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
 	n1 := c.nodes["n1"]
-	n1.g.cfg.LogRetention, n1.g.cfg.DegradedLogRetention = 1, 1
+	n1.shard.cfg.LogRetention, n1.shard.cfg.DegradedLogRetention = 1, 1
 	c.configure(func(conf *partition.Configuration) { conf.Replicas = conf.Replicas[:2] })
-	n1.g.SetLearnerLogLimit(c.now, limit)
+	n1.shard.SetLearnerLogLimit(c.now, limit)
 	c.hold = func(_ partition.NodeID, e Envelope) bool { return e.To == "n3" && e.Message.Kind == Append }
 	c.write(writes)
 	return c
@@ -278,7 +278,7 @@ func (c *cluster) write(writes int) {
 		tag := fmt.Sprint("write ", len(c.answers))
 		c.do("n1", c.operation(tag, Put, "k", "value"))
 		c.want(tag, Done)
-		c.nodes["n1"].g.Trim(0, c.status("n1").Applied)
+		c.nodes["n1"].shard.Trim(0, c.status("n1").Applied)
 		c.advance(25 * time.Millisecond)
 	}
 }
@@ -332,12 +332,12 @@ func TestPausedLearnerCancelsSnapshot(t *testing.T) { // K1
 	if len(c.snapshotRequests) == 0 {
 		t.Fatal("got no snapshot request")
 	}
-	g, request := c.nodes["n1"].g, c.snapshotRequests[len(c.snapshotRequests)-1]
-	if !g.StartSnapshotSend(c.now, request) || !g.IsSnapshotSendActive(request) {
+	shard, request := c.nodes["n1"].shard, c.snapshotRequests[len(c.snapshotRequests)-1]
+	if !shard.StartSnapshotSend(c.now, request) || !shard.IsSnapshotSendActive(request) {
 		t.Fatal("the snapshot request is not valid")
 	}
 	c.write(100)
-	if g.IsSnapshotSendActive(request) {
+	if shard.IsSnapshotSendActive(request) {
 		t.Error("the snapshot is still active after the learner was paused")
 	}
 	found := c.nodes["n1"].pausedLearners()
@@ -351,7 +351,7 @@ func TestLearnerWithoutProgressIsPaused(t *testing.T) { // K1
 	c := clusterWithStalledLearner(t, Unlimited, 3)
 	// The learner gets one message at a time, and more is written meanwhile.
 	n1 := c.nodes["n1"]
-	n1.g.cfg.MaxInflightBytes, n1.g.cfg.MaxAppendBytes = 1, 1
+	n1.shard.cfg.MaxInflightBytes, n1.shard.cfg.MaxAppendBytes = 1, 1
 	for range 300 {
 		c.write(10)
 		if len(c.held) > 0 {

@@ -9,16 +9,16 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// change is a change of the configuration that the primary proposed to the coordinators. It is in
-// flight from its first proposal until the map shows a higher epoch. No timeout or refusal ends it,
-// because a coordinator may still apply it (C1). changeNotSent is the one exception.
+// change is a change of the configuration that the primary proposed to the coordinators. The change is
+// in flight from its first proposal until the map shows a higher epoch. No timeout or refusal ends a
+// change, because a coordinator may still apply a proposal (C1). changeNotSent is the one exception.
 type change struct {
 	partition.Change
 	proposedAt, retryAt Time
 	possiblySent        int // proposals that a coordinator may have received, or may receive yet
 	addsReplica         bool
-	raisesEpochOnly     bool               // the change is no longer wanted: propose one that only raises the epoch
-	accused             []partition.NodeID // to be removed because they do not respond
+	raisesEpochOnly     bool               // the change is no longer wanted, so the primary proposes only a higher epoch
+	accused             []partition.NodeID // the change removes these nodes, because they do not respond
 	allRespond          bool               // all accused respond again
 }
 
@@ -42,7 +42,7 @@ func (r *replica) maybeProposeChange() {
 		r.resendChange()
 		return
 	}
-	if r.g.now < r.nextChangeAt {
+	if r.shard.now < r.nextChangeAt {
 		return
 	}
 	if accused := r.unresponsive(); len(accused) > 0 {
@@ -60,9 +60,9 @@ func (r *replica) maybeProposeChange() {
 	case r.avoidCorrupt(), r.role != Serving:
 	case len(r.attempts) >= maxRequestsInDoubt:
 		r.proposeChange(r.conf.Replicas, r.self(), "many writes are in doubt", false)
-	case r.move.successor != "":
+	case r.move.successor != noNode:
 		r.handOver(r.move.successor, fmt.Sprintf("move: hand over to %s", r.move.successor))
-	case r.move.outgoing != "":
+	case r.move.outgoing != noNode:
 		r.removeReplica(r.move.outgoing, fmt.Sprintf("move: remove %s", r.move.outgoing))
 	default:
 		r.avoidSlow()
@@ -91,7 +91,7 @@ func (r *replica) proposeAddition(learners []*progress) {
 }
 
 // proposeChange puts a change in flight. From now on commits and leases need the replicas of both
-// configurations (C2). So a learner is needed before a coordinator can add it (L7).
+// configurations (C2). So commits need a learner before a coordinator can add the learner (L7).
 func (r *replica) proposeChange(replicas []partition.Replica, primary partition.NodeID, reason string, addsReplica bool) {
 	var promoted []partition.Promoted
 	for _, c := range replicas {
@@ -104,26 +104,26 @@ func (r *replica) proposeChange(replicas []partition.Replica, primary partition.
 			Partition: r.id, Epoch: r.conf.Epoch, Primary: primary, Replicas: replicas, Promoted: promoted,
 			Proposer: r.self(), Reason: reason,
 		},
-		proposedAt: r.g.now, retryAt: r.g.now, addsReplica: addsReplica,
+		proposedAt: r.shard.now, retryAt: r.shard.now, addsReplica: addsReplica,
 	}
 	r.publish()
 	r.resendChange()
 }
 
-// resendChange proposes the change again, with identical content, or one that only raises the epoch
+// resendChange proposes the change again, with identical content, or proposes only a higher epoch
 // (C1).
 func (r *replica) resendChange() {
 	c := r.change
-	if r.g.now < c.retryAt {
+	if r.shard.now < c.retryAt {
 		return
 	}
-	c.retryAt = r.g.now.Add(r.g.cfg.Timings.ChangeRetry)
-	if c.addsReplica && r.g.now.Sub(c.proposedAt) >= addReplicaTimeout {
+	c.retryAt = r.shard.now.Add(r.shard.cfg.Timings.ChangeRetry)
+	if c.addsReplica && r.shard.now.Sub(c.proposedAt) >= addReplicaTimeout {
 		c.raisesEpochOnly = true
 	}
 	if !c.raisesEpochOnly {
 		c.possiblySent++
-		r.g.out.Changes = append(r.g.out.Changes, c.Change)
+		r.shard.out.Changes = append(r.shard.out.Changes, c.Change)
 		return
 	}
 	out := c.Change
@@ -131,7 +131,7 @@ func (r *replica) resendChange() {
 	if !c.addsReplica {
 		out.Reason = "responds again: " + joinNodes(c.accused)
 	}
-	r.g.out.Changes = append(r.g.out.Changes, out)
+	r.shard.out.Changes = append(r.shard.out.Changes, out)
 }
 
 func joinNodes(nodes []partition.NodeID) string {
@@ -142,16 +142,16 @@ func joinNodes(nodes []partition.NodeID) string {
 	return strings.Join(words, ", ")
 }
 
-// unresponsive returns the secondaries that must be removed: those without a connection, and those
-// that left an entry or a beacon unanswered for too long (C3).
+// unresponsive returns the secondaries that must be removed: each has no connection, or has left an
+// entry or a beacon unanswered for too long (C3).
 func (r *replica) unresponsive() []partition.NodeID {
-	now, t := r.g.now, &r.g.cfg.Timings
+	now, t := r.shard.now, &r.shard.cfg.Timings
 	var out []partition.NodeID
 	for _, pr := range r.progress {
 		if !pr.inSync {
 			continue
 		}
-		c := r.g.connections[pr.node]
+		c := r.shard.connections[pr.node]
 		disconnected := !c.up && now.Sub(max(c.since, r.tookOverAt)) >= t.ConnectionTimeout
 		ackLate := now.Sub(pr.progressAt) >= r.ackTimeout(pr) && (r.role == Comparing && !pr.probe.answered || r.role != Comparing && pr.match < r.log.last().Sequence)
 		beaconLate := now.Sub(pr.lease.repliedAt) >= t.SecondaryTimeout
@@ -162,15 +162,15 @@ func (r *replica) unresponsive() []partition.NodeID {
 	return out
 }
 
-// ackTimeout returns how long a secondary may leave entries unanswered. It is three times as long
-// if one has a large value, which may have to wait for those of other partitions. With 16
+// ackTimeout returns how long a secondary may leave entries unanswered. The time is three times as long
+// if an entry has a large value, which may wait behind large values of other partitions. With 16
 // connections that wrote 8 MiB each, healthy secondaries took up to 1.5 s. Beacons still detect a
 // failed node after SecondaryTimeout.
 func (r *replica) ackTimeout(pr *progress) time.Duration {
 	if pr.resumePoint() < pr.lastLarge {
-		return 3 * r.g.cfg.Timings.SecondaryTimeout
+		return 3 * r.shard.cfg.Timings.SecondaryTimeout
 	}
-	return r.g.cfg.Timings.SecondaryTimeout
+	return r.shard.cfg.Timings.SecondaryTimeout
 }
 
 func (r *replica) removalReason(accused []partition.NodeID) string {
@@ -184,7 +184,7 @@ func (r *replica) removalReason(accused []partition.NodeID) string {
 // removeReplica proposes to remove a replica that responds, once no grant is out. Then no commit
 // has to wait for a grant (C3).
 func (r *replica) removeReplica(node partition.NodeID, reason string) {
-	if r.g.now < max(r.grants[node].until, r.unknownGrantsUntil) {
+	if r.shard.now < max(r.grants[node].until, r.unknownGrantsUntil) {
 		return
 	}
 	kept := slices.DeleteFunc(slices.Clone(r.conf.Replicas), func(c partition.Replica) bool { return c.Node == node })
@@ -192,18 +192,18 @@ func (r *replica) removeReplica(node partition.NodeID, reason string) {
 }
 
 // ChangeNotSent reports that one proposal of Output.Changes was never sent to a coordinator, and
-// will not be. The driver calls it at most once for each proposal, and never for one that a
+// will not be. The driver calls ChangeNotSent at most once for each proposal, and never for a proposal that a
 // coordinator may have received.
-func (g *Shard) ChangeNotSent(now Time, notSent partition.Change) {
-	g.advanceClock(now)
-	if r := g.replicas[notSent.Partition]; r != nil {
+func (s *Shard) ChangeNotSent(now Time, notSent partition.Change) {
+	s.advanceClock(now)
+	if r := s.replicas[notSent.Partition]; r != nil {
 		r.changeNotSent(&notSent)
 	}
 }
 
 // changeNotSent withdraws the change when no coordinator can have received any of its proposals.
 // The partition then commits with its present configuration (C1). Proposals that only raise the
-// epoch are not counted, because they leave the in-sync set as it is.
+// epoch are not counted, because they do not change the in-sync set.
 func (r *replica) changeNotSent(notSent *partition.Change) {
 	c := r.change
 	if c == nil || notSent.Epoch != c.Epoch || notSent.Primary != c.Primary || !slices.Equal(notSent.Replicas, c.Replicas) {
@@ -213,14 +213,15 @@ func (r *replica) changeNotSent(notSent *partition.Change) {
 		return
 	}
 	r.change = nil
-	r.nextChangeAt = r.g.now.Add(r.g.cfg.Timings.ChangeRetry)
-	r.blockCommits() // a learner that was to be added may hold a grant from when it was in sync
+	r.nextChangeAt = r.shard.now.Add(r.shard.cfg.Timings.ChangeRetry)
+	r.blockCommits() // a learner that was to be added may still hold a grant from its time in sync
 	r.publish()
 	r.resumeCommits()
 }
 
-// reconsiderRemoval checks whether the accused replicas still do not respond. If one responds
-// again, the removal is no longer wanted. If all do, commits continue with them (see inSyncCount).
+// reconsiderRemoval checks whether the accused replicas still do not respond. If an accused replica
+// responds again, the removal is no longer wanted. If all respond, commits continue with these replicas
+// (see inSyncCount).
 func (r *replica) reconsiderRemoval() {
 	c := r.change
 	if len(c.accused) == 0 {
@@ -247,13 +248,13 @@ func (r *replica) resumeCommits() {
 	r.queueSend()
 }
 
-// moveTargets are the nodes that the map's move of this partition is about, as its primary sees
-// them; "" for none.
+// moveTargets are the nodes that the map's move of this partition is about, from the primary's view. A
+// field may be noNode.
 type moveTargets struct {
-	successor partition.NodeID // is to become primary
-	outgoing  partition.NodeID // is to leave the in-sync set
-	incoming  partition.NodeID // a learner that is to join the in-sync set
-	movedAway partition.NodeID // has left, or is about to: it is not added again
+	successor partition.NodeID // this node is to become primary
+	outgoing  partition.NodeID // this node is to leave the in-sync set
+	incoming  partition.NodeID // this learner is to join the in-sync set
+	movedAway partition.NodeID // this node has left, or is about to leave, and is not added again
 }
 
 // applyMove takes the partition's move from the map. From now on the primary gives no read grants
@@ -266,7 +267,7 @@ func (r *replica) applyMove(m *partition.Map) {
 		r.queueSend() // the throttle may no longer apply to a learner
 	}
 	if r.move.successor != last.successor || r.move.outgoing != last.outgoing {
-		r.g.beacons.due = true
+		r.shard.beacons.due = true
 	}
 }
 
@@ -276,8 +277,8 @@ func (r *replica) targetsOfMove(m *partition.Map) (t moveTargets) {
 		return t
 	}
 	t.successor = partition.Successor(move, r.conf)
-	t.outgoing = partition.OutgoingReplica(move, r.conf, r.g.cfg.MinInSync)
-	if move.To == "" || r.conf.InSync(move.To) {
+	t.outgoing = partition.OutgoingReplica(move, r.conf, r.shard.cfg.MinInSync)
+	if move.To == noNode || r.conf.InSync(move.To) {
 		t.movedAway = move.From
 	} else {
 		t.incoming = move.To
@@ -287,16 +288,15 @@ func (r *replica) targetsOfMove(m *partition.Map) (t moveTargets) {
 
 // handOver proposes another primary if these conditions hold:
 //
-//   - All read grants have ended, so the successor does not wait for them (L4).
-//   - The successor is intact, has everything committed, and has answered in this epoch. If it missed the
-//     epoch, it could not tell which grants were given in it, and would block commits (L6).
+//   - All read grants have ended, so the successor waits for no grant (L4).
+//   - The successor is intact, has everything committed, and has answered in this epoch. A successor that missed the epoch would not know the epoch's grants, and would block commits (L6).
 //   - The successor may take partitions over. A node that started recently may not (L5).
 func (r *replica) handOver(successor partition.NodeID, reason string) {
-	pr, reply := r.progressOf(successor), r.g.beacons.lastReplies[successor]
-	if reply.from != r.g.peers[successor] || reply.starting {
+	pr, reply := r.progressOf(successor), r.shard.beacons.lastReplies[successor]
+	if reply.from != r.shard.peers[successor] || reply.starting {
 		return
 	}
-	if pr == nil || !pr.isIntact() || !pr.knowsEpoch || pr.state != stateReplicate || pr.match < r.committed || r.g.now < max(r.lastGrantEnd(), r.unknownGrantsUntil) {
+	if pr == nil || !pr.isIntact() || !pr.knowsEpoch || pr.state != stateReplicate || pr.match < r.committed || r.shard.now < max(r.lastGrantEnd(), r.unknownGrantsUntil) {
 		return
 	}
 	r.proposeChange(r.conf.Replicas, successor, reason, false)

@@ -95,7 +95,7 @@ func TestNoTimeoutEndsAChange(t *testing.T) { // C1
 	c.acceptChanges = false
 	c.kill("n3")
 	c.advance(2 * time.Second)
-	r := c.nodes["n1"].g.replicas[0]
+	r := c.nodes["n1"].shard.replicas[0]
 	first := r.change
 	if first == nil {
 		t.Fatal("got no proposal after n3 failed")
@@ -250,7 +250,7 @@ func TestChangeThatWasNotSentIsWithdrawn(t *testing.T) { // C1
 	c.want("put", Done)
 	c.dropChanges = false
 	c.advance(time.Second)
-	if c.nodes["n1"].g.replicas[0].change != nil {
+	if c.nodes["n1"].shard.replicas[0].change != nil {
 		t.Error("the addition of a failed learner is in flight")
 	}
 }
@@ -278,14 +278,14 @@ func TestGrantBindsAfterChangeIsWithdrawn(t *testing.T) { // C1, C3
 	c.waitUntilServing("n1")
 	c.acceptChanges = false
 	c.configure(func(conf *partition.Configuration) { conf.Replicas = conf.Replicas[:2] })
-	r := c.nodes["n1"].g.replicas[0]
+	r := c.nodes["n1"].shard.replicas[0]
 	r.proposeChange(slices.Clone(c.m.Partitions[0].Replicas), "n1", "adds n3", true)
 	r.change.Replicas = append(r.change.Replicas, c.m.Partitions[0].Learners...)
 	r.grants = map[partition.NodeID]issuedGrant{"n3": {epoch: 1, holder: c.nodes["n3"].self.Incarnation, until: c.now.Add(time.Second)}}
 	if r.blockCommits(); r.commitsBlockedUntil != 0 {
 		t.Fatal("commits are blocked by the grant of a replica whose acknowledgement they need")
 	}
-	c.nodes["n1"].g.ChangeNotSent(c.now, r.change.Change)
+	c.nodes["n1"].shard.ChangeNotSent(c.now, r.change.Change)
 	if r.change != nil || r.commitsBlockedUntil == 0 {
 		t.Errorf("got change %v, commits blocked until %v; want none, and the end of n3's grant", r.change, r.commitsBlockedUntil)
 	}

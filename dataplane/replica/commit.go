@@ -51,7 +51,7 @@ func (r *replica) commitLimit() (uint64, CommitWait) {
 	switch {
 	case r.role < Committing:
 		return r.committed, CommitWait{Cause: WaitTakeover}
-	case r.g.now < r.commitsBlockedUntil: // this case precedes the others, so that unblockCommits is armed
+	case r.shard.now < r.commitsBlockedUntil: // this case precedes the others, so that unblockCommits is armed
 		return r.committed, CommitWait{Cause: WaitGrants}
 	case r.isBelowMinInSync():
 		return r.committed, CommitWait{Cause: WaitMinInSync}
@@ -65,7 +65,7 @@ func (r *replica) commitLimit() (uint64, CommitWait) {
 		case pr.match >= upTo:
 		case r.mustWaitFor(pr):
 			upTo, wait = pr.match, CommitWait{Cause: WaitReplica, Node: pr.node}
-		case pr.finish.until != 0:
+		case pr.finish.until != NoTime:
 			upTo, wait = pr.match, CommitWait{Cause: WaitLearner, Node: pr.node}
 		}
 	}
@@ -105,8 +105,8 @@ func (r *replica) maybeCommit() {
 	}
 }
 
-// mustWaitFor reports whether commits need the replica's acknowledgement, and reads its lease: it
-// is in the configuration's in-sync set, or in that of the change in flight (C2).
+// mustWaitFor reports whether commits need the replica's acknowledgement, and reads need its lease: the
+// replica is in the configuration's in-sync set, or in the set of the change in flight (C2).
 func (r *replica) mustWaitFor(pr *progress) bool {
 	if pr.inSync {
 		return true
@@ -119,14 +119,15 @@ func (r *replica) mustWaitFor(pr *progress) bool {
 }
 
 // isBelowMinInSync reports whether too few replicas are in sync to commit anything (W3).
-func (r *replica) isBelowMinInSync() bool { return r.inSyncCount() < r.g.cfg.MinInSync }
+func (r *replica) isBelowMinInSync() bool { return r.inSyncCount() < r.shard.cfg.MinInSync }
 
 // inSyncCount returns the number of replicas that min-in-sync is compared with. While a change is
-// in flight, these are the replicas in both its configurations (C2).
+// in flight, a replica counts only if both configurations have it (C2).
 //
-// If the change only removes replicas, and all of them respond again, the whole old set counts. An
-// entry still needs every one of them. If the coordinators do remove them and the set falls below
-// min-in-sync, they stay eligible (C5). So each copy that the map may rely on has the entry.
+// If the change only removes replicas, and all these replicas respond again, the whole old set counts.
+// An entry still needs every replica of that set. If the removal happens and the set falls below
+// min-in-sync, the removed replicas stay eligible (C5). So each copy that the map may rely on has the
+// entry.
 func (r *replica) inSyncCount() int {
 	if r.change == nil || r.change.allRespond {
 		return len(r.conf.Replicas)
@@ -141,18 +142,18 @@ func (r *replica) inSyncCount() int {
 }
 
 // blockCommits updates commitsBlockedUntil. Commits wait while a process may hold a read grant
-// although they do not need its acknowledgement: it could return an old value (C3, L6).
+// although commits do not need the process's acknowledgement: the process could return an old value (C3, L6).
 func (r *replica) blockCommits() {
 	if !r.isPrimary() {
 		return
 	}
-	r.commitsBlockedUntil = 0
+	r.commitsBlockedUntil = NoTime
 	for node, g := range r.grants {
-		if pr := r.progressOf(node); pr == nil || !r.mustWaitFor(pr) || g.holder != r.g.peers[node].Incarnation {
+		if pr := r.progressOf(node); pr == nil || !r.mustWaitFor(pr) || g.holder != r.shard.peers[node].Incarnation {
 			r.commitsBlockedUntil = max(r.commitsBlockedUntil, g.until)
 		}
 	}
-	if r.unknownGrantsUntil > r.g.now && !r.waitsForAllNodes() {
+	if r.unknownGrantsUntil > r.shard.now && !r.waitsForAllNodes() {
 		r.commitsBlockedUntil = max(r.commitsBlockedUntil, r.unknownGrantsUntil)
 	}
 }
@@ -160,8 +161,8 @@ func (r *replica) blockCommits() {
 // waitsForAllNodes reports whether commits need the acknowledgement of every node in the map. Then
 // no other node can hold a grant.
 func (r *replica) waitsForAllNodes() bool {
-	for i := range r.g.current.Nodes {
-		id := r.g.current.Nodes[i].ID
+	for i := range r.shard.current.Nodes {
+		id := r.shard.current.Nodes[i].ID
 		if pr := r.progressOf(id); id != r.self() && (pr == nil || !r.mustWaitFor(pr)) {
 			return false
 		}
@@ -169,9 +170,9 @@ func (r *replica) waitsForAllNodes() bool {
 	return true
 }
 
-// unblockCommits commits the waiting entries once the grants that block them have ended.
+// unblockCommits commits the waiting entries once the blocking grants have ended.
 func (r *replica) unblockCommits() {
-	if r.commitBlocked && r.g.now >= r.commitsBlockedUntil {
+	if r.commitBlocked && r.shard.now >= r.commitsBlockedUntil {
 		r.commitBlocked = false
 		r.maybeCommit()
 	}
@@ -185,7 +186,7 @@ type waiter struct {
 	verdict  *Answer // the answer, if nothing was logged (W5); nil: the entry at sequence is the operation's own
 }
 
-// addWaiter keeps the waiters sorted by sequence. A new one is nearly always the last.
+// addWaiter keeps the waiters sorted by sequence. A new waiter is nearly always the last.
 func (r *replica) addWaiter(w waiter) {
 	at := len(r.waiters)
 	for at > 0 && r.waiters[at-1].sequence > w.sequence {
@@ -209,7 +210,7 @@ func (r *replica) answerWaiters(sequence uint64) {
 		}
 		r.answer(Answer{Tag: w.tag, Outcome: Done, Result: r.log.at(w.sequence).Result()})
 	}
-	clear(done) // frees the tags, although the array may stay
+	clear(done) // the tags are freed, although the array may stay
 	if len(r.waiters) == 0 {
 		r.waiters = nil
 	}
@@ -217,7 +218,7 @@ func (r *replica) answerWaiters(sequence uint64) {
 
 // uncommittedIndex finds a primary's uncommitted entries.
 type uncommittedIndex struct {
-	uncommitted            map[string]*entry.Entry // the newest of each key
+	uncommitted            map[string]*entry.Entry // the newest entry of each key
 	uncommittedRequests    map[entry.RequestID]*entry.Entry
 	uncommittedIdempotency map[entry.IdempotencyID]*entry.Entry
 	unindexedUpTo          uint64 // entries up to this one are in none of the maps

@@ -42,7 +42,7 @@ func TestStatusSaysWhyWriteDoesNotCommit(t *testing.T) { // W3
 		{"n1", func(c *cluster) {
 			holdAppendsTo(c, "n4")
 			c.addLearner("n4")
-			c.nodes["n1"].g.replicas[0].progressOf("n4").finish.until = c.now.Add(learnerWait)
+			c.nodes["n1"].shard.replicas[0].progressOf("n4").finish.until = c.now.Add(learnerWait)
 		}, CommitWait{Cause: WaitLearner, Node: "n4"}},
 	} {
 		t.Run(test.want.Cause.String(), func(t *testing.T) {
@@ -81,11 +81,11 @@ func TestStalledWritesAreNotProposedAgain(t *testing.T) {
 	c.waitUntilServing("n1")
 	c.acceptChanges = false
 	c.kill("n3")
-	g := c.nodes["n1"].g
-	g.cfg.MaxInflightBytes = 1
+	shard := c.nodes["n1"].shard
+	shard.cfg.MaxInflightBytes = 1
 	c.do("n1", c.operation("logged", Put, "a", "v"))
-	state := &lookupCounter{State: g.replicas[0].state}
-	g.replicas[0].state = state
+	state := &lookupCounter{State: shard.replicas[0].state}
+	shard.replicas[0].state = state
 	c.do("n1", c.operation("waits", Put, "b", "v"))
 	c.advance(3 * time.Second)
 	c.wantNoAnswer("waits")
@@ -104,12 +104,12 @@ func TestCommitEvaluatesOnlyWritesThatFit(t *testing.T) {
 	const writes = 200
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
-	g := c.nodes["n1"].g
-	g.cfg.MaxInflightBytes = 1
-	state := &lookupCounter{State: g.replicas[0].state}
-	g.replicas[0].state = state
+	shard := c.nodes["n1"].shard
+	shard.cfg.MaxInflightBytes = 1
+	state := &lookupCounter{State: shard.replicas[0].state}
+	shard.replicas[0].state = state
 	for i := range writes {
-		g.Propose(c.now, c.operation(fmt.Sprint(i), Put, fmt.Sprint(i), "v"))
+		shard.Propose(c.now, c.operation(fmt.Sprint(i), Put, fmt.Sprint(i), "v"))
 	}
 	c.settle()
 	c.want(fmt.Sprint(writes-1), Done)

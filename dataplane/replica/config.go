@@ -12,13 +12,13 @@ import (
 type Timings struct {
 	Lease             time.Duration // L: a lease lasts this long after its beacon was sent
 	Promise           time.Duration // G: a promise lasts this long after it was given
-	BeaconInterval    time.Duration // between two beacons
+	BeaconInterval    time.Duration // the time between two beacons
 	SecondaryTimeout  time.Duration // a secondary that leaves an entry or a beacon unanswered for this long is removed (C3)
 	ConnectionTimeout time.Duration // a secondary without a connection for this long is removed (C3)
 	ResendAfter       time.Duration // messages without an answer for this long are sent again
-	ChangeRetry       time.Duration // between two proposals of the same change
+	ChangeRetry       time.Duration // the time between two proposals of the same change
 	ReadmitBackoff    time.Duration // a replica removed twice in a minute is readmitted after this long, doubled each time (K3)
-	HashCheckInterval time.Duration // between two comparisons of the replicas' hashes
+	HashCheckInterval time.Duration // the time between two comparisons of the replicas' hashes
 	SlowReplicaAfter  time.Duration // a replica that is slow for this long is removed, or hands over (C7, C8); negative: never
 	SteadyAfter       time.Duration // a removed slow replica is readmitted after this long without being slow (C7)
 }
@@ -39,12 +39,12 @@ type Config struct {
 	MinInSync            int
 	ReplicationFactor    int
 	Timings              Timings
-	MaxAppendBytes       int // most bytes of entries in one Append; default 1 MiB
-	MaxInflightBytes     int // most uncommitted bytes of a partition, and most unacknowledged ones of a peer; default 8 MiB
-	ExpiryBatch          int // most expired values that the group removes in one tick; default 16
-	LogRetention         int // bytes of log that the group keeps in memory for replicas that return; default 64 MiB
-	DegradedLogRetention int // the same while a replica of the partition is missing; default and minimum: LogRetention
-	// Owns reports which partitions belong to this group; nil: all.
+	MaxAppendBytes       int // an Append has at most these bytes of entries; default 1 MiB
+	MaxInflightBytes     int // the limit of a partition's uncommitted bytes, and of a peer's unacknowledged bytes; default 8 MiB
+	ExpiryBatch          int // the shard removes at most this many expired values in one tick; default 16
+	LogRetention         int // the shard keeps these bytes of log in memory for replicas that return; default 64 MiB
+	DegradedLogRetention int // this limit replaces LogRetention while a replica of the partition is missing; default and minimum: LogRetention
+	// Owns reports which partitions belong to this shard; nil: all.
 	Owns func(partition.ID) bool
 	// StartedAt is when this incarnation started.
 	StartedAt Time
@@ -98,12 +98,12 @@ func (c *Config) setDefaults() {
 	c.DegradedLogRetention = max(c.DegradedLogRetention, c.LogRetention)
 }
 
-// State is the applied state of one partition. Storage implements it, and so does a model of it in
-// the simulator. Only the group's owner calls it.
+// State is the applied state of one partition. Storage implements State, and so does the simulator's
+// model of storage. Only the shard's owner calls the methods.
 type State interface {
 	// Lookup returns the version of a key's value, or false if there is no value.
 	Lookup(key []byte) (entry.Version, bool, error)
-	// Get returns the value too. The caller must not change it.
+	// Get returns the value too. The caller must not change the value.
 	Get(key []byte) ([]byte, entry.Version, bool, error)
 	// Request returns the result of an applied request. forgotten means that the ID is below the
 	// lowest open counter of its origin, so its result is no longer kept.
@@ -111,17 +111,17 @@ type State interface {
 	// IdempotencyResult returns the result of an applied request with an Idempotency-Key, for
 	// entry.IdempotencyRetention.
 	IdempotencyResult(id entry.IdempotencyID) (entry.IdempotencyResult, bool, error)
-	// NextExpiry returns a logged time before which no value expires, or zero if none ever does. It
-	// is called each tick, so it must be cheap.
+	// NextExpiry returns a logged time before which no value expires, or entry.Never if no value has a
+	// time to live. Each tick calls NextExpiry, so the call must be cheap.
 	NextExpiry() entry.LoggedTime
 	// Expired returns up to limit keys whose values may have expired at that time. Repeated calls
 	// go through all such keys, and then start again.
 	Expired(at entry.LoggedTime, limit int) ([][]byte, error)
-	// Apply applies committed entries, in order and without gaps. They are readable when it
+	// Apply applies committed entries, in order and without gaps. The entries are readable when Apply
 	// returns.
 	Apply(entries []*entry.Entry)
-	// SetLoggedNow tells the partition's present logged time, for readers outside the group. The last entry
-	// may be much older than its arrival at a replica that returns.
+	// SetLoggedNow tells the partition's present logged time, for readers outside the shard. At a
+	// replica that returns, the time of the last entry may be far in the past.
 	SetLoggedNow(t entry.LoggedTime)
 	// Hash returns the rolling hash of all applied entries. Replicas that applied the same entries
 	// have the same hash.
@@ -133,9 +133,9 @@ type Copy struct {
 	Partition     partition.ID
 	Lineage       uint32
 	Adopted       partition.Epoch          // the highest epoch that the copy adopted; zero: none
-	Configuration *partition.Configuration // of Adopted; nil: none
+	Configuration *partition.Configuration // the configuration of the epoch Adopted; nil: none
 	Applied       entry.Position           // the last entry that State contains
-	LoggedAt      entry.LoggedTime         // of State
+	LoggedAt      entry.LoggedTime         // the logged time of State
 	Log           []*entry.Entry           // the entries after Applied, without gaps, all of them synced
 	State         State
 }

@@ -73,12 +73,12 @@ func TestCorruptSecondaryIsRemovedAndRebuilt(t *testing.T) {
 	}
 	n2, at := c.nodes["n2"], entry.Position{Sequence: 2, Epoch: 1}
 	meta := SnapshotMeta{Epoch: c.m.Partitions[0].Epoch, Lineage: 7, Applied: at}
-	if !n2.g.StartSnapshotInstall(meta) {
+	if !n2.shard.StartSnapshotInstall(meta) {
 		t.Fatal("n2 refuses the snapshot")
 	}
 	state := newTestState()
 	state.applied = at
-	n2.g.FinishSnapshotInstall(c.now, meta, state)
+	n2.shard.FinishSnapshotInstall(c.now, meta, state)
 	if s := c.status("n2"); s.Invalid || s.CorruptReason != "" {
 		t.Errorf("got invalid %t, reason %q after the snapshot; want a valid copy", s.Invalid, s.CorruptReason)
 	}
@@ -95,7 +95,7 @@ func TestReplicaWithDifferentBaseIsCorrupt(t *testing.T) { // T2
 	n2 := c.nodes["n2"]
 	c.configure(func(*partition.Configuration) {})
 	c.settle()
-	r := n2.g.replicas[0]
+	r := n2.shard.replicas[0]
 	r.log.reset(entry.Position{Sequence: r.log.last().Sequence, Epoch: 9}) // as if its file had this epoch
 	c.do("n1", c.operation("more", Put, "k", "w"))
 	c.advance(2 * time.Second)
@@ -112,7 +112,7 @@ func TestDamagedCopyIsReplaced(t *testing.T) {
 	for _, id := range []partition.NodeID{"n1", "n2"} {
 		c := clusterWithGrants(t, 3)
 		c.dropChanges = true
-		c.nodes[id].g.MarkDamaged(c.now, 0, "a bad sector")
+		c.nodes[id].shard.MarkDamaged(c.now, 0, "a bad sector")
 		c.advance(3 * time.Second)
 		c.put("without coordinators")
 		c.dropChanges = false
@@ -120,7 +120,7 @@ func TestDamagedCopyIsReplaced(t *testing.T) {
 		if conf := c.m.Partitions[0]; conf.InSync(id) || len(conf.Replicas) != 2 || !c.status(conf.Primary).Serving {
 			t.Fatalf("%s is damaged: got %+v, want the two others to serve", id, conf)
 		}
-		if len(c.snapshotRequests) == 0 || !c.nodes[id].g.WantsSnapshot(SnapshotMeta{Lineage: 7, Epoch: c.m.Partitions[0].Epoch}) {
+		if len(c.snapshotRequests) == 0 || !c.nodes[id].shard.WantsSnapshot(SnapshotMeta{Lineage: 7, Epoch: c.m.Partitions[0].Epoch}) {
 			t.Errorf("%s is damaged: got snapshot requests %+v, want one that it accepts", id, c.snapshotRequests)
 		}
 	}
@@ -131,8 +131,8 @@ func TestDamagedPrimaryHandsOverToReadyReplica(t *testing.T) {
 	t.Parallel()
 	c := clusterWithGrants(t, 3)
 	c.advance(corruptReportTime)
-	c.nodes["n2"].g.cfg.EarlierPromise = time.Minute
-	c.nodes["n1"].g.MarkDamaged(c.now, 0, "a bad sector")
+	c.nodes["n2"].shard.cfg.EarlierPromise = time.Minute
+	c.nodes["n1"].shard.MarkDamaged(c.now, 0, "a bad sector")
 	c.advance(3 * time.Second)
 	if conf := c.m.Partitions[0]; conf.Primary != "n3" {
 		t.Errorf("got %+v, want primary n3", conf)
@@ -163,7 +163,7 @@ func TestReplicaOfForeignConfigurationIsReplaced(t *testing.T) { // C9
 			}
 			c.deliver(delivery{c.nodes["n2"].self, Envelope{To: "n3", Message: Message{Kind: Probe, Epoch: foreign.Epoch, Configuration: foreign}}})
 			snapshot := SnapshotMeta{Lineage: 7, Epoch: foreign.Epoch, Applied: entry.Position{Sequence: 100, Epoch: foreign.Epoch}}
-			if test.installs && !n3.g.StartSnapshotInstall(snapshot) {
+			if test.installs && !n3.shard.StartSnapshotInstall(snapshot) {
 				t.Fatal("n3 refuses the foreign snapshot")
 			}
 			if test.staysInSync {
@@ -171,7 +171,7 @@ func TestReplicaOfForeignConfigurationIsReplaced(t *testing.T) { // C9
 			}
 			c.setPrimary("n1", "n1", "n2")
 			if test.installs {
-				n3.g.FinishSnapshotInstall(c.now, snapshot, newTestState())
+				n3.shard.FinishSnapshotInstall(c.now, snapshot, newTestState())
 			}
 			c.advance(3 * time.Second)
 			if f := n3.findings; len(f) != 1 || f[0].Kind != CorruptReplica || !c.status("n3").Invalid {
@@ -180,7 +180,7 @@ func TestReplicaOfForeignConfigurationIsReplaced(t *testing.T) { // C9
 			if last := n3.disk[len(n3.disk)-1]; last.Lineage == 7 || !last.Configuration.Equal(&c.m.Partitions[0]) {
 				t.Errorf("got %+v on disk, want the map's configuration and another lineage", last)
 			}
-			if len(c.snapshotRequests) == 0 || !n3.g.WantsSnapshot(SnapshotMeta{Lineage: 7, Epoch: c.m.Partitions[0].Epoch}) {
+			if len(c.snapshotRequests) == 0 || !n3.shard.WantsSnapshot(SnapshotMeta{Lineage: 7, Epoch: c.m.Partitions[0].Epoch}) {
 				t.Errorf("got snapshot requests %+v, want one that n3 accepts", c.snapshotRequests)
 			}
 			c.put("with n3 as learner")
@@ -198,7 +198,7 @@ func TestForeignPrimaryReleasesNoPromiseToOthers(t *testing.T) { // L4
 	foreign.Epoch, foreign.Primary = foreign.Epoch+1, "n3"
 	c.deliver(delivery{c.nodes["n2"].self, Envelope{To: "n3", Message: Message{Kind: Probe, Epoch: foreign.Epoch, Configuration: foreign}}})
 	c.advance(3 * time.Second)
-	if !n3.g.replicas[0].isPrimary() {
+	if !n3.shard.replicas[0].isPrimary() {
 		t.Fatal("n3 has not taken over")
 	}
 	c.setPrimary("n2", "n1", "n2")
@@ -214,8 +214,8 @@ func TestForeignPrimaryReleasesNoPromiseToOthers(t *testing.T) { // L4
 func TestDamagedCopiesStayWithoutEnoughOthers(t *testing.T) {
 	t.Parallel()
 	c := clusterWithGrants(t, 3)
-	c.nodes["n1"].g.MarkDamaged(c.now, 0, "a bad sector")
-	c.nodes["n2"].g.MarkDamaged(c.now, 0, "a bad sector")
+	c.nodes["n1"].shard.MarkDamaged(c.now, 0, "a bad sector")
+	c.nodes["n2"].shard.MarkDamaged(c.now, 0, "a bad sector")
 	c.advance(10 * time.Second)
 	if conf := c.m.Partitions[0]; conf.Primary != "n3" || len(conf.Replicas) != 3 {
 		t.Fatalf("got %+v, want three replicas and primary n3", conf)
@@ -229,11 +229,11 @@ func TestDamagedPrimaryHandsOverBelowMinInSync(t *testing.T) {
 	t.Parallel()
 	c := clusterWithGrants(t, 3)
 	for _, n := range c.nodes {
-		n.g.cfg.MinInSync = 3
+		n.shard.cfg.MinInSync = 3
 	}
 	c.kill("n1")
 	c.setPrimary("n2", "n2", "n3")
-	c.nodes["n2"].g.MarkDamaged(c.now, 0, "a bad sector")
+	c.nodes["n2"].shard.MarkDamaged(c.now, 0, "a bad sector")
 	c.advance(10 * time.Second)
 	if conf := c.m.Partitions[0]; conf.Primary != "n3" || len(conf.Replicas) != 2 {
 		t.Errorf("got %+v, want two replicas and primary n3", conf)
@@ -272,9 +272,9 @@ func TestLateSnapshotReplacesNoEntryOfDamagedLearner(t *testing.T) {
 	c.acceptChanges = false
 	c.addLearner("n4")
 	c.advance(500 * time.Millisecond)
-	g := c.nodes["n4"].g
-	g.MarkDamaged(c.now, 0, "a bad sector")
-	if g.WantsSnapshot(SnapshotMeta{Lineage: 7, Epoch: c.m.Partitions[0].Epoch, Applied: entry.Position{Sequence: 1, Epoch: 1}}) {
+	shard := c.nodes["n4"].shard
+	shard.MarkDamaged(c.now, 0, "a bad sector")
+	if shard.WantsSnapshot(SnapshotMeta{Lineage: 7, Epoch: c.m.Partitions[0].Epoch, Applied: entry.Position{Sequence: 1, Epoch: 1}}) {
 		t.Error("n4 wants a snapshot without the entry that it has acknowledged")
 	}
 }

@@ -8,7 +8,7 @@ import (
 )
 
 // readExpired answers a read of a key whose applied value has expired. The answer comes from an
-// uncommitted entry, so it waits until that entry commits (W5): a newer entry of the key, or the
+// uncommitted entry, and so waits until that entry commits (W5): a newer entry of the key, or the
 // deletion of the expired value.
 func (r *replica) readExpired(op Operation) {
 	e := r.uncommitted[string(op.Key)]
@@ -38,14 +38,14 @@ func (r *replica) deleteExpired(key []byte) *entry.Entry {
 
 // sweepExpired deletes expired values of the partitions that this node serves: at most ExpiryBatch
 // in each tick, so that many expired values do not delay requests.
-func (g *Shard) sweepExpired() {
-	remaining := g.cfg.ExpiryBatch
-	for i := range g.sorted {
+func (s *Shard) sweepExpired() {
+	remaining := s.cfg.ExpiryBatch
+	for i := range s.sorted {
 		if remaining <= 0 {
-			g.nextSweep += i // the next tick starts here
+			s.nextSweep += i // the next tick starts here
 			return
 		}
-		remaining -= g.sorted[(g.nextSweep+i)%len(g.sorted)].sweepExpired(remaining)
+		remaining -= s.sorted[(s.nextSweep+i)%len(s.sorted)].sweepExpired(remaining)
 	}
 }
 
@@ -53,22 +53,22 @@ func (g *Shard) sweepExpired() {
 // copies restart, logged time falls back by at most this much (Q5).
 const timeEntryInterval = time.Minute
 
-// sweepExpired deletes up to limit expired values of this partition, and returns how many keys it
-// looked at. It does nothing while operations wait in the queue, or many entries wait to be
+// sweepExpired deletes up to limit expired values of this partition, and returns the number of examined
+// keys. The sweep does nothing while operations wait in the queue, or many entries wait to be
 // committed.
 func (r *replica) sweepExpired(limit int) int {
 	if r.role != Serving || r.change != nil || len(r.queue) > 0 || r.isBelowMinInSync() {
 		return 0
 	}
 	next := r.state.NextExpiry()
-	if next == 0 {
+	if next == entry.Never {
 		return 0
 	}
-	if r.log.bytes(r.committed, r.log.last().Sequence) > r.g.cfg.MaxInflightBytes/4 {
+	if r.log.bytes(r.committed, r.log.last().Sequence) > r.shard.cfg.MaxInflightBytes/4 {
 		return 0
 	}
 	if next > r.loggedNow() {
-		if r.g.now.Sub(r.clock.at) >= timeEntryInterval {
+		if r.shard.now.Sub(r.clock.at) >= timeEntryInterval {
 			r.appendOwnEntry(&entry.Entry{Kind: entry.Noop})
 		}
 		return 0

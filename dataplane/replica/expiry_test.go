@@ -13,7 +13,7 @@ func clusterWithShortTTL(t *testing.T) *cluster {
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
 	for _, n := range c.nodes {
-		n.g.cfg.ExpiryBatch = 0
+		n.shard.cfg.ExpiryBatch = 0
 	}
 	put := c.operation("put", Put, "k", "v")
 	put.TTL = 100 * time.Millisecond
@@ -31,7 +31,7 @@ func TestExpiryIsCommittedBeforeItIsVisible(t *testing.T) {
 	c.nodes["n2"].stalled = true
 	c.do("n1", c.operation("after", Get, "k", ""))
 	c.wantNoAnswer("after")
-	gone := c.nodes["n1"].g.replicas[0].log.at(3)
+	gone := c.nodes["n1"].shard.replicas[0].log.at(3)
 	if gone == nil || gone.Kind != entry.Delete || !gone.Existed {
 		t.Fatalf("got entry 3 %+v, want the delete of an existing value", gone)
 	}
@@ -76,7 +76,7 @@ func TestPutWithoutTTLClearsTTL(t *testing.T) {
 	c := clusterWithShortTTL(t)
 	c.do("n1", c.operation("again", Put, "k", "w"))
 	for _, n := range c.nodes {
-		n.g.cfg.ExpiryBatch = 1
+		n.shard.cfg.ExpiryBatch = 1
 	}
 	c.advance(time.Second)
 	c.do("n1", c.operation("get", Get, "k", ""))
@@ -106,7 +106,7 @@ func TestTouchKeepsValue(t *testing.T) {
 	if string(a.Value) != "w" || a.Format != "text/plain" || a.ExpiresIn < 58*time.Second || a.ExpiresIn > 59*time.Second {
 		t.Errorf("got %q of format %q, which expires in %v; want \"w\" of format text/plain, and 59 s", a.Value, a.Format, a.ExpiresIn)
 	}
-	if e := c.nodes["n1"].g.replicas[0].log.at(4); e == nil || !e.Refreshed {
+	if e := c.nodes["n1"].shard.replicas[0].log.at(4); e == nil || !e.Refreshed {
 		t.Errorf("got entry 4 %+v, want one that only changes the expiry", e)
 	}
 	c.do("n1", c.operation("without ttl", Touch, "k", ""))
@@ -147,7 +147,7 @@ func TestExpiredValuesAreSweptInBatches(t *testing.T) {
 	}
 	c.advance(100 * time.Millisecond)
 	for _, n := range c.nodes {
-		n.g.cfg.ExpiryBatch = 3
+		n.shard.cfg.ExpiryBatch = 3
 	}
 	before := c.status("n1").Last
 	c.advance(25 * time.Millisecond)

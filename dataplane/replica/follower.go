@@ -14,9 +14,9 @@ func (r *replica) isFollowing(from Peer) bool {
 	return (r.role == Secondary || r.role == Learner) && !r.isSilent() && r.conf.Primary == from.Node
 }
 
-// isSilent reports whether this is a learner on a node that shuts down. If it answered, the primary
-// would add it to the in-sync set.
-func (r *replica) isSilent() bool { return r.role == Learner && r.g.shuttingDown }
+// isSilent reports whether this is a learner on a node that shuts down. If the learner answered, the
+// primary would add the learner to the in-sync set.
+func (r *replica) isSilent() bool { return r.role == Learner && r.shard.shuttingDown }
 
 // onProbe reports the end of this log to the primary (T1, K1).
 func (r *replica) onProbe(from Peer) {
@@ -30,7 +30,7 @@ func (r *replica) onProbe(from Peer) {
 	})
 }
 
-// onFetch sends a new primary the entries that it lacks (T1).
+// onFetch sends a new primary the entries that the primary lacks (T1).
 func (r *replica) onFetch(from Peer, m *Message) {
 	if !r.isFollowing(from) || r.invalid {
 		return
@@ -45,7 +45,7 @@ func (r *replica) onFetch(from Peer, m *Message) {
 			reply.Previous, _ = r.log.position(max(seq, 1) - 1)
 		}
 	} else {
-		reply.Entries = r.log.after(m.Previous.Sequence, r.g.cfg.MaxAppendBytes)
+		reply.Entries = r.log.after(m.Previous.Sequence, r.shard.cfg.MaxAppendBytes)
 		reply.Large = slices.ContainsFunc(reply.Entries, hasLargeValue)
 	}
 	r.send(from.Node, reply)
@@ -77,7 +77,7 @@ func (r *replica) onAppend(from Peer, m *Message) {
 	r.matched = max(r.matched, last)
 	r.accepted = max(r.accepted, last)
 	r.leaderCommit = max(r.leaderCommit, m.Committed)
-	r.clock.observeUpdate(m.Logged, r.g.now) // a copy from a snapshot has the time of its last entry
+	r.clock.observeUpdate(m.Logged, r.shard.now) // a copy from a snapshot has the time of its last entry
 	r.applyCommitted()
 	if len(m.Entries) == 0 && r.state != nil {
 		r.state.SetLoggedNow(r.loggedNow())
@@ -110,10 +110,10 @@ func (r *replica) rejectAppend(from Peer, m *Message) {
 	r.send(from.Node, Message{Kind: Reject, Previous: m.Previous, Last: hint})
 }
 
-// storeEntries appends the entries that this log lacks, and returns the sequence up to which it now
-// matches the primary's. Matching entries are not written again. An entry that differs is dropped,
-// with all after it, only when its replacement is here (T2). A committed entry that differs makes
-// the copy corrupt; ok is false then.
+// storeEntries appends the entries that this log lacks, and returns the sequence up to which the log
+// now matches the primary's log. Matching entries are not written again. An entry that differs is
+// dropped, with all later entries, only when its replacement has arrived (T2). A committed entry that
+// differs makes the copy corrupt; ok is false then.
 func (r *replica) storeEntries(primary partition.NodeID, m *Message) (last uint64, ok bool) {
 	last = m.Previous.Sequence
 	for _, e := range m.Entries {
@@ -133,33 +133,33 @@ func (r *replica) storeEntries(primary partition.NodeID, m *Message) (last uint6
 	return last, true
 }
 
-// applyCommitted applies the entries that the primary has committed, as far as they match and are
-// on disk here.
+// applyCommitted applies the entries that the primary has committed, as far as the entries match and
+// are on disk here.
 func (r *replica) applyCommitted() {
 	if r.state != nil && !r.invalid {
 		r.applyTo(min(r.leaderCommit, r.matched, r.durable))
 	}
 }
 
-// ackUrgency says when a follower sends its next acknowledgement. Each one costs a frame, and wakes
-// up the primary. So a follower acknowledges entries once, when they are on disk. It acknowledges a
-// commit update together with the next entries.
+// ackUrgency says when a follower sends its next acknowledgement. Each acknowledgement costs a frame,
+// and wakes up the primary. So a follower acknowledges entries once, after their sync. The follower
+// acknowledges a commit update together with the next entries.
 type ackUrgency uint8
 
 const (
 	ackNone       ackUrgency = iota
-	ackLater                 // after a commit update: before the primary would repeat it (Timings.ResendAfter)
-	ackWhenSynced            // after entries: when they are on disk, at the latest with the next tick
+	ackLater                 // the follower acknowledges a commit update before the primary repeats the update (Timings.ResendAfter)
+	ackWhenSynced            // the follower acknowledges entries after their sync, at the latest with the next tick
 	ackNow
 )
 
 // commitAckDelay returns how long a commit update may stay unacknowledged.
-func (r *replica) commitAckDelay() time.Duration { return r.g.cfg.Timings.ResendAfter / 2 }
+func (r *replica) commitAckDelay() time.Duration { return r.shard.cfg.Timings.ResendAfter / 2 }
 
 // scheduleAck schedules an acknowledgement, unless a more urgent one is scheduled.
 func (r *replica) scheduleAck(urgency ackUrgency) {
 	if r.ackDue == ackNone {
-		r.ackDueSince = r.g.now
+		r.ackDueSince = r.shard.now
 	}
 	r.ackDue = max(r.ackDue, urgency)
 	if r.ackDue == ackNow {
@@ -169,7 +169,7 @@ func (r *replica) scheduleAck(urgency ackUrgency) {
 
 // tickAck sends the acknowledgements whose time has come.
 func (r *replica) tickAck() {
-	if r.ackDue == ackWhenSynced || r.ackDue == ackLater && r.g.now.Sub(r.ackDueSince) >= r.commitAckDelay() {
+	if r.ackDue == ackWhenSynced || r.ackDue == ackLater && r.shard.now.Sub(r.ackDueSince) >= r.commitAckDelay() {
 		r.scheduleAck(ackNow)
 	}
 }
@@ -177,7 +177,7 @@ func (r *replica) tickAck() {
 // sendAck acknowledges the entries that are on disk and match the primary's log, once the epoch is
 // on disk too (W2, W4).
 func (r *replica) sendAck() {
-	if r.ackDue != ackNow || r.invalid || r.adoptedDurable < r.conf.Epoch || r.conf.Primary == "" || r.isSilent() {
+	if r.ackDue != ackNow || r.invalid || r.adoptedDurable < r.conf.Epoch || r.conf.Primary == noNode || r.isSilent() {
 		return
 	}
 	r.ackDue, r.ackedSinceProbe = ackNone, true

@@ -85,7 +85,7 @@ func TestFirstAckAfterProbeIsImmediate(t *testing.T) {
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
 	c.advance(time.Second)
-	r := c.nodes["n2"].g.replicas[0]
+	r := c.nodes["n2"].shard.replicas[0]
 	from := c.nodes["n1"].self
 	last := r.log.last()
 	beyond := entry.Position{Sequence: last.Sequence + 1, Epoch: last.Epoch}
@@ -93,9 +93,9 @@ func TestFirstAckAfterProbeIsImmediate(t *testing.T) {
 		"probe":  {Kind: Probe, Epoch: r.conf.Epoch},
 		"reject": {Kind: Append, Epoch: r.conf.Epoch, Previous: beyond},
 	} {
-		c.nodes["n2"].g.Step(c.now, from, message)
-		c.nodes["n2"].g.Step(c.now, from, &Message{Kind: Append, Epoch: r.conf.Epoch, Previous: last})
-		c.nodes["n2"].g.TakeOutput(&c.nodes["n2"].out)
+		c.nodes["n2"].shard.Step(c.now, from, message)
+		c.nodes["n2"].shard.Step(c.now, from, &Message{Kind: Append, Epoch: r.conf.Epoch, Previous: last})
+		c.nodes["n2"].shard.TakeOutput(&c.nodes["n2"].out)
 		acks := 0
 		for _, e := range c.nodes["n2"].out.Messages {
 			if e.Message.Kind == Ack {
@@ -132,7 +132,7 @@ func TestLostCommitUpdateIsResent(t *testing.T) {
 	}
 	c.hold, c.held = nil, nil
 	n1, n3 := c.status("n1"), c.nodes["n3"]
-	c.nodes["n1"].g.Step(c.now, n3.self, &Message{
+	c.nodes["n1"].shard.Step(c.now, n3.self, &Message{
 		Kind: Ack, Epoch: n1.Epoch, Last: entry.Position{Sequence: n1.Last, Epoch: n1.Epoch}, Committed: n1.Committed - 1,
 	})
 	c.settle()

@@ -16,7 +16,7 @@ func TestReturnedGrantDoesNotBlockCommits(t *testing.T) { // C3, L6
 	c.nodes["n3"].stalled = true // so it does not acknowledge anything in the new epoch
 	c.configure(func(conf *partition.Configuration) { conf.Replicas = conf.Replicas[:2] })
 	began := c.now
-	r := c.nodes["n1"].g.replicas[0]
+	r := c.nodes["n1"].shard.replicas[0]
 	c.do("n1", c.operation("put", Put, "k", "v"))
 	back := Time(0)
 	for c.now < began.Add(3*time.Second) {
@@ -52,7 +52,7 @@ func TestGrantMayReturnBeforeFirstAckOfEpoch(t *testing.T) { // C3, L6
 	}
 	c.advance(50 * time.Millisecond)
 	if _, ok := c.answers["put"]; !ok {
-		r := c.nodes["n1"].g.replicas[0]
+		r := c.nodes["n1"].shard.replicas[0]
 		t.Fatalf("got no answer after %v: commits are blocked for another %v by grants %v", c.now.Sub(began), r.commitsBlockedUntil.Sub(c.now), r.grants)
 	}
 }
@@ -63,10 +63,10 @@ func TestDuplicateOfForgottenBeaconExtendsNoGrant(t *testing.T) { // L6
 	t.Parallel()
 	c := clusterWithGrants(t, 3)
 	n1, n2 := c.nodes["n1"], c.nodes["n2"]
-	id := n1.g.beacons.lastID
+	id := n1.shard.beacons.lastID
 	conf := c.m.Partitions[0]
 	beacon := func(id, lastReply uint64, grant time.Duration) {
-		n2.g.Step(c.now, n1.self, &Message{Kind: BeaconMessage, Beacon: &Beacon{
+		n2.shard.Step(c.now, n1.self, &Message{Kind: BeaconMessage, Beacon: &Beacon{
 			ID: id, Lease: time.Second, LastReply: lastReply, Claims: []Claim{{Epoch: conf.Epoch, Grant: grant}},
 		}})
 	}
@@ -74,7 +74,7 @@ func TestDuplicateOfForgottenBeaconExtendsNoGrant(t *testing.T) { // L6
 	beacon(x, 0, 0) // answered now
 	// n1 sends y now. It has the answer to x, and a lease for 1 s.
 	y, d := x+2, time.Second
-	out := c.now.Add(n1.g.promiseDuration(d))
+	out := c.now.Add(n1.shard.promiseDuration(d))
 	c.now = c.now.Add(2 * time.Second) // the other beacons are late
 	beacon(x+1, 0, 0)                  // x is forgotten
 	beacon(x, 0, 0)                    // duplicate
@@ -100,7 +100,7 @@ func clusterWithGrantsAndEntries(t *testing.T) *cluster {
 func TestGrantNeedsAllCommittedEntries(t *testing.T) { // L6, T1
 	t.Parallel()
 	c := clusterWithGrantsAndEntries(t)
-	r := c.nodes["n1"].g.replicas[0]
+	r := c.nodes["n1"].shard.replicas[0]
 	c.kill("n3")
 	n3 := c.nodes["n3"]
 	n3.disk = n3.disk[:len(n3.disk)-10]
@@ -111,7 +111,7 @@ func TestGrantNeedsAllCommittedEntries(t *testing.T) { // L6, T1
 	for range 40 {
 		c.advance(25 * time.Millisecond)
 		pr := r.progressOf("n3")
-		last := n3.g.replicas[0].log.last().Sequence
+		last := n3.shard.replicas[0].log.last().Sequence
 		if c.mayRead("n3") && pr.inSync && last < r.committed && n3.view.DirtyKeys.IsClean([]byte("k19")) {
 			t.Fatalf("n3 may read k19 with a log up to %d, want %d (match %d, no-op entry %d)", last, r.committed, pr.match, r.noopSequence)
 		}
@@ -159,7 +159,7 @@ func TestUnknownGrantsBindNextPrimary(t *testing.T) { // L4, L6
 		c.m = &m
 		for _, n := range c.sorted() {
 			if !n.down && !n.withoutMap {
-				n.g.SetMap(c.now, c.m)
+				n.shard.SetMap(c.now, c.m)
 			}
 		}
 	}
@@ -175,10 +175,10 @@ func TestUnknownGrantsBindNextPrimary(t *testing.T) { // L4, L6
 	c.kill("n1")
 	c.isolate("n3")
 	for _, id := range (ids{"n2", "n4"}) {
-		c.nodes[id].g.cfg.MinInSync = 1
+		c.nodes[id].shard.cfg.MinInSync = 1
 	}
 	set("n2", ids{"n2"}, ids{"n3", "n4"}) // the operator's recovery
-	r := c.nodes["n2"].g.replicas[0]
+	r := c.nodes["n2"].shard.replicas[0]
 	for len(c.proposed) == 0 || c.proposed[len(c.proposed)-1].Primary != "n2" {
 		c.advance(25 * time.Millisecond)
 	}
@@ -219,7 +219,7 @@ func TestSkippedEpochWhileWaitingRenewsUnknownGrants(t *testing.T) { // L6
 		conf.Primary = "n2"
 		conf.Replicas = []partition.Replica{{Node: "n2", Store: 102}}
 	})
-	r := c.nodes["n2"].g.replicas[0]
+	r := c.nodes["n2"].shard.replicas[0]
 	if r.role != Waiting || r.unknownGrantsUntil <= c.now {
 		t.Fatalf("n2 is %v in epoch %d, and unknown grants last for %v; want waiting, and unknown grants", r.role, r.conf.Epoch, r.unknownGrantsUntil.Sub(c.now))
 	}
@@ -229,7 +229,7 @@ func TestSkippedEpochWhileWaitingRenewsUnknownGrants(t *testing.T) { // L6
 func TestNoGrantToUncomparedIncarnation(t *testing.T) { // L6, W2
 	t.Parallel()
 	c := clusterWithGrantsAndEntries(t)
-	r := c.nodes["n1"].g.replicas[0]
+	r := c.nodes["n1"].shard.replicas[0]
 	c.kill("n3")
 	// n1 learns the new epoch from n2 only. Between n1 and n3 only beacons arrive.
 	c.nodes["n1"].withoutMap = true
@@ -248,7 +248,7 @@ func TestNoGrantToUncomparedIncarnation(t *testing.T) { // L6, W2
 		c.advance(25 * time.Millisecond)
 		pr := r.progressOf("n3")
 		if c.mayRead("n3") {
-			t.Fatalf("n3 has a grant in epoch %d with a log up to %d, want %d; n1 knows its incarnation %v", r.conf.Epoch, n3.g.replicas[0].log.last().Sequence, r.committed, pr.incarnation)
+			t.Fatalf("n3 has a grant in epoch %d with a log up to %d, want %d; n1 knows its incarnation %v", r.conf.Epoch, n3.shard.replicas[0].log.last().Sequence, r.committed, pr.incarnation)
 		}
 	}
 }
@@ -258,7 +258,7 @@ func TestNoGrantToUncomparedIncarnation(t *testing.T) { // L6, W2
 func TestWaitsForAllNodesNeedsEachNodeInMap(t *testing.T) { // L6
 	t.Parallel()
 	c := clusterWithGrants(t, 4)
-	r := c.nodes["n1"].g.replicas[0]
+	r := c.nodes["n1"].shard.replicas[0]
 	r.progress = append(r.progress, &progress{node: "n5", inSync: true})
 	if r.waitsForAllNodes() {
 		t.Fatal("waitsForAllNodes: got true, want false, because of n4")

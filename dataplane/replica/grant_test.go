@@ -37,7 +37,7 @@ func TestGrantCountsFromAcknowledgedReply(t *testing.T) { // L6
 	answered := c.now // the last answer of n2 that arrives
 	c.cut[[2]partition.NodeID{"n2", "n1"}] = true
 	c.advance(250 * time.Millisecond)
-	if got := c.nodes["n2"].view.GrantUntil; got > answered.Add(c.nodes["n2"].g.cfg.Timings.Lease) {
+	if got := c.nodes["n2"].view.GrantUntil; got > answered.Add(c.nodes["n2"].shard.cfg.Timings.Lease) {
 		t.Fatalf("got a grant until %v after the last answer, want at most the lease", got.Sub(answered))
 	}
 	c.acceptChanges = false
@@ -85,7 +85,7 @@ func TestTruncatedEntriesAreNotDirty(t *testing.T) { // R1, T2
 	c.nodes["n1"].stalled = true
 	c.isolate("n2")
 	c.do("n1", c.operation("put", Put, "k", "v"))
-	r := c.nodes["n3"].g.replicas[0]
+	r := c.nodes["n3"].shard.replicas[0]
 	if r.dirtyKeys.IsClean([]byte("k")) {
 		t.Fatal("the key is clean although its entry is in the log")
 	}
@@ -151,18 +151,18 @@ func TestPrimaryFromOutsideWaitsForUnknownGrants(t *testing.T) { // L6
 	c.configure(func(conf *partition.Configuration) { conf.Primary = "n2"; conf.Replicas = conf.Replicas[1:2] })
 	// As after an operator's recovery: n2 was not in sync in the previous epoch.
 	n2 := c.nodes["n2"]
-	n2.g.replicas[0].stepDown()
-	n2.g.replicas[0].startTakeover(nil)
-	n2.g.cfg.MinInSync = 1
-	for n2.g.replicas[0].role < Committing {
+	n2.shard.replicas[0].stepDown()
+	n2.shard.replicas[0].startTakeover(nil)
+	n2.shard.cfg.MinInSync = 1
+	for n2.shard.replicas[0].role < Committing {
 		c.advance(25 * time.Millisecond)
 	}
-	began := n2.g.replicas[0].takeoverStartedAt
+	began := n2.shard.replicas[0].takeoverStartedAt
 	for c.status("n2").Role != Serving {
 		c.advance(25 * time.Millisecond)
 	}
-	if c.now < began.Add(n2.g.cfg.Timings.Promise) {
-		t.Fatalf("n2 commits %v after its takeover began, want at least %v", c.now.Sub(began), n2.g.cfg.Timings.Promise)
+	if c.now < began.Add(n2.shard.cfg.Timings.Promise) {
+		t.Fatalf("n2 commits %v after its takeover began, want at least %v", c.now.Sub(began), n2.shard.cfg.Timings.Promise)
 	}
 }
 
@@ -172,7 +172,7 @@ func TestLearnerWaitsForUnpromisedGrants(t *testing.T) { // L7
 	c.configure(func(conf *partition.Configuration) { conf.Replicas = conf.Replicas[:2] })
 	c.cut[[2]partition.NodeID{"n3", "n1"}] = true // its promise runs out
 	c.advance(1500 * time.Millisecond)
-	r := c.nodes["n1"].g.replicas[0]
+	r := c.nodes["n1"].shard.replicas[0]
 	pr := r.progressOf("n3")
 	if pr.lease.unpromisedUntil <= c.now {
 		t.Fatal("unpromisedUntil does not cover the grant that n2 got without n3's promise")
@@ -198,7 +198,7 @@ func TestLateBeaconGrantsNothing(t *testing.T) { // L6
 		c.advance(25 * time.Millisecond)
 	}
 	late = true
-	c.nodes["n1"].g.BeginShutdown(c.now) // its next beacons recall the grants, long before the late one ends
+	c.nodes["n1"].shard.BeginShutdown(c.now) // its next beacons recall the grants, long before the late one ends
 	c.advance(25 * time.Millisecond)
 	for _, d := range c.held {
 		c.deliver(d)
@@ -206,7 +206,7 @@ func TestLateBeaconGrantsNothing(t *testing.T) { // L6
 	if c.mayRead("n2") {
 		t.Fatal("a late beacon renewed a grant that a newer one recalled")
 	}
-	if end := c.nodes["n1"].g.replicas[0].lastGrantEnd(); end > c.now {
+	if end := c.nodes["n1"].shard.replicas[0].lastGrantEnd(); end > c.now {
 		t.Fatalf("n1 still counts a grant for %v, want none", end.Sub(c.now))
 	}
 }
@@ -268,12 +268,12 @@ func TestGrantEndsWithLease(t *testing.T) { // L6
 func TestPrimaryCountsGrantLongerThanHolder(t *testing.T) { // L6
 	t.Parallel()
 	c := clusterWithGrants(t, 3)
-	r := c.nodes["n1"].g.replicas[0]
+	r := c.nodes["n1"].shard.replicas[0]
 	granted := r.issueGrant(r.progressOf("n2"), 1<<40)
 	if granted == 0 {
 		t.Fatal("issueGrant gave no grant")
 	}
-	out, timings := r.grants["n2"].until.Sub(r.g.now), r.g.cfg.Timings
+	out, timings := r.grants["n2"].until.Sub(r.shard.now), r.shard.cfg.Timings
 	if least := time.Duration(float64(granted) * float64(timings.Promise) / float64(timings.Lease)); out < least {
 		t.Fatalf("the primary counts a grant of %v for %v, want at least %v", granted, out, least)
 	}
@@ -290,8 +290,8 @@ func TestGrantDoesNotCountFromArrival(t *testing.T) { // L6
 	}
 	c.acceptChanges = false
 	c.advance(900 * time.Millisecond)
-	c.nodes["n2"].g.Step(c.now, c.held[0].from, &c.held[0].env.Message)
-	timings := c.nodes["n2"].g.cfg.Timings
+	c.nodes["n2"].shard.Step(c.now, c.held[0].from, &c.held[0].env.Message)
+	timings := c.nodes["n2"].shard.cfg.Timings
 	if until := c.nodes["n2"].view.GrantUntil; until > sent.Add(timings.Lease) {
 		t.Fatalf("a beacon delayed by %v gave a grant for another %v", c.now.Sub(sent), until.Sub(c.now))
 	}
@@ -300,7 +300,7 @@ func TestGrantDoesNotCountFromArrival(t *testing.T) { // L6
 func TestOlderReplyReturnsNoGrant(t *testing.T) { // L6
 	t.Parallel()
 	c := clusterWithGrants(t, 3)
-	r := c.nodes["n1"].g.replicas[0]
+	r := c.nodes["n1"].shard.replicas[0]
 	was := r.grants["n2"]
 	if was.until <= c.now {
 		t.Fatal("n2 has no grant")
@@ -320,15 +320,15 @@ func TestShutdownRecallsGrantsInOneRound(t *testing.T) { // L4, L6
 	t.Parallel()
 	c := clusterWithGrants(t, 3)
 	n1 := c.nodes["n1"]
-	if n1.g.GrantsSettled(c.now) {
+	if n1.shard.GrantsSettled(c.now) {
 		t.Fatal("GrantsSettled is true while other nodes may read")
 	}
-	n1.g.BeginShutdown(c.now)
+	n1.shard.BeginShutdown(c.now)
 	c.settle()
 	if c.mayRead("n2") || c.mayRead("n3") {
 		t.Fatal("n2 or n3 may read after the grants were recalled")
 	}
-	if !n1.g.GrantsSettled(c.now) {
+	if !n1.shard.GrantsSettled(c.now) {
 		t.Fatal("GrantsSettled is false although all grants were returned")
 	}
 	c.do("n1", c.operation("put", Put, "k", "v"))
@@ -345,13 +345,13 @@ func TestShutdownWaitsForUnreturnedGrant(t *testing.T) { // L4, L6
 	c := clusterWithGrants(t, 3)
 	n1 := c.nodes["n1"]
 	c.cut[[2]partition.NodeID{"n3", "n1"}] = true
-	n1.g.BeginShutdown(c.now)
+	n1.shard.BeginShutdown(c.now)
 	c.settle()
-	if n1.g.GrantsSettled(c.now) {
+	if n1.shard.GrantsSettled(c.now) {
 		t.Fatal("GrantsSettled is true although n3 has not answered")
 	}
-	c.advance(n1.g.cfg.Timings.Promise)
-	if !n1.g.GrantsSettled(c.now) {
+	c.advance(n1.shard.cfg.Timings.Promise)
+	if !n1.shard.GrantsSettled(c.now) {
 		t.Fatal("GrantsSettled is false although n3's grant has ended")
 	}
 }
@@ -359,7 +359,7 @@ func TestShutdownWaitsForUnreturnedGrant(t *testing.T) { // L4, L6
 func TestLearnerOnStoppingNodeIsNotAdded(t *testing.T) { // L4, K2
 	t.Parallel()
 	c := clusterWithGrants(t, 3)
-	c.nodes["n3"].g.BeginShutdown(c.now)
+	c.nodes["n3"].shard.BeginShutdown(c.now)
 	c.setPrimary("n1", "n1", "n2")
 	c.advance(3 * time.Second)
 	if c.m.Partitions[0].InSync("n3") {

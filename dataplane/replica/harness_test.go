@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// cluster runs the groups of a few nodes with one partition. Messages arrive at once unless a link
+// cluster runs the shards of a few nodes with one partition. Messages arrive at once unless a link
 // is cut or hold returns true. Disks sync at once unless they are stalled. The test changes the map
 // itself, or accepts what primaries propose.
 type cluster struct {
@@ -37,7 +37,7 @@ type delivery struct {
 type testNode struct {
 	c          *cluster
 	self       Peer
-	g          *Shard
+	shard      *Shard
 	state      *testState
 	view       *View
 	disk       []entry.Record // synced
@@ -97,10 +97,10 @@ func (n *testNode) Drop(partition.ID) {}
 // Publish implements Driver.
 func (n *testNode) Publish(_ partition.ID, v *View) { n.view = v }
 
-// start starts a new group from the node's disk.
+// start starts a new shard from the node's disk.
 func (n *testNode) start(earlierPromise time.Duration) {
 	n.down, n.pending, n.lastRecord, n.view = false, nil, 0, nil
-	n.g = NewShard(Config{
+	n.shard = NewShard(Config{
 		Self: n.self, MinInSync: 2, ReplicationFactor: 3, StartedAt: n.c.now, EarlierPromise: earlierPromise,
 		Driver: n,
 	})
@@ -115,12 +115,12 @@ func (n *testNode) start(earlierPromise time.Duration) {
 				cp.Log = append(cp.Log[:min(int(e.Sequence-1), len(cp.Log))], e)
 			}
 		}
-		n.g.Load(cp)
+		n.shard.Load(cp)
 	}
 	for id := range n.c.nodes {
-		n.g.SetConnected(n.c.now, id, true)
+		n.shard.SetConnected(n.c.now, id, true)
 	}
-	n.g.SetMap(n.c.now, n.c.m)
+	n.shard.SetMap(n.c.now, n.c.m)
 }
 
 // settle delivers and syncs everything until nothing is left to do at the present time.
@@ -133,7 +133,7 @@ func (c *cluster) settle() {
 			if n.down {
 				continue
 			}
-			n.g.TakeOutput(&n.out)
+			n.shard.TakeOutput(&n.out)
 			if n.out.LastRecord != 0 {
 				n.pending = append(n.pending, n.out.Records...)
 				n.lastRecord = n.out.LastRecord
@@ -154,14 +154,14 @@ func (c *cluster) settle() {
 			for _, p := range n.out.Changes {
 				switch {
 				case c.dropChanges:
-					n.g.ChangeNotSent(c.now, p)
+					n.shard.ChangeNotSent(c.now, p)
 				case c.acceptChanges:
 					c.applyChange(p)
 				}
 			}
 			if len(n.pending) > 0 && !n.stalled {
 				n.disk, n.pending = append(n.disk, n.pending...), nil
-				n.g.Synced(c.now, 0, n.lastRecord)
+				n.shard.Synced(c.now, 0, n.lastRecord)
 				busy = true
 			}
 		}
@@ -186,7 +186,7 @@ func (c *cluster) deliver(d delivery) {
 		return
 	}
 	m := d.env.Message
-	to.g.Step(c.now, d.from, &m)
+	to.shard.Step(c.now, d.from, &m)
 }
 
 // advance moves the clock, with a tick every 25 ms.
@@ -196,7 +196,7 @@ func (c *cluster) advance(d time.Duration) {
 		c.now = c.now.Add(25 * time.Millisecond)
 		for _, n := range c.sorted() {
 			if !n.down {
-				n.g.Tick(c.now)
+				n.shard.Tick(c.now)
 			}
 		}
 		c.settle()
@@ -207,7 +207,7 @@ func (c *cluster) kill(id partition.NodeID) {
 	c.nodes[id].down = true
 	for _, n := range c.nodes {
 		if !n.down {
-			n.g.SetConnected(c.now, id, false)
+			n.shard.SetConnected(c.now, id, false)
 		}
 	}
 }
@@ -221,7 +221,7 @@ func (c *cluster) operation(tag string, a Action, key, value string) Operation {
 
 func (c *cluster) do(at partition.NodeID, op Operation) {
 	c.t.Helper()
-	c.nodes[at].g.Propose(c.now, op)
+	c.nodes[at].shard.Propose(c.now, op)
 	c.settle()
 }
 
@@ -246,7 +246,7 @@ func (c *cluster) wantNoAnswer(tag string) {
 
 func (c *cluster) status(id partition.NodeID) Status {
 	c.t.Helper()
-	s, ok := c.nodes[id].g.Status(0)
+	s, ok := c.nodes[id].shard.Status(0)
 	if !ok {
 		c.t.Fatalf("%s has no replica with a configuration", id)
 	}

@@ -13,25 +13,25 @@ import (
 const hashCheckTimeout = 5 * time.Second
 
 // hashCheck is the state of a primary's hash checks. A check compares the rolling hashes of all
-// in-sync replicas at one sequence. They differ only if a replica applied other entries than the
+// in-sync replicas at one sequence. The hashes differ only if a replica applied other entries than the
 // rest, because of a hardware fault or a defect.
 type hashCheck struct {
-	nextAt    Time   // when the next check starts; zero: not scheduled
-	sequence  uint64 // of the check under way; zero: none
-	startedAt Time   // of the latest check
+	nextAt    Time   // when the next check starts; NoTime before the first check
+	sequence  uint64 // the running check compares the hashes at this entry; noSequence: no check runs
+	startedAt Time   // when the latest check started
 	hashes    map[partition.NodeID]uint64
 }
 
 // checkHashes starts a check, or ends the one under way.
 func (r *replica) checkHashes() {
-	c, interval, now := &r.hashCheck, r.g.cfg.Timings.HashCheckInterval, r.g.now
-	// The first check is at once: only the last primary knew which copy differs. After it, the partitions of a
-	// node take turns.
-	if c.nextAt == 0 {
+	c, interval, now := &r.hashCheck, r.shard.cfg.Timings.HashCheckInterval, r.shard.now
+	// The first check is at once: only the last primary knew which copy differs. After the first check,
+	// the partitions of a node take turns.
+	if c.nextAt == NoTime {
 		interval = interval / 64 * time.Duration(1+r.id%64)
 	}
 	switch {
-	case c.sequence != 0:
+	case c.sequence != noSequence:
 		if now.Sub(c.startedAt) >= hashCheckTimeout || r.hasAllHashes() {
 			r.compareHashes()
 		}
@@ -53,11 +53,11 @@ func (r *replica) checkHashes() {
 const suspectCheckInterval = time.Second
 
 func (r *replica) isSuspectDue() bool {
-	return r.g.now.Sub(r.hashCheck.startedAt) >= suspectCheckInterval && r.mayLoseReplica() &&
+	return r.shard.now.Sub(r.hashCheck.startedAt) >= suspectCheckInterval && r.mayLoseReplica() &&
 		slices.ContainsFunc(r.progress, func(pr *progress) bool { return pr.inSync && pr.suspect && !pr.corrupt })
 }
 
-// hashSequence returns the sequence whose hash is requested from this replica; zero: none.
+// hashSequence returns the sequence whose hash is requested from this replica, or noSequence.
 func (r *replica) hashSequence() uint64 {
 	if r.role == Secondary {
 		return r.hashRequest.Sequence
@@ -68,7 +68,7 @@ func (r *replica) hashSequence() uint64 {
 // maybeReportHash reports the requested hash if exactly the entries up to its sequence are applied.
 func (r *replica) maybeReportHash() {
 	sequence := r.hashSequence()
-	if sequence == 0 || r.applied != sequence || r.invalid {
+	if sequence == noSequence || r.applied != sequence || r.invalid {
 		return
 	}
 	hash := r.state.Hash()
@@ -91,14 +91,14 @@ func (r *replica) onHashCheck(from Peer, m *Message) {
 }
 
 func (r *replica) onHashReply(from Peer, m *Message) {
-	if sender := r.recordReply(from); sender == nil || !sender.inSync || r.hashCheck.sequence == 0 || m.Last.Sequence != r.hashCheck.sequence {
+	if sender := r.recordReply(from); sender == nil || !sender.inSync || r.hashCheck.sequence == noSequence || m.Last.Sequence != r.hashCheck.sequence {
 		return
 	}
 	r.hashCheck.hashes[from.Node] = m.Hash
 }
 
-// dropStaleHashes removes the hashes of replicas that left the in-sync set during the check. They
-// may have another copy when they return.
+// dropStaleHashes removes the hashes of replicas that left the in-sync set during the check. Such a
+// replica may have another copy when it returns.
 func (r *replica) dropStaleHashes(old *partition.Configuration) {
 	for node := range r.hashCheck.hashes {
 		if !old.InSync(node) || !r.conf.InSync(node) {
@@ -114,11 +114,11 @@ func (r *replica) hasAllHashes() bool {
 	})
 }
 
-// compareHashes ends a check. If a replica differs from the majority, it is marked as corrupt; this
-// may be the primary's own.
+// compareHashes ends a check. A replica that differs from the majority is marked as corrupt, even the
+// primary's own replica.
 func (r *replica) compareHashes() {
 	c := r.hashCheck
-	r.hashCheck.sequence, r.hashCheck.hashes = 0, nil
+	r.hashCheck.sequence, r.hashCheck.hashes = noSequence, nil
 	counts := map[uint64]int{}
 	majority := uint64(0)
 	for _, node := range r.conf.Replicas {
@@ -147,7 +147,7 @@ func (r *replica) compareHashes() {
 	}
 	r.report(finding)
 	switch finding.CorruptNode {
-	case "":
+	case noNode:
 	case r.self():
 		// The primary continues until another replica takes over.
 		r.noteCorrupt(c.sequence, corruptHashReason(c.sequence))
@@ -157,10 +157,10 @@ func (r *replica) compareHashes() {
 	}
 }
 
-// mayLoseReplica reports whether enough replicas stay in sync without one of them. Too few replicas
-// are worse than one that is known to differ.
+// mayLoseReplica reports whether enough replicas stay in sync after the loss of one replica. Too few
+// replicas are worse than a replica that is known to differ.
 func (r *replica) mayLoseReplica() bool {
-	return len(r.conf.Replicas)-1 >= max(2, r.g.cfg.MinInSync) && r.change == nil
+	return len(r.conf.Replicas)-1 >= max(2, r.shard.cfg.MinInSync) && r.change == nil
 }
 
 // firstOutlier returns the first replica whose hash differs from that of the majority. The next
@@ -171,7 +171,7 @@ func (r *replica) firstOutlier(hashes map[partition.NodeID]uint64, majority uint
 			return c.Node
 		}
 	}
-	return ""
+	return noNode
 }
 
 // onMarkCorrupt stops using this copy, because its hash differs from that of the majority.

@@ -40,7 +40,7 @@ func TestCopyOfOldLineageIsInvalidAfterRestart(t *testing.T) { // lineages
 	if !c.status("n3").Invalid {
 		t.Fatal("a copy of the old lineage is valid after a restart")
 	}
-	if pr := c.nodes["n2"].g.replicas[0].progressOf("n3"); pr.match != 0 {
+	if pr := c.nodes["n2"].shard.replicas[0].progressOf("n3"); pr.match != 0 {
 		t.Fatalf("n2 counts %d entries of n3's old copy, want 0", pr.match)
 	}
 }
@@ -69,22 +69,22 @@ func TestSnapshotOfOldLineageLeavesCopyInvalid(t *testing.T) { // K1, lineage
 	t.Parallel()
 	c, meta := clusterWithLearner(t)
 	n3 := c.nodes["n3"]
-	if !n3.g.StartSnapshotInstall(meta) {
+	if !n3.shard.StartSnapshotInstall(meta) {
 		t.Fatal("the learner refuses the snapshot")
 	}
 	c.recoverUnsafely("n2", 8)
 	n3.state = newTestState()
 	n3.state.applied = meta.Applied
-	n3.g.FinishSnapshotInstall(c.now, meta, n3.state)
+	n3.shard.FinishSnapshotInstall(c.now, meta, n3.state)
 	c.settle()
 	if !c.status("n3").Invalid {
 		t.Fatal("a snapshot of lineage 7 is valid in lineage 8")
 	}
 	meta.Lineage, meta.Applied.Sequence = 8, meta.Applied.Sequence+1
-	if !n3.g.StartSnapshotInstall(meta) {
+	if !n3.shard.StartSnapshotInstall(meta) {
 		t.Fatal("the learner refuses a snapshot of the new lineage")
 	}
-	n3.g.FinishSnapshotInstall(c.now, meta, n3.state)
+	n3.shard.FinishSnapshotInstall(c.now, meta, n3.state)
 	c.settle()
 	last := n3.disk[len(n3.disk)-1]
 	if s := c.status("n3"); s.Invalid || s.Lineage != 8 || last.Lineage != 8 || last.Adopted != s.Epoch {
@@ -97,10 +97,10 @@ func TestNoTakeoverDuringSnapshotInstall(t *testing.T) { // K1, T1
 	t.Parallel()
 	c, meta := clusterWithLearner(t)
 	n3 := c.nodes["n3"]
-	if !n3.g.StartSnapshotInstall(meta) {
+	if !n3.shard.StartSnapshotInstall(meta) {
 		t.Fatal("the learner refuses the snapshot")
 	}
-	if n3.g.WantsSnapshot(meta) {
+	if n3.shard.WantsSnapshot(meta) {
 		t.Fatal("WantsSnapshot is true while another snapshot is being installed")
 	}
 	c.kill("n1")
@@ -112,7 +112,7 @@ func TestNoTakeoverDuringSnapshotInstall(t *testing.T) { // K1, T1
 	}
 	n3.state = newTestState()
 	n3.state.applied = meta.Applied
-	n3.g.FinishSnapshotInstall(c.now, meta, n3.state)
+	n3.shard.FinishSnapshotInstall(c.now, meta, n3.state)
 	c.advance(time.Second)
 	if s := c.status("n3"); s.Invalid || s.Lineage != 8 || s.Role != Committing || s.Last != meta.Applied.Sequence+1 {
 		t.Fatalf("got n3 %+v, want a valid copy of lineage 8 in role committing", s)

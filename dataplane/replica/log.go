@@ -15,20 +15,20 @@ import (
 
 // appendEntry adds an entry to the log in memory, and hands it to the disk.
 func (r *replica) appendEntry(e *entry.Entry) {
-	r.clock.observeEntry(e.LoggedAt, r.g.now)
+	r.clock.observeEntry(e.LoggedAt, r.shard.now)
 	r.dirtyKeys.add(e)
 	r.log.append(e)
 	if r.log.bytes(r.durable, e.Sequence) <= maxTimedBytes {
-		r.diskTimer.start(e.Sequence, r.g.now)
+		r.diskTimer.start(e.Sequence, r.shard.now)
 	}
-	r.g.writeRecords(r, e.Position, 0, entry.Record{Partition: r.id, Lineage: r.lineage, Entry: e})
+	r.shard.writeRecords(r, e.Position, noEpoch, entry.Record{Partition: r.id, Lineage: r.lineage, Entry: e})
 }
 
-// truncateFrom removes the entries from sequence on. They stay on disk until the next entry
-// replaces them there.
+// truncateFrom removes the entries from sequence on. The entries stay on disk until the next entry
+// replaces them.
 func (r *replica) truncateFrom(sequence uint64) {
 	r.clearDirtyKeys(max(sequence, r.applied+1))
-	r.clock = loggedClock{at: r.g.now} // the removed entries may be ahead of those that replace them (Q5)
+	r.clock = loggedClock{at: r.shard.now} // the removed entries may be ahead of those that replace them (Q5)
 	r.log.truncate(sequence - 1)
 	r.diskTimer = stopwatch{}
 	r.durable = min(r.durable, sequence-1)
@@ -52,14 +52,14 @@ func (r *replica) apply(sequence uint64) {
 	entries := r.log.between(r.applied, sequence)
 	r.state.Apply(entries)
 	for _, e := range entries {
-		r.dirtyKeys.remove(e) // not before the value is readable (R1)
+		r.dirtyKeys.remove(e) // the key stays dirty until the value is readable (R1)
 	}
 	r.applied = sequence
 	r.maybeReportHash()
 }
 
-// clearDirtyKeys removes the log's entries from sequence on from the dirty keys. None of them is
-// applied.
+// clearDirtyKeys removes the log's entries from sequence on from the dirty keys. None of these entries
+// is applied.
 func (r *replica) clearDirtyKeys(sequence uint64) {
 	for s := sequence; ; s++ {
 		e := r.log.at(s)
@@ -72,31 +72,31 @@ func (r *replica) clearDirtyKeys(sequence uint64) {
 
 // unsynced describes records of one replica that are not known to be on disk.
 type unsynced struct {
-	record  uint64 // the number of the last of them
+	record  uint64 // the number of the last record
 	replica *replica
-	last    entry.Position  // the last entry in them, or zero
-	adopted partition.Epoch // the epoch adopted with them, or zero
+	last    entry.Position  // the last entry in the records, or zero
+	adopted partition.Epoch // the epoch that the records adopt, or noEpoch
 }
 
 // writeRecords hands records of one replica to the driver.
-func (g *Shard) writeRecords(r *replica, last entry.Position, adopted partition.Epoch, records ...entry.Record) {
-	g.out.Records = append(g.out.Records, records...)
-	g.lastRecord += uint64(len(records))
-	g.unsynced = append(g.unsynced, unsynced{record: g.lastRecord, replica: r, last: last, adopted: adopted})
+func (s *Shard) writeRecords(r *replica, last entry.Position, adopted partition.Epoch, records ...entry.Record) {
+	s.out.Records = append(s.out.Records, records...)
+	s.lastRecord += uint64(len(records))
+	s.unsynced = append(s.unsynced, unsynced{record: s.lastRecord, replica: r, last: last, adopted: adopted})
 }
 
 // Synced reports that the records numbered after+1 to upTo are on disk. The records of one
-// partition are synced in order. Those of another partition may overtake them.
-func (g *Shard) Synced(now Time, after, upTo uint64) {
-	g.advanceClock(now)
-	first, _ := slices.BinarySearchFunc(g.unsynced, after+1, func(run unsynced, record uint64) int { return cmp.Compare(run.record, record) })
+// partition are synced in order. The records of different partitions may overtake each other.
+func (s *Shard) Synced(now Time, after, upTo uint64) {
+	s.advanceClock(now)
+	first, _ := slices.BinarySearchFunc(s.unsynced, after+1, func(run unsynced, record uint64) int { return cmp.Compare(run.record, record) })
 	n := first
-	for n < len(g.unsynced) && g.unsynced[n].record <= upTo {
-		run := g.unsynced[n]
+	for n < len(s.unsynced) && s.unsynced[n].record <= upTo {
+		run := s.unsynced[n]
 		run.replica.synced(run.last, run.adopted)
 		n++
 	}
-	g.unsynced = slices.Delete(g.unsynced, first, n)
+	s.unsynced = slices.Delete(s.unsynced, first, n)
 }
 
 // synced continues what waited for this replica's entries up to last, or for the adoption of an
@@ -108,12 +108,12 @@ func (r *replica) synced(last entry.Position, adopted partition.Epoch) {
 			// The primary sent nothing in this epoch until now, so no replica can have answered
 			// (C3).
 			r.resetTimeouts()
-			r.g.beacons.due = true
+			r.shard.beacons.due = true
 		}
 	}
-	if last.Sequence > r.durable && r.log.has(last) { // not if another entry has replaced it
+	if last.Sequence > r.durable && r.log.has(last) { // the sync does not count if another entry has replaced the last one
 		r.durable = last.Sequence
-		r.diskTimer.stop(r.durable, r.g.now, &r.g.delays.disk)
+		r.diskTimer.stop(r.durable, r.shard.now, &r.shard.delays.disk)
 	}
 	switch r.role {
 	case Secondary, Learner:
@@ -205,8 +205,7 @@ func (w *window) append(e *entry.Entry) {
 	w.entries = append(w.entries, sizedEntry{e, total + uint64(e.Size())})
 }
 
-// truncate removes the entries after sequence. Slices that were returned before keep their
-// contents.
+// truncate removes the entries after sequence. Slices that were returned earlier keep their contents.
 func (w *window) truncate(sequence uint64) {
 	if sequence < w.last().Sequence {
 		n := int(sequence - w.base.Sequence)
@@ -219,7 +218,7 @@ func (w *window) trim(sequence uint64) {
 	if e := w.at(sequence); e != nil {
 		n := sequence - w.base.Sequence
 		w.base = e.Position
-		clear(w.entries[:n]) // frees the values, although the array may stay
+		clear(w.entries[:n]) // the values are freed, although the array may stay
 		w.entries = w.entries[n:]
 		if cap(w.entries) > 64 && len(w.entries) < cap(w.entries)/4 {
 			w.entries = append([]sizedEntry(nil), w.entries...)
@@ -244,8 +243,8 @@ func (w *window) sizeUpTo(sequence uint64) uint64 {
 	return w.entries[sequence-w.base.Sequence-1].cumulativeSize
 }
 
-// after returns the next entries after sequence, at most limit bytes. If the first one is larger,
-// it returns that one alone. sequence must not be before base.
+// after returns the next entries after sequence, at most limit bytes. If the first entry is larger, the
+// result is that entry alone. sequence must not be before base.
 func (w *window) after(sequence uint64, limit int) []*entry.Entry {
 	var out []*entry.Entry
 	size := 0
@@ -262,7 +261,7 @@ func (w *window) after(sequence uint64, limit int) []*entry.Entry {
 	}
 }
 
-// between returns the entries after from, up to and including to. All of them are in the window.
+// between returns the entries after from, up to and including to. The window must have all these entries.
 func (w *window) between(from, to uint64) []*entry.Entry {
 	out := make([]*entry.Entry, 0, to-from)
 	for s := from + 1; s <= to; s++ {
@@ -271,8 +270,8 @@ func (w *window) between(from, to uint64) []*entry.Entry {
 	return out
 }
 
-// findConflictByEpoch returns the last sequence where this log may match one that ends at p: the
-// last entry with neither a higher sequence nor a higher epoch than p, but not before base. It
+// findConflictByEpoch returns the last sequence where this log may match a log that ends at p: the
+// last entry with neither a higher sequence nor a higher epoch than p, but not before base. The search
 // relies on epochs that never decrease along a log.
 func (w *window) findConflictByEpoch(p entry.Position) uint64 {
 	if p.Sequence <= w.base.Sequence {
@@ -283,13 +282,13 @@ func (w *window) findConflictByEpoch(p entry.Position) uint64 {
 	return w.base.Sequence + uint64(i)
 }
 
-// loggedClock tells a partition's logged time (Q5): that of the last entry, plus the time since
-// this replica made or received it. So a new primary continues from the present time, and not from
-// the time of the last entry.
+// loggedClock tells a partition's logged time (Q5): the time of the last entry, plus the time since
+// this replica made or received that entry. So a new primary continues from the present time, and not
+// from the time of the last entry.
 type loggedClock struct {
 	last  entry.LoggedTime // the newest time that is known
-	at    Time             // when this replica made or received it
-	entry entry.LoggedTime // of the last entry, or of the applied state; the next one is not earlier
+	at    Time             // when this replica learned that time
+	entry entry.LoggedTime // the time of the last entry, or of the applied state; the next entry is not earlier
 }
 
 // now returns the logged time at now.
@@ -298,7 +297,7 @@ func (c *loggedClock) now(now Time) entry.LoggedTime {
 }
 
 // advance returns the logged time for a new entry of this primary. Fractions of a millisecond count
-// for the next entry, because entries may follow faster than that.
+// for the next entry, because entries may follow each other within a millisecond.
 func (c *loggedClock) advance(now Time) entry.LoggedTime {
 	t := c.now(now)
 	c.at = c.at.Add(time.Duration(t-c.last) * time.Millisecond)
@@ -306,9 +305,9 @@ func (c *loggedClock) advance(now Time) entry.LoggedTime {
 	return t
 }
 
-// observeEntry takes the time of the newest entry. It may be earlier than what is known: this primary has not
-// received the last commit update of the one before. If the time did not follow it back, values would end
-// too early after the next failover.
+// observeEntry takes the time of the newest entry. The entry's time may be earlier than the known time,
+// if the primary missed the last commit update of its predecessor. If the clock did not go back then,
+// values would end too early after the next failover.
 func (c *loggedClock) observeEntry(t entry.LoggedTime, now Time) {
 	if c.entry = t; t != c.last {
 		c.last, c.at = t, now
@@ -323,26 +322,25 @@ func (c *loggedClock) observeUpdate(t entry.LoggedTime, now Time) {
 }
 
 // loggedNow returns the partition's logged time at this input.
-func (r *replica) loggedNow() entry.LoggedTime { return r.clock.now(r.g.now) }
+func (r *replica) loggedNow() entry.LoggedTime { return r.clock.now(r.shard.now) }
 
 // isExpired reports whether a value has expired by this primary's logged time.
 func (r *replica) isExpired(v entry.Version) bool {
-	return v.Expires != 0 && v.Expires <= r.loggedNow()
+	return v.Expires != entry.Never && v.Expires <= r.loggedNow()
 }
 
 // DirtyKeys tells readers outside the executor which keys have entries that are not applied yet
-// (R1). It counts entries by a hash of their keys. So a clean key may look dirty, but never the
-// other way round. An entry counts from before it is handed to the disk until its value is
-// readable.
+// (R1). DirtyKeys counts entries by a hash of their keys. So a clean key may look dirty, but never the
+// other way round. An entry counts from before the disk gets the entry until its value is readable.
 //
-// The replica's owner updates it. IsClean is safe for concurrent use.
+// The replica's owner updates the counters. IsClean is safe for concurrent use.
 type DirtyKeys struct {
 	counts [dirtyKeyCounters]atomic.Uint32
 	total  atomic.Uint32
 }
 
-// Under load a partition has some dozens of unapplied entries. With 512 counters, a clean key
-// rarely shares one with them. They take 2 KiB for each replica.
+// Under load a partition has some dozens of unapplied entries. With 512 counters, a clean key rarely
+// shares a counter with these entries. The counters take 2 KiB for each replica.
 const (
 	dirtyKeyBits     = 9
 	dirtyKeyCounters = 1 << dirtyKeyBits
@@ -360,7 +358,7 @@ func counterOf(key []byte) uint64 {
 func (d *DirtyKeys) IsClean(key []byte) bool { return d.counts[counterOf(key)].Load() == 0 }
 
 // AllClean reports whether there is no unapplied entry. The state as it is after this call was the
-// newest one at some moment since the call. Lists need this, because they also show which keys have
+// newest one at some moment since the call. Lists need AllClean, because a list also shows which keys have
 // no value.
 func (d *DirtyKeys) AllClean() bool { return d.total.Load() == 0 }
 

@@ -36,14 +36,14 @@ func TestLoggedTimeContinuesAfterFailover(t *testing.T) { // Q5
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
 	c.do("n1", c.operation("put", Put, "k", "v"))
-	last := c.nodes["n1"].g.replicas[0].clock.last
+	last := c.nodes["n1"].shard.replicas[0].clock.last
 	c.advance(3 * time.Second) // without entries
 	c.kill("n1")
 	c.failOver()
-	if got := c.nodes["n2"].g.replicas[0].log.last(); got.Sequence != 3 {
+	if got := c.nodes["n2"].shard.replicas[0].log.last(); got.Sequence != 3 {
 		t.Fatalf("got last entry %+v, want sequence 3", got)
 	}
-	noop := c.nodes["n2"].g.replicas[0].log.at(3)
+	noop := c.nodes["n2"].shard.replicas[0].log.at(3)
 	if grown := noop.LoggedAt - last; grown < 3000 || grown > 6000 {
 		t.Fatalf("logged time grew by %d ms, want 3000 to 6000", grown)
 	}
@@ -55,7 +55,7 @@ func TestLoggedTimeFollowsReplacedEntries(t *testing.T) { // Q5, T2
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
-	r := c.nodes["n3"].g.replicas[0]
+	r := c.nodes["n3"].shard.replicas[0]
 	began := r.clock.last
 	add := func(epoch partition.Epoch, logged entry.LoggedTime) {
 		e := &entry.Entry{Kind: entry.Put, Key: []byte("k"), LoggedAt: logged}
@@ -76,14 +76,14 @@ func TestLoggedTimeFollowsNextPrimary(t *testing.T) { // Q5
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
-	r := c.nodes["n3"].g.replicas[0]
+	r := c.nodes["n3"].shard.replicas[0]
 	began := r.clock.entry
-	r.clock.observeUpdate(began+60_000, r.g.now)
+	r.clock.observeUpdate(began+60_000, r.shard.now)
 	r.appendEntry(&entry.Entry{Kind: entry.Put, Key: []byte("k"), LoggedAt: began + 10, Position: entry.Position{Sequence: 2, Epoch: 2}})
 	if got := r.loggedNow(); got != began+10 {
 		t.Errorf("got logged time %d, want that of the new primary's entry, %d", got, began+10)
 	}
-	r.clock.observeUpdate(began+5, r.g.now)
+	r.clock.observeUpdate(began+5, r.shard.now)
 	if got := r.loggedNow(); got != began+10 {
 		t.Errorf("after a late update: got logged time %d, want %d, that of the last entry", got, began+10)
 	}
@@ -99,7 +99,7 @@ func TestReturningReplicaTellsPresentTime(t *testing.T) { // Q5
 	c.restart("n3")
 	c.addLearner("n3")
 	c.advance(time.Second)
-	primary, returned := c.nodes["n1"].g.replicas[0], c.nodes["n3"].state
+	primary, returned := c.nodes["n1"].shard.replicas[0], c.nodes["n3"].state
 	if returned.applied != primary.log.last() {
 		t.Fatalf("n3 has applied %+v, want %+v", returned.applied, primary.log.last())
 	}
@@ -145,7 +145,7 @@ func TestLogIsNotTruncatedToCommitted(t *testing.T) { // T2
 	}
 	c.advance(2 * time.Second)
 	for _, id := range []partition.NodeID{"n2", "n3"} {
-		if e := c.nodes[id].g.replicas[0].log.at(before.Last); e == nil || e.Kind != entry.Put {
+		if e := c.nodes[id].shard.replicas[0].log.at(before.Last); e == nil || e.Kind != entry.Put {
 			t.Errorf("%s: got entry %+v, want the acknowledged value", id, e)
 		}
 	}

@@ -33,7 +33,7 @@ const (
 	// Reject reports that Previous is not in the log. Last is a hint where the logs may match (T2).
 	// Mismatch is set if the replica's copy is invalid.
 	Reject
-	// WrongEpoch answers a message of another epoch. For a lower epoch it has the newer
+	// WrongEpoch answers a message of another epoch. For a lower epoch the answer has the newer
 	// configuration (W4).
 	WrongEpoch
 	// ReleasePromise ends the promises that the receiver gave to the sender and to earlier
@@ -76,8 +76,8 @@ type Message struct {
 	Kind      MessageKind
 	Partition partition.ID
 	Epoch     partition.Epoch
-	// Configuration is that of Epoch. Messages carry it until the receiver has answered in Epoch
-	// (W4). In a WrongEpoch it is the sender's newer configuration.
+	// Configuration belongs to Epoch. Messages carry the configuration until the receiver has answered
+	// in Epoch (W4). A WrongEpoch has the sender's newer configuration.
 	Configuration *partition.Configuration
 	Previous      entry.Position
 	Last          entry.Position
@@ -88,7 +88,7 @@ type Message struct {
 	// Logged is the partition's logged time at the primary, in an Append without entries (Q5).
 	Logged  entry.LoggedTime
 	Entries []*entry.Entry
-	// Large means that an entry has a large value, or must not overtake one that was sent to the
+	// Large means that an entry has a large value, or must not overtake a large value that was sent to the
 	// same node before. The driver may send such messages, in order, on a connection of their own.
 	// The field is not encoded.
 	Large bool
@@ -97,10 +97,10 @@ type Message struct {
 	Reply  *BeaconReply
 }
 
-// Beacon claims partitions for their primary's node. The receiver promises not to take them over
+// Beacon claims partitions for their primary's node. The receiver promises not to take the partitions over
 // before the sender's lease has ended (L1, L2).
 type Beacon struct {
-	ID    uint64        // higher than that of every earlier beacon of this incarnation
+	ID    uint64        // each beacon of an incarnation has a higher ID than all earlier beacons
 	Lease time.Duration // L of the sender; the promise lasts G/L times as long
 	// LastReply is the ID of the newest beacon whose answer the sender has; zero: none. Grants
 	// count from when that answer was sent (L6).
@@ -108,21 +108,24 @@ type Beacon struct {
 	Claims    []Claim
 }
 
+// NoGrant is the Grant of a claim that gives no read grant, and ends earlier grants (L6).
+const NoGrant time.Duration = 0
+
 // Claim is one partition of a Beacon.
 type Claim struct {
 	Partition     partition.ID
 	Epoch         partition.Epoch
-	Configuration *partition.Configuration // as in Message
-	Grant         time.Duration            // read grant for the receiver; zero: none, and earlier ones end (L6)
+	Configuration *partition.Configuration // the field is set like Message.Configuration
+	Grant         time.Duration            // the read grant for the receiver, or NoGrant
 }
 
 // BeaconReply answers a Beacon. The sender promises all partitions that Refused does not list.
 type BeaconReply struct {
-	ID           uint64 // of the beacon
+	ID           uint64 // the ID of the answered beacon
 	Refused      []RefusedClaim
-	Backpressure Backpressure // of the sender
-	// ShuttingDown means that the sender shuts down. It has returned all read grants, and accepts
-	// no more in this incarnation (L4, L6).
+	Backpressure Backpressure // the sender lacks these resources
+	// ShuttingDown means that the sender shuts down. The sender has returned all read grants, and
+	// accepts no more in this incarnation (L4, L6).
 	ShuttingDown bool
 	// Starting means that the sender started recently, and cannot take partitions over yet (L5).
 	Starting bool
@@ -131,7 +134,7 @@ type BeaconReply struct {
 // RefusedClaim is a claimed partition that the receiver of the beacon does not promise.
 type RefusedClaim struct {
 	Partition     partition.ID
-	Configuration *partition.Configuration // of the receiver, if it is newer than the claim
+	Configuration *partition.Configuration // the receiver's configuration, if its epoch is higher than the claim's
 }
 
 // Envelope is a message with its destination.

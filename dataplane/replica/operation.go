@@ -57,25 +57,26 @@ type Operation struct {
 	Action    Action
 	Partition partition.ID
 	// Epoch is the partition's epoch in the sender's map. The operation is refused in any other
-	// epoch, before it is logged (Q4). A replica in a lower epoch queues it until it adopts Epoch.
+	// epoch, before it is logged (Q4). A replica in a lower epoch queues the operation until the
+	// replica adopts Epoch.
 	Epoch      partition.Epoch
 	Key, Value []byte // Transact: no key, and the encoding of Transaction
 	Condition  Condition
-	// Transaction is that of a Transact, decoded. It shares memory with Value.
+	// Transaction is the decoded Value of a Transact, and shares memory with Value.
 	Transaction *transaction.Transaction
-	TTL         time.Duration // of a Put or Touch, in whole milliseconds; zero: no expiry
-	Format      entry.Format  // of the value of a Put
+	TTL         time.Duration // a Put or Touch has a time to live, in whole milliseconds; zero: no expiry
+	Format      entry.Format  // a Put has the format of its value
 	// MaxValueSize is the size of the largest value, in bytes, that the sender of a Get has memory
-	// for; zero: any size. The driver omits larger values from the answer. The replica ignores it.
+	// for; zero: any size. The driver omits larger values from the answer. The replica ignores the field.
 	MaxValueSize int
-	Request      entry.RequestID    // writes only (Q3)
-	Idempotency  *entry.Idempotency // from a client's Idempotency-Key; writes only; nil: none (Q2)
+	Request      entry.RequestID    // only writes have a request ID (Q3)
+	Idempotency  *entry.Idempotency // a write may have a client's Idempotency-Key; nil: it has none (Q2)
 	LowestOpen   uint64             // the lowest open counter of Request's origin and incarnation (Q3)
-	// Attempt counts the attempts of Request, if an earlier one in Epoch got no answer; otherwise it is
-	// zero. The primary refuses all earlier attempts from then on (Q4).
+	// Attempt counts the attempts of Request, if an earlier attempt in Epoch got no answer; otherwise
+	// Attempt is zero. The primary refuses all earlier attempts from then on (Q4).
 	Attempt  int
-	Deadline Time // on this node's clock; an operation not logged by then never is
-	Tag      any  // for the driver: returned in the Answer
+	Deadline Time // the operation is not logged after this time of this node's clock
+	Tag      any  // the driver gets the Tag back in the Answer
 }
 
 // Outcome is the result of an Operation.
@@ -96,8 +97,7 @@ const (
 	// TimedOut means that the deadline passed, or a later attempt arrived, before the operation was
 	// logged. This attempt will not be logged later.
 	TimedOut
-	// Unknown means that the write was logged, and that this replica cannot tell whether it
-	// commits.
+	// Unknown means that the write was logged, and that this replica cannot tell whether the write commits.
 	Unknown
 	// Forgotten means that the request ID is below its origin's lowest open counter (Q3).
 	Forgotten
@@ -106,18 +106,18 @@ const (
 	// LeaseExpired means that the answer was delayed past its lease, and so proves nothing. See
 	// Answer.CheckLease.
 	LeaseExpired
-	// Overloaded means that this node, or another one that must log the write, has too little
-	// memory. Nothing was logged. If Answer.Epoch is set, the replica looked up the request ID
-	// first. If not, the operation never reached the replica.
+	// Overloaded means that this node, or another node that must log the write, has too little memory.
+	// Nothing was logged. If Answer.Epoch is set, the replica looked up the request ID first. If not,
+	// the operation never reached the replica.
 	Overloaded
-	// DiskFull means that the disk of this node, or of another one that must log the write, is
+	// DiskFull means that the disk of this node, or of another node that must log the write, is
 	// nearly full. Nothing was logged.
 	DiskFull
 	// InProgress means that another attempt with the same Idempotency-Key is logged and not yet
 	// committed. Nothing was logged for this attempt (Q2).
 	InProgress
-	// KeyReused means that the Idempotency-Key belongs to a different request. Nothing was logged
-	// for this one (Q2).
+	// KeyReused means that the Idempotency-Key belongs to a different request. Nothing was logged for
+	// this request (Q2).
 	KeyReused
 	// Decided means that a transaction wrote nothing: its branch is empty, reads, or was refused.
 	// Answer.Value has the encoded transaction.Result.
@@ -129,18 +129,18 @@ const (
 
 // Answer ends an Operation. Each operation gets exactly one.
 type Answer struct {
-	Tag       any // of the Operation
+	Tag       any // the Tag of the Operation
 	Outcome   Outcome
 	Partition partition.ID
-	Epoch     partition.Epoch // in which the replica answered; zero: it had none
+	Epoch     partition.Epoch // the replica answered in this epoch; zero: the replica had no epoch
 	Lineage   uint32
-	// Result is set for Done. For Found and PreconditionFailed, Result.Sequence is that of the
-	// current value, or zero if there is none.
+	// Result is set for Done. For Found and PreconditionFailed, Result.Sequence belongs to the current
+	// value, and is zero if the key has no value.
 	Result        entry.Result
 	Value         []byte        // Found, Decided
 	OmittedSize   int           // Found, Decided: the size of a value omitted because of MaxValueSize, else zero
 	Format        entry.Format  // Found
-	ExpiresIn     time.Duration // Found: time until the value expires, in whole milliseconds; zero: it never expires
+	ExpiresIn     time.Duration // Found: time until the value expires, in whole milliseconds; zero: the value never expires
 	Configuration *partition.Configuration
 	// Leased means that the answer is valid only before LeaseUntil (L3, W5). See CheckLease.
 	Leased     bool
@@ -156,8 +156,8 @@ func (a *Answer) OmitLongValue(maxSize int) {
 }
 
 // CheckLease returns the answer, or LeaseExpired if the answer's lease has ended. The driver reads
-// the clock after the input that produced the answer, and passes that reading as now. It may retry
-// an operation whose lease expired.
+// the clock after the input that produced the answer, and passes that reading as now. The driver may
+// retry an operation whose lease expired.
 func (a Answer) CheckLease(now Time) Answer {
 	if a.Leased && now >= a.LeaseUntil {
 		return Answer{Tag: a.Tag, Outcome: LeaseExpired, Partition: a.Partition, Epoch: a.Epoch}

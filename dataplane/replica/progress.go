@@ -11,13 +11,14 @@ import (
 type progress struct {
 	node        partition.NodeID
 	store       partition.StoreID
-	incarnation partition.Incarnation // the fields below are about this one; zero: none has answered since the takeover
+	incarnation partition.Incarnation // the fields below are about this incarnation; zero: none has answered since the takeover
 	inSync      bool
-	corrupt     bool // in sync, but it reported in this epoch that its copy is corrupt
-	// suspect is true from a hash check in which its copy differed until one in which it is equal. It
-	// outlives the replica's process, which forgets that its copy is corrupt (C9).
+	corrupt     bool // the replica is in sync, but has reported in this epoch that its copy is corrupt
+	// suspect is true from a hash check in which the replica's copy differed until a check in which the
+	// copy is equal. The flag outlives the replica's process, which forgets that its copy is corrupt
+	// (C9).
 	suspect    bool
-	knowsEpoch bool // it has answered in this epoch, so messages need no configuration
+	knowsEpoch bool // the replica has answered in this epoch, so messages need no configuration
 
 	replication
 	lease    peerLease
@@ -47,27 +48,27 @@ type replication struct {
 	awaitingMatch bool   // no answer confirms assumedMatch yet: one message at a time
 
 	inflight   bool   // a message is not answered
-	sentAt     Time   // of the oldest such message, or of the latest answer since
-	progressAt Time   // of the latest progress, or the latest time when nothing was missing
+	sentAt     Time   // when the oldest such message was sent, or the latest answer since arrived
+	progressAt Time   // when the replica last made progress, or last lacked nothing
 	lastSent   uint64 // the last entry sent, however often; zero after a Reject
 	sentCommit uint64 // the committed sequence that the replica was sent
 
 	lastLarge  uint64 // the last entry with a large value that was sent
 	lastBulk   uint64 // the last entry that was sent with Message.Large
-	backlogEnd uint64 // the end of the log when replication started; entries up to it are throttled
+	backlogEnd uint64 // the end of the log when replication started; the entries up to there are throttled
 }
 
 // logProbe asks a replica for the end of its log.
 type logProbe struct {
 	sentAt   Time
-	answered bool // since the takeover began
+	answered bool // the replica has answered since the takeover began
 	logEnd   entry.Position
 }
 
 // peerLease is what a replica's answers to beacons allow.
 type peerLease struct {
 	until     Time // the end of the lease that the replica gives this primary (L3)
-	repliedAt Time // of the latest answer
+	repliedAt Time // when the latest answer arrived
 	// unpromisedUntil is the end of all read grants that were given without this learner's promise
 	// (L7).
 	unpromisedUntil Time
@@ -101,16 +102,16 @@ func (r *replica) updateProgress() {
 	r.progress = all
 }
 
-// nextProgress returns the progress of a replica for the next epoch. It is new if the node has
+// nextProgress returns the progress of a replica for the next epoch. The progress is new if the node has
 // another store, or another incarnation.
 func (r *replica) nextProgress(c partition.Replica, inSync bool) *progress {
 	pr := r.progressOf(c.Node)
-	current := r.g.peers[c.Node].Incarnation
+	current := r.shard.peers[c.Node].Incarnation
 	if pr == nil || pr.store != c.Store || pr.incarnation != current && (!inSync || !pr.incarnation.IsZero()) {
 		fresh := &progress{node: c.Node, store: c.Store}
 		if pr != nil && pr.store == c.Store {
 			fresh.suspect, fresh.lease.unpromisedUntil = pr.suspect, pr.lease.unpromisedUntil
-			if inSync { // it restarted at the same address, and still keeps its promises (L5)
+			if inSync { // the node restarted at the same address, and still keeps its promises (L5)
 				fresh.lease.until = pr.lease.until
 			}
 		}
@@ -120,13 +121,13 @@ func (r *replica) nextProgress(c partition.Replica, inSync bool) *progress {
 	if inSync {
 		pr.pace = pace{}
 	}
-	pr.progressAt, pr.lease.repliedAt, pr.probe.sentAt = r.g.now, r.g.now, 0
-	pr.resendUnacked(r.g.now)
+	pr.progressAt, pr.lease.repliedAt, pr.probe.sentAt = r.shard.now, r.shard.now, NoTime
+	pr.resendUnacked(r.shard.now)
 	return pr
 }
 
 // recordReply records that a replica has answered in this epoch. It returns nil if the answer does
-// not count: this is no primary, or the sender is not the replica's current store and incarnation.
+// not count: this replica is no primary, or the sender is not the replica's current store and incarnation.
 func (r *replica) recordReply(from Peer) *progress {
 	pr := r.progressOf(from.Node)
 	if pr == nil || !r.isPrimary() || pr.store != from.Store || from.Incarnation.SupersededBy(pr.incarnation) {

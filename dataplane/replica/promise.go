@@ -8,20 +8,20 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// promise binds this node not to take the partition over before it ends, except from the process
-// that it was given to (L2).
+// promise binds this node not to take the partition over before the promise ends, except from the
+// process that has the promise (L2).
 type promise struct {
 	to    Peer
-	epoch partition.Epoch // the latest in which this node knew the process as primary
+	epoch partition.Epoch // the latest epoch in which this node knew the process as primary
 	until Time
 }
 
-// release is a former primary's message to its successor that the promises to it are void (L4).
+// release is a former primary's message to its successor: the promises to the former primary are void (L4).
 type release struct {
 	pending   bool
-	lastEpoch partition.Epoch // the last in which this node was primary; zero: the release covers only this node
-	nextAt    Time            // when it is sent next
-	remaining int             // how many times it is still sent
+	lastEpoch partition.Epoch // the last epoch in which this node was primary; noEpoch: the release covers only this node
+	nextAt    Time            // when the release is sent next
+	remaining int             // how many times the release is still sent
 }
 
 const (
@@ -31,8 +31,8 @@ const (
 
 // promise gives or extends the promise to a process that claims the partition (L2).
 func (r *replica) promise(to Peer, epoch partition.Epoch, length time.Duration) {
-	until := r.g.now.Add(length)
-	r.release.lastEpoch = 0 // this promise may renew the lease of an earlier primary (L4)
+	until := r.shard.now.Add(length)
+	r.release.lastEpoch = noEpoch // this promise may renew the lease of an earlier primary (L4)
 	if r.conf != nil {
 		epoch = max(epoch, r.conf.Epoch)
 	}
@@ -42,14 +42,14 @@ func (r *replica) promise(to Peer, epoch partition.Epoch, length time.Duration) 
 			return
 		}
 	}
-	r.promises = slices.DeleteFunc(r.promises, func(p promise) bool { return p.until <= r.g.now })
+	r.promises = slices.DeleteFunc(r.promises, func(p promise) bool { return p.until <= r.shard.now })
 	r.promises = append(r.promises, promise{to: to, epoch: epoch, until: until})
 }
 
 // hasActivePromise reports whether a promise has not ended yet.
 func (r *replica) hasActivePromise() bool {
 	for _, p := range r.promises {
-		if r.g.now < p.until {
+		if r.shard.now < p.until {
 			return true
 		}
 	}
@@ -57,25 +57,25 @@ func (r *replica) hasActivePromise() bool {
 }
 
 // inStartupWait reports whether promises, leases or grants of an earlier incarnation may still
-// hold. Until they end, this node takes nothing over and releases nothing (L5).
-func (g *Shard) inStartupWait() bool { return g.now < g.cfg.StartedAt.Add(g.cfg.EarlierPromise) }
+// hold. Until all of them have ended, this node takes nothing over and releases nothing (L5).
+func (s *Shard) inStartupWait() bool { return s.now < s.cfg.StartedAt.Add(s.cfg.EarlierPromise) }
 
 // startRelease schedules a release for the new primary. This replica's view no longer serves when
 // the release is sent.
 func (r *replica) startRelease() {
-	r.release = release{pending: true, lastEpoch: r.release.lastEpoch, nextAt: r.g.now, remaining: releaseRepeats}
+	r.release = release{pending: true, lastEpoch: r.release.lastEpoch, nextAt: r.shard.now, remaining: releaseRepeats}
 	r.publish()
 	r.tryRelease()
 }
 
 // tryRelease sends the release, once all read grants of this node have ended or were returned (L4).
-// It is repeated, because messages may be lost.
+// The release is repeated, because messages may be lost.
 func (r *replica) tryRelease() {
-	if !r.release.pending || r.conf.Primary == "" || r.g.now < r.release.nextAt || r.g.inStartupWait() || r.g.now < max(r.lastGrantEnd(), r.unknownGrantsUntil) {
+	if !r.release.pending || r.conf.Primary == noNode || r.shard.now < r.release.nextAt || r.shard.inStartupWait() || r.shard.now < max(r.lastGrantEnd(), r.unknownGrantsUntil) {
 		return
 	}
 	r.send(r.conf.Primary, Message{Kind: ReleasePromise, Configuration: r.conf, Last: entry.Position{Epoch: r.release.lastEpoch}})
-	r.release.nextAt = r.g.now.Add(releaseInterval)
+	r.release.nextAt = r.shard.now.Add(releaseInterval)
 	r.release.remaining--
 	r.release.pending = r.release.remaining > 0
 }
@@ -88,7 +88,7 @@ func (r *replica) onRelease(from Peer, lastEpoch partition.Epoch) {
 	}
 	for i := range r.promises {
 		if p := &r.promises[i]; p.to == from || p.epoch < lastEpoch {
-			p.until = 0
+			p.until = NoTime
 		}
 	}
 	r.maybeBecomePrimary()

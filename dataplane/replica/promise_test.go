@@ -21,7 +21,7 @@ func TestReleaseKeepsPromiseToLaterPrimary(t *testing.T) { // L4
 	c.move(partition.Move{})
 	c.hold = func(from partition.NodeID, e Envelope) bool { return from == "n2" && e.Message.Kind == ReleasePromise }
 	c.configure(func(conf *partition.Configuration) { conf.Primary = "n3" })
-	c.nodes["n3"].g.Step(c.now, c.nodes["n1"].self, &Message{Kind: ReleasePromise, Epoch: c.m.Partitions[0].Epoch, Last: entry.Position{Epoch: 1}})
+	c.nodes["n3"].shard.Step(c.now, c.nodes["n1"].self, &Message{Kind: ReleasePromise, Epoch: c.m.Partitions[0].Epoch, Last: entry.Position{Epoch: 1}})
 	c.settle()
 	if role := c.status("n3").Role; role != Waiting {
 		t.Fatalf("n3 is %v, want waiting: n2 may still read", role)
@@ -58,7 +58,7 @@ func TestReleaseAfterNewPromiseCoversOnlySender(t *testing.T) { // L4
 	c.configure(func(conf *partition.Configuration) { conf.Primary = "n2" })
 	c.settle()
 	late := slices.IndexFunc(c.held, func(d delivery) bool { // n1's last beacon, which n3 has answered
-		b, sent := d.env.Message.Beacon, c.nodes["n1"].g.beacons.sent["n2"]
+		b, sent := d.env.Message.Beacon, c.nodes["n1"].shard.beacons.sent["n2"]
 		return d.env.To == "n2" && b != nil && b.ID == sent[len(sent)-1].id
 	})
 	for c.status("n2").Role < Comparing {
@@ -100,7 +100,7 @@ func TestReleaseEndsOnlyPromiseToSender(t *testing.T) { // L4
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
-	r := c.nodes["n3"].g.replicas[0]
+	r := c.nodes["n3"].shard.replicas[0]
 	r.promise(c.nodes["n2"].self, 1, time.Second)
 	c.configure(func(conf *partition.Configuration) { conf.Primary = "n3" })
 	c.settle()
@@ -133,18 +133,18 @@ func TestPromiseLengthFollowsLease(t *testing.T) { // L2
 	c := newCluster(t, 3)
 	timings := DefaultTimings()
 	timings.Lease, timings.Promise = 20*time.Second, 25*time.Second
-	g := NewShard(Config{
+	shard := NewShard(Config{
 		Self: c.nodes["n2"].self, MinInSync: 2, ReplicationFactor: 3, Timings: timings, StartedAt: c.now,
 		Driver: &testNode{},
 	})
-	g.SetMap(c.now, c.m)
+	shard.SetMap(c.now, c.m)
 	for id, lease := range []time.Duration{20 * time.Second, time.Second + 1, 21 * time.Second} {
-		g.replicas[0].promises = nil
-		g.Step(c.now, c.nodes["n1"].self, &Message{Kind: BeaconMessage, Beacon: &Beacon{
+		shard.replicas[0].promises = nil
+		shard.Step(c.now, c.nodes["n1"].self, &Message{Kind: BeaconMessage, Beacon: &Beacon{
 			ID: uint64(id), Lease: lease, Claims: []Claim{{Epoch: 1}},
 		}})
 		var got time.Duration
-		for _, p := range g.replicas[0].promises {
+		for _, p := range shard.replicas[0].promises {
 			got = p.until.Sub(c.now)
 		}
 		want := time.Duration(0) // a lease longer than this node's own gets no promise

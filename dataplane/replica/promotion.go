@@ -18,45 +18,46 @@ func (r *replica) promotableLearners() []*progress {
 	return out
 }
 
-// isPromotable reports whether a learner may be added as soon as no read grant prevents it.
+// isPromotable reports whether a learner may be added as soon as no read grant prevents the addition.
 func (r *replica) isPromotable(pr *progress) bool {
 	return r.isCaughtUp(pr) && r.mayBeAdded(pr)
 }
 
 // mayBeAdded reports whether a learner may be added once it has caught up.
 func (r *replica) mayBeAdded(pr *progress) bool {
-	return !pr.inSync && r.g.now < pr.lease.until && r.mayReturn(pr.node) && r.mayReadmit(pr.node) && r.isSteady(pr)
+	return !pr.inSync && r.shard.now < pr.lease.until && r.mayReturn(pr.node) && r.mayReadmit(pr.node) && r.isSteady(pr)
 }
 
-// finish is the last stretch of a learner. In a busy partition it may always be one entry behind, so
+// finish is the last stretch of a learner. In a busy partition a learner may always be one entry behind, so
 // commits wait for a learner that is close (K2).
 type finish struct {
-	mark     uint64 // the committed sequence at markedAt; zero: none
+	mark     uint64 // the committed sequence at markedAt, or noSequence
 	markedAt Time
-	until    Time // commits wait for the learner until then; zero: they do not
+	until    Time // commits wait for the learner until then; NoTime: commits do not wait
 }
 
 const (
 	// closeLearnerLag is how soon a learner must have what was committed, to count as close.
 	closeLearnerLag = 200 * time.Millisecond
-	// learnerWait is how long commits wait for a close learner. So its failure delays them no longer.
+	// learnerWait is how long commits wait for a close learner. So a learner that fails delays commits
+	// by this time at most.
 	learnerWait = 2 * closeLearnerLag
 )
 
 // awaitLearners begins and ends the waits of commits for close learners.
 func (r *replica) awaitLearners() {
-	now := r.g.now
+	now := r.shard.now
 	mayAdd := r.role == Serving && r.change == nil && now >= r.nextChangeAt
 	for _, pr := range r.progress {
 		switch f := &pr.finish; {
-		case !mayAdd, pr.state != stateReplicate, !pr.knowsEpoch, !r.mayBeAdded(pr), r.g.beacons.lastReplies[pr.node].shuttingDown,
-			f.until != 0 && now >= f.until:
-			waited := f.until != 0
+		case !mayAdd, pr.state != stateReplicate, !pr.knowsEpoch, !r.mayBeAdded(pr), r.shard.beacons.lastReplies[pr.node].shuttingDown,
+			f.until != NoTime && now >= f.until:
+			waited := f.until != NoTime
 			if *f = (finish{}); waited {
 				r.maybeCommit()
 			}
-		case f.until != 0, pr.match < f.mark:
-		case f.mark != 0 && now.Sub(f.markedAt) <= closeLearnerLag:
+		case f.until != NoTime, pr.match < f.mark:
+		case f.mark != noSequence && now.Sub(f.markedAt) <= closeLearnerLag:
 			f.until = now.Add(learnerWait)
 		default:
 			f.mark, f.markedAt = r.committed, now
@@ -64,8 +65,8 @@ func (r *replica) awaitLearners() {
 	}
 }
 
-// isCaughtUp reports whether a learner has every committed entry and the no-op entry on disk, as it
-// acknowledged in this epoch (K2).
+// isCaughtUp reports whether a learner has every committed entry and the no-op entry on disk, by its
+// acknowledgements in this epoch (K2).
 func (r *replica) isCaughtUp(pr *progress) bool {
 	return pr.state == stateReplicate && pr.knowsEpoch && pr.match >= r.committed && pr.match >= r.noopSequence
 }
@@ -84,24 +85,24 @@ func (r *replica) recordRemoval(node partition.NodeID) {
 	if r.removals == nil {
 		r.removals = map[partition.NodeID]removals{}
 	}
-	peer := r.g.peers[node]
+	peer := r.shard.peers[node]
 	if r.removals[node].peer != peer {
 		r.removals[node] = removals{peer: peer}
 	}
-	recent := slices.DeleteFunc(r.removals[node].times, func(at Time) bool { return r.g.now.Sub(at) > removalsWindow })
-	r.removals[node] = removals{peer: peer, times: append(recent, r.g.now)}
+	recent := slices.DeleteFunc(r.removals[node].times, func(at Time) bool { return r.shard.now.Sub(at) > removalsWindow })
+	r.removals[node] = removals{peer: peer, times: append(recent, r.shard.now)}
 }
 
 // mayReadmit reports whether a replica has waited long enough since its last removal. The first
-// removal within a minute costs nothing. After each further one the wait doubles (K3).
+// removal within a minute costs nothing. After each further removal the wait doubles (K3).
 func (r *replica) mayReadmit(node partition.NodeID) bool {
 	removed := r.removals[node].times
-	if len(removed) < 2 || r.removals[node].peer != r.g.peers[node] || r.needsReplicas() {
+	if len(removed) < 2 || r.removals[node].peer != r.shard.peers[node] || r.needsReplicas() {
 		return true
 	}
 	last := removed[len(removed)-1]
-	wait := r.g.cfg.Timings.ReadmitBackoff << min(len(removed)-2, 3)
-	return r.g.now.Sub(last) >= wait
+	wait := r.shard.cfg.Timings.ReadmitBackoff << min(len(removed)-2, 3)
+	return r.shard.now.Sub(last) >= wait
 }
 
 // mayReturn reports whether a learner on the node may be added: the partition has not moved away
@@ -111,11 +112,11 @@ func (r *replica) mayReturn(node partition.NodeID) bool {
 }
 
 // isSteady reports whether a learner's node is quick enough to add the learner, or nothing commits
-// without it (C7).
+// without the learner (C7).
 func (r *replica) isSteady(pr *progress) bool {
-	return !r.g.isSlow(pr.node) || r.needsReplicas()
+	return !r.shard.isSlow(pr.node) || r.needsReplicas()
 }
 
 // needsReplicas reports whether nothing commits until a learner is added. Then a learner is added
 // as soon as it has caught up.
-func (r *replica) needsReplicas() bool { return len(r.conf.Replicas) < r.g.cfg.MinInSync }
+func (r *replica) needsReplicas() bool { return len(r.conf.Replicas) < r.shard.cfg.MinInSync }

@@ -7,13 +7,13 @@ import (
 )
 
 // propose handles an operation as primary, in the operation's epoch (Q4). If that epoch is higher
-// than this replica's, the operation waits in the queue. If it is lower, or this replica is not
+// than this replica's, the operation waits in the queue. If the epoch is lower, or this replica is not
 // primary, the operation is refused.
 func (r *replica) propose(op Operation) {
 	switch {
-	case r.g.now >= op.Deadline:
+	case r.shard.now >= op.Deadline:
 		r.answer(Answer{Tag: op.Tag, Outcome: TimedOut})
-	case r.conf == nil || op.Epoch > r.conf.Epoch || !r.g.registered:
+	case r.conf == nil || op.Epoch > r.conf.Epoch || !r.shard.registered:
 		r.queue = append(r.queue, op)
 	case op.Epoch < r.conf.Epoch || r.role < Waiting:
 		r.answer(Answer{Tag: op.Tag, Outcome: NotPrimary, Configuration: r.conf})
@@ -28,7 +28,7 @@ func (r *replica) propose(op Operation) {
 	}
 }
 
-// retryQueue proposes the queued operations again. Those that must still wait are queued again.
+// retryQueue proposes the queued operations again. Operations that must still wait return to the queue.
 func (r *replica) retryQueue() {
 	if len(r.queue) == 0 {
 		return
@@ -53,7 +53,7 @@ func (r *replica) retryStalled() {
 // isCommitStalled reports whether a new entry would not commit soon: too few replicas are in sync,
 // or too many bytes wait already.
 func (r *replica) isCommitStalled() bool {
-	return r.isBelowMinInSync() || r.log.bytes(r.committed, r.log.last().Sequence) > r.g.cfg.MaxInflightBytes
+	return r.isBelowMinInSync() || r.log.bytes(r.committed, r.log.last().Sequence) > r.shard.cfg.MaxInflightBytes
 }
 
 // write evaluates a write against the newest state, uncommitted entries included, and logs its
@@ -96,7 +96,7 @@ func (r *replica) write(op Operation) {
 		r.answerUnlogged(&op, current.Sequence, Answer{Tag: op.Tag, Outcome: Done})
 		return
 	}
-	if outcome := r.backpressure().refusal(&op); outcome != 0 {
+	if outcome := r.backpressure().refusal(&op); outcome != notRefused {
 		r.answer(Answer{Tag: op.Tag, Outcome: outcome})
 		return
 	}
@@ -132,8 +132,8 @@ func (r *replica) logWrite(op *Operation, existed bool) {
 	r.addWaiter(waiter{sequence: e.Sequence, tag: op.Tag, deadline: op.Deadline})
 }
 
-// answerKnownRequest handles a write whose request ID is known, and reports whether it is. If the
-// first attempt is not committed yet, this one waits for the same entry (Q1, Q3).
+// answerKnownRequest handles a write whose request ID is known, and reports whether the ID is known. If
+// the first attempt is not committed yet, this attempt waits for the same entry (Q1, Q3).
 func (r *replica) answerKnownRequest(op *Operation) bool {
 	if op.Request.IsZero() {
 		return false
@@ -155,14 +155,14 @@ func (r *replica) answerKnownRequest(op *Operation) bool {
 
 // appendOwnEntry gives an entry of this primary its position and time, and logs it.
 func (r *replica) appendOwnEntry(e *entry.Entry) {
-	e.Place(entry.Position{Sequence: r.log.last().Sequence + 1, Epoch: r.conf.Epoch}, r.clock.advance(r.g.now))
+	e.Place(entry.Position{Sequence: r.log.last().Sequence + 1, Epoch: r.conf.Epoch}, r.clock.advance(r.shard.now))
 	r.appendEntry(e)
 	r.indexEntry(e)
 	r.queueSend()
 }
 
 // newestVersion returns the newest version of a key, uncommitted entries included. ok is false if
-// the key has no value. The version's sequence is then that of the uncommitted delete, or zero.
+// the key has no value. The version then has the sequence of the uncommitted delete, or zero.
 func (r *replica) newestVersion(key []byte) (v entry.Version, ok bool, err error) {
 	if e := r.uncommitted[string(key)]; e != nil {
 		return e.Version(), e.Kind == entry.Put, nil
@@ -179,13 +179,13 @@ func (r *replica) newestValue(key []byte) ([]byte, entry.Version, error) {
 	return value, version, err
 }
 
-// maxRequestsInDoubt is how many requests in doubt a primary remembers. With more it proposes a higher epoch,
-// which ends all their attempts.
+// maxRequestsInDoubt is how many requests in doubt a primary remembers. With more requests the primary
+// proposes a higher epoch, which ends all attempts.
 const maxRequestsInDoubt = 10_000
 
 // isEndedAttempt records the operation's attempt, and reports whether a later attempt of its request has
-// arrived in this epoch. Then it must not be logged: the later one may have been answered with "not
-// applied" (Q4).
+// arrived in this epoch. Then the operation must not be logged: the later attempt may have been
+// answered with "not applied" (Q4).
 func (r *replica) isEndedAttempt(op *Operation) bool {
 	latest := r.attempts[op.Request]
 	if op.Attempt > latest {
@@ -197,8 +197,8 @@ func (r *replica) isEndedAttempt(op *Operation) bool {
 	return op.Attempt < latest
 }
 
-// answerKnownIdempotencyKey answers a write whose Idempotency-Key is known, and reports whether it
-// is (Q2). It looks among uncommitted entries first, and then in the state.
+// answerKnownIdempotencyKey answers a write whose Idempotency-Key is known, and reports whether the key
+// is known (Q2). The method looks among uncommitted entries first, and then in the state.
 func (r *replica) answerKnownIdempotencyKey(op *Operation) bool {
 	if op.Idempotency == nil {
 		return false
@@ -218,7 +218,7 @@ func (r *replica) answerKnownIdempotencyKey(op *Operation) bool {
 	case !found:
 		return false
 	case first.Fingerprint != op.Idempotency.Fingerprint:
-		r.answerUnlogged(op, 0, Answer{Tag: op.Tag, Outcome: KeyReused})
+		r.answerUnlogged(op, noSequence, Answer{Tag: op.Tag, Outcome: KeyReused})
 	default:
 		r.answer(Answer{Tag: op.Tag, Outcome: Done, Result: first.Result})
 	}
@@ -243,50 +243,52 @@ const (
 	AllBackpressure = MemoryPressure | DiskPressure | LargeValuePressure
 )
 
-// SetBackpressure sets what this node lacks. Primaries on other nodes learn it with the next answer
-// to their beacons.
-func (g *Shard) SetBackpressure(now Time, s Backpressure) {
-	g.advanceClock(now)
-	g.backpressure = s
+// SetBackpressure sets what this node lacks. The next answers to beacons tell the primaries on other nodes.
+func (s *Shard) SetBackpressure(now Time, b Backpressure) {
+	s.advanceClock(now)
+	s.backpressure = b
 }
 
-// backpressure returns what this node lacks, or any other that must log this primary's entries. A
+// backpressure returns what this node lacks, or any other node that must log this primary's entries. A
 // secondary cannot refuse entries, so the primary refuses the write.
 func (r *replica) backpressure() Backpressure {
-	s := r.g.backpressure
+	b := r.shard.backpressure
 	for _, pr := range r.progress {
-		if a := r.g.beacons.lastReplies[pr.node]; r.mustWaitFor(pr) && a.from == r.g.peers[pr.node] {
-			s |= a.backpressure
+		if a := r.shard.beacons.lastReplies[pr.node]; r.mustWaitFor(pr) && a.from == r.shard.peers[pr.node] {
+			b |= a.backpressure
 		}
 	}
-	return s
+	return b
 }
 
-// refusal returns the outcome of a write that is refused; zero: it is accepted. Deletes are
+// notRefused is the result of refusal for a write that may be logged.
+const notRefused Outcome = 0
+
+// refusal returns the outcome of a write that is refused, or notRefused. Deletes are
 // accepted on a full disk, because their entries are small and free space later. A Touch logs the
 // value again, which may be large.
-func (s Backpressure) refusal(op *Operation) Outcome {
+func (b Backpressure) refusal(op *Operation) Outcome {
 	switch {
-	case s&DiskPressure != 0 && op.Action != Delete:
+	case b&DiskPressure != 0 && op.Action != Delete:
 		return DiskFull
-	case s&MemoryPressure != 0, s&LargeValuePressure != 0 && (len(op.Value) >= LargeValue || op.Action == Touch):
+	case b&MemoryPressure != 0, b&LargeValuePressure != 0 && (len(op.Value) >= LargeValue || op.Action == Touch):
 		return Overloaded
 	}
-	return 0
+	return notRefused
 }
 
 // refusalOf is refusal for the writes of a transaction.
-func (s Backpressure) refusalOf(writes []entry.Entry) Outcome {
+func (b Backpressure) refusalOf(writes []entry.Entry) Outcome {
 	size, deletesOnly := 0, true
 	for i := range writes {
 		size += len(writes[i].Value)
 		deletesOnly = deletesOnly && writes[i].Kind == entry.Delete
 	}
 	switch {
-	case s&DiskPressure != 0 && !deletesOnly:
+	case b&DiskPressure != 0 && !deletesOnly:
 		return DiskFull
-	case s&MemoryPressure != 0, s&LargeValuePressure != 0 && size >= LargeValue:
+	case b&MemoryPressure != 0, b&LargeValuePressure != 0 && size >= LargeValue:
 		return Overloaded
 	}
-	return 0
+	return notRefused
 }

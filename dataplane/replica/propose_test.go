@@ -71,7 +71,7 @@ func TestNoEpochBeforeRegistration(t *testing.T) { // W4
 	n := c.nodes["n2"]
 	n.self.Incarnation.Number = 2
 	n.start(0)
-	if _, ok := n.g.Status(0); ok {
+	if _, ok := n.shard.Status(0); ok {
 		t.Fatal("n2 adopted a configuration before the map names its incarnation")
 	}
 }
@@ -316,7 +316,7 @@ func TestBackpressureRefusesWritesBeforeLogging(t *testing.T) {
 		set := func(s Backpressure) {
 			for id, n := range c.nodes {
 				if string(id) == limited {
-					n.g.SetBackpressure(c.now, s)
+					n.shard.SetBackpressure(c.now, s)
 				}
 			}
 			c.advance(300 * time.Millisecond) // a beacon and its answer

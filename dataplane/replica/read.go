@@ -12,10 +12,10 @@ import (
 type View struct {
 	Epoch       partition.Epoch
 	Lineage     uint32
-	Serving     bool // a primary whose no-op entry is committed: its applied values are the newest acknowledged
+	Serving     bool // the replica is a primary whose no-op entry is committed: its applied values are the newest acknowledged
 	SoleReplica bool // no other replica is in sync, so reads need no lease
 	LeaseUntil  Time
-	// GrantUntil is the end of a secondary's read grant in this epoch (L6); zero: no grant. Under a
+	// GrantUntil is the end of a secondary's read grant in this epoch (L6), or NoTime. Under a
 	// grant, only keys that DirtyKeys reports as clean may be read.
 	GrantUntil Time
 	DirtyKeys  *DirtyKeys
@@ -39,7 +39,7 @@ func (v *View) MayRead(now Time) bool {
 	return v != nil && v.Serving && (v.SoleReplica || now < v.LeaseUntil)
 }
 
-// publish hands readers outside the executor a new View, if anything in it changed.
+// publish hands readers outside the executor a new View, if any field has changed.
 func (r *replica) publish() {
 	v := View{Lineage: r.lineage, DirtyKeys: r.dirtyKeys}
 	if r.conf != nil {
@@ -54,7 +54,7 @@ func (r *replica) publish() {
 	}
 	if r.view == nil || *r.view != v {
 		r.view = &v
-		r.g.cfg.Driver.Publish(r.id, r.view)
+		r.shard.cfg.Driver.Publish(r.id, r.view)
 	}
 }
 
@@ -98,11 +98,11 @@ func (r *replica) lease() (until Time, alone bool) {
 	return until, alone
 }
 
-// hasLease reports whether the lease holds at the time of this input. Answers that rely on it are
-// marked, and the driver checks them again before it sends them (Answer.CheckLease).
+// hasLease reports whether the lease holds at the time of this input. Answers that rely on the lease
+// are marked, and the driver checks the lease again before sending such an answer (Answer.CheckLease).
 func (r *replica) hasLease() bool {
 	until, alone := r.lease()
-	return alone || r.g.now < until
+	return alone || r.shard.now < until
 }
 
 // answerLeased gives an answer that is valid only under the lease (L3, W5).
@@ -114,20 +114,20 @@ func (r *replica) answerLeased(a Answer) {
 
 // Some operations log nothing: a write whose condition fails, a delete or touch of an absent key, a
 // read of an expired value. Their answer, the verdict, is a read at the moment when the operation was
-// evaluated. Later entries of the key do not change it (W5).
+// evaluated. Later entries of the key do not change the verdict (W5).
 //
 // A verdict is given when two things hold:
 //
-//   - The entries that it relies on are committed, by this primary, in the same epoch.
-//   - The lease holds after that. So no other primary has served, and every write that was
-//     acknowledged before the operation arrived was in this log when it was evaluated.
+//   - The entries that the verdict relies on are committed, by this primary, in the same epoch.
+//   - The lease holds after that commit. So no other primary has served, and every write that was
+//     acknowledged before the operation arrived was in this log at the evaluation.
 //
 // A higher epoch voids a verdict, even if the primary stays the same. An answer names its epoch,
-// and so proves that no attempt in an earlier epoch was logged (Q4). An older verdict cannot prove
-// that: another attempt may have been logged after it.
+// and so proves that no attempt in an earlier epoch was logged (Q4). An older verdict is no such proof:
+// another attempt may have been logged after the verdict.
 
-// answerUnlogged gives a verdict once the log is committed up to sequence, which is the newest
-// entry that it relies on.
+// answerUnlogged gives a verdict once the log is committed up to sequence, which is the newest entry
+// that the verdict relies on.
 func (r *replica) answerUnlogged(op *Operation, sequence uint64, verdict Answer) {
 	w := waiter{sequence: sequence, tag: op.Tag, deadline: op.Deadline, verdict: &verdict}
 	if sequence > r.committed {
@@ -137,7 +137,7 @@ func (r *replica) answerUnlogged(op *Operation, sequence uint64, verdict Answer)
 	r.answerUnderLease(w)
 }
 
-// answerUnderLease gives a verdict, or keeps it until the primary has a lease.
+// answerUnderLease gives a verdict now, or when the primary has a lease.
 func (r *replica) answerUnderLease(w waiter) {
 	if !r.hasLease() {
 		r.leaseWaiters = append(r.leaseWaiters, w)
@@ -155,8 +155,8 @@ func (r *replica) retryLeaseWaiters() {
 	}
 }
 
-// refuseUnlogged refuses all operations whose verdicts wait. Nothing was logged for them, so their
-// senders may retry.
+// refuseUnlogged refuses all operations whose verdicts wait. Nothing was logged for these operations,
+// so their senders may retry.
 func (r *replica) refuseUnlogged() {
 	refused := func(w waiter) bool {
 		if w.verdict == nil {

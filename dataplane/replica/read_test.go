@@ -74,15 +74,15 @@ func (c *cluster) answerTimeOnHotKey(hot func(c *cluster, tag string) Operation,
 		}
 		if ms%25 == 0 {
 			for _, n := range c.sorted() {
-				n.g.Tick(c.now)
+				n.shard.Tick(c.now)
 			}
 		}
 		if ms%2 == 0 {
-			c.nodes["n1"].g.Propose(c.now, hot(c, fmt.Sprint(ms)))
+			c.nodes["n1"].shard.Propose(c.now, hot(c, fmt.Sprint(ms)))
 		}
 		if ms == 100 {
 			asked = c.now
-			c.nodes["n1"].g.Propose(c.now, late(c))
+			c.nodes["n1"].shard.Propose(c.now, late(c))
 		}
 		c.settle()
 		for _, d := range c.held {
@@ -294,7 +294,7 @@ func TestFencedReplicaGivesNoUnloggedAnswer(t *testing.T) { // W5
 	for _, tag := range []string{"leaseless", "logged", "evaluated"} {
 		c.wantNoAnswer(tag)
 	}
-	c.nodes["n1"].g.Fence(c.now)
+	c.nodes["n1"].shard.Fence(c.now)
 	c.settle()
 	c.want("leaseless", NotPrimary)
 	c.want("evaluated", NotPrimary)
@@ -319,10 +319,10 @@ func TestLaterAttemptEndsEarlierOnes(t *testing.T) {
 
 	for i := range uint64(maxRequestsInDoubt) {
 		second.Tag, second.Request.Counter, second.Action = fmt.Sprint(i), 2+i, Touch
-		c.nodes["n1"].g.Propose(c.now, second)
+		c.nodes["n1"].shard.Propose(c.now, second)
 	}
 	c.advance(50 * time.Millisecond)
-	if got := len(c.nodes["n1"].g.replicas[0].attempts); got != 0 {
+	if got := len(c.nodes["n1"].shard.replicas[0].attempts); got != 0 {
 		t.Errorf("the primary remembers %d attempts, want a higher epoch and none", got)
 	}
 }

@@ -33,14 +33,22 @@ var roleNames = [...]string{"idle", "secondary", "learner", "waiting", "comparin
 // String returns the role's name in lower case.
 func (r Role) String() string { return roleNames[r] }
 
+// These zero values mean that there is no such thing.
+const (
+	noNode     partition.NodeID = ""
+	noEpoch    partition.Epoch  = 0
+	noSequence uint64           = 0 // the first entry of a log has the sequence 1
+	noID       uint64           = 0 // no beacon and no snapshot request has this ID
+)
+
 // replica is this node's replica of one partition.
 type replica struct {
-	g          *Shard
+	shard      *Shard
 	id         partition.ID
 	role       Role
-	conf       *partition.Configuration // the newest adopted; nil before the first
-	view       *View                    // the last published; nil: none
-	sendQueued bool                     // it is in Shard.sendQueue
+	conf       *partition.Configuration // the newest adopted configuration; nil before the first
+	view       *View                    // the last published view; nil: none
+	sendQueued bool                     // the replica is in Shard.sendQueue
 
 	localData
 	obligations
@@ -52,31 +60,31 @@ type replica struct {
 type localData struct {
 	lineage        uint32
 	adopted        partition.Epoch          // the highest epoch handed to the log
-	adoptedConf    *partition.Configuration // of that epoch
+	adoptedConf    *partition.Configuration // the configuration of that epoch
 	adoptedDurable partition.Epoch          // the highest epoch on disk
 
-	state     State // nil: no copy on this node
+	state     State // nil: this node has no copy
 	log       window
 	clock     loggedClock
 	diskTimer stopwatch
-	dirtyKeys *DirtyKeys // of entries after applied, for readers outside the executor
+	dirtyKeys *DirtyKeys // readers outside the executor see the keys of the entries after applied
 
 	durable   uint64 // entries up to this sequence are on disk
 	committed uint64
 	applied   uint64
 	flushed   uint64 // entries up to this sequence are in the partition's file
-	// accepted is the last entry that matched a primary's log when it arrived. Entries up to it are
-	// acknowledged, or will be once they are on disk, so primaries may rely on them.
+	// accepted is the last entry that matched a primary's log on arrival. The replica has acknowledged
+	// the entries up to there, or will after their sync, so primaries may rely on these entries.
 	accepted uint64
 
-	invalid            bool   // unusable until a snapshot replaces the copy, or an unsafe recovery chooses it
-	corruptReason      string // why the copy is corrupt; "": it is not known to be
+	invalid            bool   // the copy is unusable until a snapshot replaces it, or an unsafe recovery chooses it
+	corruptReason      string // why the copy is corrupt; "": no corruption is known
 	foreign            bool   // the copy may have entries from a copy of the cluster: see followMap
 	installingSnapshot bool   // storage is replacing the copy
 }
 
-// obligations are what this replica has promised and granted to other nodes. They outlive its role
-// and its copy.
+// obligations are what this replica has promised and granted to other nodes. The obligations outlive
+// the replica's role and copy.
 type obligations struct {
 	promises []promise
 	release  release
@@ -91,20 +99,20 @@ type follower struct {
 	leaderCommit    uint64 // the primary has committed up to this sequence
 	ackDue          ackUrgency
 	ackDueSince     Time
-	ackedSinceProbe bool           // it has sent an acknowledgement since the last Probe or Reject
+	ackedSinceProbe bool           // the follower has sent an acknowledgement since the last Probe or Reject
 	hashRequest     entry.Position // the primary wants the hash of the state there; zero: no request
-	toldInvalid     bool           // it has told this epoch's primary that its copy is invalid
+	toldInvalid     bool           // the follower has told this epoch's primary that the copy is invalid
 	tellCorruptAt   Time           // when a corrupt secondary tells its primary next (C9)
-	grantUntil      Time           // the end of the read grant of this epoch's primary (L6); zero: none
+	grantUntil      Time           // the end of the read grant of this epoch's primary (L6), or NoTime
 }
 
 // primary is the state of a primary, from Waiting on.
 type primary struct {
 	takeover
-	progress []*progress // of all other replicas and learners, sorted by node
+	progress []*progress // each other replica and learner has an element; the list is sorted by node
 	uncommittedIndex
 
-	change       *change // in flight; nil: none
+	change       *change // the change in flight; nil: none
 	nextChangeAt Time    // no change is proposed before this time
 	removals     map[partition.NodeID]removals
 	move         moveTargets
@@ -117,12 +125,12 @@ type primary struct {
 
 	attempts map[entry.RequestID]int // the latest attempt of each request that is in doubt in this epoch (Q4)
 
-	queue        []Operation // wait until this replica can handle them
-	waiters      []waiter    // wait for an entry to commit, sorted by sequence
-	leaseWaiters []waiter    // wait for the lease; their entries are committed (W5)
+	queue        []Operation // these operations wait until this replica can handle them
+	waiters      []waiter    // these operations wait for an entry to commit; the list is sorted by sequence
+	leaseWaiters []waiter    // these operations wait for the lease; their entries are committed (W5)
 }
 
-func (r *replica) self() partition.NodeID { return r.g.cfg.Self.Node }
+func (r *replica) self() partition.NodeID { return r.shard.cfg.Self.Node }
 
 // isPrimary reports whether this replica acts as primary: it has waited for the end of its
 // promises. A Waiting replica does not act as primary yet.
@@ -133,6 +141,9 @@ func (r *replica) isEligible() bool {
 	_, ok := partition.FindReplica(r.conf.Eligible, r.self())
 	return ok
 }
+
+// isCorrupt reports whether this copy is known to be corrupt (C9).
+func (r *replica) isCorrupt() bool { return r.corruptReason != "" }
 
 // resetPrimary forgets the state of a primary, except for queued operations and recent removals.
 func (r *replica) resetPrimary() { r.primary = primary{queue: r.queue, removals: r.removals} }
@@ -155,7 +166,8 @@ func (r *replica) step(from Peer, m *Message) {
 		return
 	}
 	if m.Epoch > r.conf.Epoch {
-		// The sender repeats the message with its configuration, unless the map brings that first.
+		// The sender repeats the message with its configuration, unless the map brings the
+		// configuration first.
 		r.send(from.Node, Message{Kind: WrongEpoch})
 		return
 	}
@@ -218,7 +230,7 @@ func (r *replica) tick() {
 // timeOutOperations answers the operations whose deadline has passed. A logged write may still
 // commit, so its outcome is unknown.
 func (r *replica) timeOutOperations() {
-	now := r.g.now
+	now := r.shard.now
 	r.queue = slices.DeleteFunc(r.queue, func(op Operation) bool {
 		if now < op.Deadline {
 			return false

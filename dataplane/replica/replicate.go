@@ -7,7 +7,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 )
 
-// broadcastAppend sends each replica a probe, or the entries that it lacks.
+// broadcastAppend sends each replica a probe, or the replica's missing entries.
 func (r *replica) broadcastAppend() {
 	if r.adoptedDurable < r.conf.Epoch {
 		return
@@ -19,8 +19,8 @@ func (r *replica) broadcastAppend() {
 			if r.role == Comparing && (!pr.inSync || pr.probe.answered) {
 				continue
 			}
-			if pr.probe.sentAt == 0 || r.g.now.Sub(pr.probe.sentAt) >= r.g.cfg.Timings.ResendAfter {
-				pr.probe.sentAt = r.g.now
+			if pr.probe.sentAt == NoTime || r.shard.now.Sub(pr.probe.sentAt) >= r.shard.cfg.Timings.ResendAfter {
+				pr.probe.sentAt = r.shard.now
 				r.send(pr.node, Message{Kind: Probe, Configuration: r.configurationFor(pr)})
 			}
 		default:
@@ -40,16 +40,16 @@ func (r *replica) sendEntries(pr *progress) {
 			r.requestSnapshot(pr)
 			return
 		}
-		if r.log.bytes(pr.resumePoint(), pr.next-1) >= r.g.cfg.MaxInflightBytes {
+		if r.log.bytes(pr.resumePoint(), pr.next-1) >= r.shard.cfg.MaxInflightBytes {
 			return
 		}
 		if r.waitForThrottle(pr) {
 			return
 		}
 		before, throttled := pr.next-1, r.isThrottledCatchUp(pr)
-		r.sendAppend(pr, r.log.after(before, r.g.cfg.MaxAppendBytes))
-		if throttled && r.g.throttle.limited {
-			r.g.throttle.available -= r.log.bytes(before, pr.next-1)
+		r.sendAppend(pr, r.log.after(before, r.shard.cfg.MaxAppendBytes))
+		if throttled && r.shard.throttle.limited {
+			r.shard.throttle.available -= r.log.bytes(before, pr.next-1)
 		}
 	}
 }
@@ -62,19 +62,19 @@ func (r *replica) sendAppend(pr *progress, entries []*entry.Entry) {
 		return
 	}
 	if !pr.inflight {
-		pr.inflight, pr.sentAt = true, r.g.now
+		pr.inflight, pr.sentAt = true, r.shard.now
 	}
 	pr.next += uint64(len(entries))
 	if len(entries) > 0 && r.log.bytes(pr.resumePoint(), pr.next-1) <= maxTimedBytes {
-		pr.ackTimer.start(pr.next-1, r.g.now)
+		pr.ackTimer.start(pr.next-1, r.shard.now)
 	}
 	pr.lastSent = max(pr.lastSent, pr.next-1)
 	large := slices.ContainsFunc(entries, hasLargeValue)
 	if large {
 		pr.lastLarge = pr.next - 1
 	}
-	// Entries after a large one take the same connection until it is acknowledged. On a faster one
-	// they would arrive first, and be rejected because of the gap.
+	// Entries after a large entry take the same connection until the large entry is acknowledged. On a
+	// faster connection the later entries would arrive first, and be rejected because of the gap.
 	if large = large || pr.match < pr.lastBulk; large {
 		pr.lastBulk = pr.next - 1
 	}
@@ -96,11 +96,11 @@ const learnerIdleTimeout = 10 * time.Second
 
 // checkProgress resends what was not answered, and sends commit updates to idle replicas.
 func (r *replica) checkProgress() {
-	now, last := r.g.now, r.log.last().Sequence
+	now, last := r.shard.now, r.log.last().Sequence
 	for _, pr := range r.progress {
 		switch pr.state {
 		case stateProbe:
-			if now.Sub(pr.probe.sentAt) >= r.g.cfg.Timings.ResendAfter && !r.isPaused(pr) {
+			if now.Sub(pr.probe.sentAt) >= r.shard.cfg.Timings.ResendAfter && !r.isPaused(pr) {
 				r.queueSend()
 			}
 		case stateReplicate:
@@ -109,10 +109,10 @@ func (r *replica) checkProgress() {
 			}
 			r.waitForThrottle(pr)
 			if !pr.inSync && now.Sub(pr.progressAt) > learnerIdleTimeout {
-				pr.state, pr.match, pr.lastSent = stateProbe, 0, 0 // so that no entries are kept for it
+				pr.state, pr.match, pr.lastSent = stateProbe, 0, 0 // the primary keeps no more entries for the learner
 				continue
 			}
-			if pr.inflight && now.Sub(pr.sentAt) >= r.g.cfg.Timings.ResendAfter+transferTime(r.log.bytes(pr.resumePoint(), pr.next-1)) {
+			if pr.inflight && now.Sub(pr.sentAt) >= r.shard.cfg.Timings.ResendAfter+transferTime(r.log.bytes(pr.resumePoint(), pr.next-1)) {
 				pr.resendUnacked(now)
 				r.queueSend()
 			}
@@ -129,14 +129,14 @@ const commitUpdateInterval = 5 * time.Millisecond
 
 // mayUpdateCommits reports whether idle replicas may get commit updates before the next tick.
 func (r *replica) mayUpdateCommits() bool {
-	return r.role >= Committing && (r.g.commitsUpdatedAt == 0 || r.g.now.Sub(r.g.commitsUpdatedAt) >= commitUpdateInterval)
+	return r.role >= Committing && (r.shard.commitsUpdatedAt == NoTime || r.shard.now.Sub(r.shard.commitsUpdatedAt) >= commitUpdateInterval)
 }
 
 // updateCommits tells idle replicas what is committed.
 func (r *replica) updateCommits() {
 	for _, pr := range r.progress {
 		if pr.state == stateReplicate && pr.knowsEpoch && r.updateCommit(pr) {
-			r.g.commitsUpdatedAt = r.g.now
+			r.shard.commitsUpdatedAt = r.shard.now
 		}
 	}
 }
@@ -151,19 +151,19 @@ func (r *replica) updateCommit(pr *progress) bool {
 	return true
 }
 
-// transferTime returns how long the transfer of that many bytes may take. If entries are resent
-// sooner, they wait behind their first copy.
+// transferTime returns how long the transfer of that many bytes may take. Entries that are resent
+// sooner wait behind their first copy.
 func transferTime(bytes int) time.Duration {
 	const bytesPerSecond = 32 << 20 // a quarter of a Gbit/s link
 	return time.Duration(bytes) * time.Second / bytesPerSecond
 }
 
-// resetTimeouts restarts all timeouts and measurements. It is called when this process or its disk
-// was paused, and so sent nothing that the others could have answered (C3).
+// resetTimeouts restarts all timeouts and measurements. A process that was paused, or whose disk was
+// paused, has sent nothing that the others could have answered (C3).
 func (r *replica) resetTimeouts() {
 	r.diskTimer = stopwatch{}
 	for _, pr := range r.progress {
-		pr.progressAt, pr.lease.repliedAt, pr.sentAt, pr.ackTimer = r.g.now, r.g.now, r.g.now, stopwatch{}
+		pr.progressAt, pr.lease.repliedAt, pr.sentAt, pr.ackTimer = r.shard.now, r.shard.now, r.shard.now, stopwatch{}
 	}
 }
 
@@ -175,7 +175,7 @@ func (r *replica) onAck(from Peer, m *Message) {
 		return
 	}
 	if m.Last.Sequence > r.log.last().Sequence {
-		return // it is about another log
+		return // the acknowledgement is about another log
 	}
 	if m.Last.Sequence >= pr.assumedMatch {
 		pr.awaitingMatch = false
@@ -183,14 +183,14 @@ func (r *replica) onAck(from Peer, m *Message) {
 	if m.Last.Sequence > pr.match {
 		pr.match = m.Last.Sequence
 		pr.next = max(pr.next, pr.match+1)
-		pr.progressAt, pr.snapshot.failures = r.g.now, 0
+		pr.progressAt, pr.snapshot.failures = r.shard.now, 0
 		r.measureAck(pr)
 	}
-	pr.sentCommit = min(pr.sentCommit, m.Committed) // a later commit update may be lost: send it again
+	pr.sentCommit = min(pr.sentCommit, m.Committed) // a later commit update may be lost, so the primary sends the update again
 	if pr.match+1 >= pr.next {
 		pr.inflight = false
 	} else {
-		pr.sentAt = r.g.now
+		pr.sentAt = r.shard.now
 	}
 	r.maybeCommit()
 	r.queueSend()
@@ -211,7 +211,7 @@ func (r *replica) onReject(from Peer, m *Message) {
 	}
 	if pr.state != stateReplicate || m.Previous.Sequence+1 > pr.next || m.Previous.Sequence <= pr.match ||
 		pr.awaitingMatch && m.Previous.Sequence != pr.assumedMatch {
-		return // it answers an older message
+		return // the rejection answers an older message
 	}
 	pr.sendFrom(max(min(r.log.findConflictByEpoch(m.Last), m.Previous.Sequence-1), pr.match))
 	if pr.next-1 < r.log.base.Sequence || m.Last.Sequence < r.log.base.Sequence {
@@ -232,7 +232,7 @@ func (r *replica) onWrongEpoch(from Peer, m *Message) {
 // isPaused reports whether nothing is sent to the learner now. There are no pauses below
 // min-in-sync, because nothing is written then.
 func (r *replica) isPaused(pr *progress) bool {
-	return !pr.inSync && r.g.now < pr.pace.pausedUntil && !r.isBelowMinInSync()
+	return !pr.inSync && r.shard.now < pr.pace.pausedUntil && !r.isBelowMinInSync()
 }
 
 // isThrottledCatchUp reports whether the next entry for the replica is backlog that the throttle
@@ -242,14 +242,14 @@ func (r *replica) isThrottledCatchUp(pr *progress) bool {
 }
 
 // waitForThrottle reports whether the next entry must wait for AllowCatchUp. The wait does not
-// count as a lack of progress if the learner has acknowledged everything that it was sent.
+// count as a lack of progress if the learner has acknowledged all entries that were sent.
 func (r *replica) waitForThrottle(pr *progress) bool {
-	if t := &r.g.throttle; !r.isThrottledCatchUp(pr) || !t.limited || t.available > 0 {
+	if t := &r.shard.throttle; !r.isThrottledCatchUp(pr) || !t.limited || t.available > 0 {
 		return false
 	}
-	r.g.throttle.throttled, r.throttled = true, true
+	r.shard.throttle.throttled, r.throttled = true, true
 	if pr.lastSent <= pr.match {
-		pr.progressAt = r.g.now
+		pr.progressAt = r.shard.now
 	}
 	return true
 }

@@ -1,7 +1,7 @@
 // Package replica implements the replication protocol of partitions: primary-backup replication
 // after PacificA (Lin et al., 2008), with leases for reads. It is a deterministic state machine.
-// Each shard of a node has one Shard, which the node's executor calls with messages, operations,
-// completed disk writes, maps and clock readings. One goroutine makes all calls to a group. The
+// An executor of the node calls each Shard with messages, operations,
+// completed disk writes, maps and clock readings. One goroutine makes all calls to a shard. The
 // package has no goroutine, clock, socket, file or random source. The simulator runs the same code.
 //
 // DESIGN.md explains the protocol. RULES.md has the rules that comments name (W1, C2, T3, ...).
@@ -17,17 +17,21 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Shards is the number of groups that a node's partitions are divided into. It is part of the
+// Shards is the number of shards of a node. The number is part of the
 // protocol between nodes: a beacon is about one shard, and goes to the same shard of the other
 // node.
 const Shards = 8
 
-// ShardOf returns the shard of a partition. It is the same on every node.
+// ShardOf returns the shard of a partition. A partition has the same shard on every node.
 func ShardOf(id partition.ID) int { return int(id % Shards) }
 
 // Time is a reading of this node's steady clock, in nanoseconds. The clock also runs while the
 // machine sleeps (CLOCK_BOOTTIME). Readings of different nodes are never compared.
 type Time int64
+
+// NoTime is the time of an event that has not happened, or is not planned. It is before all readings of
+// the clock.
+const NoTime Time = 0
 
 // Add returns t+d.
 func (t Time) Add(d time.Duration) Time { return t + Time(d) }
@@ -35,19 +39,19 @@ func (t Time) Add(d time.Duration) Time { return t + Time(d) }
 // Sub returns the duration t-u.
 func (t Time) Sub(u Time) time.Duration { return time.Duration(t - u) }
 
-// Shard is one shard of a node: its replicas, and the beacons about them. It is not safe for
-// concurrent use. Its owner passes the current clock reading with each input, and calls TakeOutput
-// after each batch of inputs.
+// Shard has the replicas of one shard of a node, and the beacons about these replicas. A Shard is not
+// safe for concurrent use. Its owner passes the current clock reading with each input, and calls
+// TakeOutput after each batch of inputs.
 type Shard struct {
 	cfg      Config
-	now      Time // of the latest input
+	now      Time // the time of the latest input
 	lastTick Time
 
 	mapState
 	replicas    map[partition.ID]*replica
-	sorted      []*replica                      // by partition, so that the simulator can replay runs
+	sorted      []*replica                      // the replicas in the order of partitions, so that the simulator can replay runs
 	peers       map[partition.NodeID]Peer       // the newest incarnation seen of each node
-	connections map[partition.NodeID]connection // for replication
+	connections map[partition.NodeID]connection // the state of each replication link
 
 	beacons          beacons
 	shuttingDown     bool // read grants are recalled, and no new ones are given (L4)
@@ -55,13 +59,13 @@ type Shard struct {
 	commitsUpdatedAt Time // when idle replicas were last told of commits before a tick
 	throttle         throttle
 	delays           delays
-	learnerLogLimit  int    // most bytes of log kept in memory for one learner alone
-	lastSnapshotID   uint64 // of all requests of this incarnation
+	learnerLogLimit  int    // the most bytes of log that stay in memory for one learner alone
+	lastSnapshotID   uint64 // the highest ID of this incarnation's snapshot requests
 	nextSweep        int    // index in sorted where the next sweep of expired values starts
 
 	lastRecord uint64     // the number of the last record handed out
-	unsynced   []unsynced // by record number
-	sendQueue  []*replica // have messages to send
+	unsynced   []unsynced // the list is sorted by record number
+	sendQueue  []*replica // these replicas have messages to send
 	out        Output
 }
 
@@ -71,7 +75,7 @@ type connection struct {
 	since Time
 }
 
-// NewShard returns a group without replicas.
+// NewShard returns a shard without replicas.
 func NewShard(cfg Config) *Shard {
 	cfg.setDefaults()
 	return &Shard{
@@ -88,15 +92,15 @@ func NewShard(cfg Config) *Shard {
 }
 
 // Load adds a replica that storage recovered. It must be called before the first input.
-func (g *Shard) Load(c Copy) {
-	r := g.replica(c.Partition)
+func (s *Shard) Load(c Copy) {
+	r := s.replica(c.Partition)
 	r.lineage = c.Lineage
 	r.adopted, r.adoptedDurable, r.adoptedConf = c.Adopted, c.Adopted, c.Configuration
 	r.state = c.State
 	r.log.reset(c.Applied)
-	r.clock.observeEntry(c.LoggedAt, g.cfg.StartedAt)
+	r.clock.observeEntry(c.LoggedAt, s.cfg.StartedAt)
 	for _, e := range c.Log {
-		r.clock.observeEntry(e.LoggedAt, g.cfg.StartedAt)
+		r.clock.observeEntry(e.LoggedAt, s.cfg.StartedAt)
 		r.dirtyKeys.add(e)
 		r.log.append(e)
 	}
@@ -106,156 +110,155 @@ func (g *Shard) Load(c Copy) {
 	r.flushed = c.Applied.Sequence
 }
 
-// Step handles a message of another node's replica. It drops messages of incarnations that the
-// newest known one supersedes, and of stores that the map does not name: incarnation numbers are
-// comparable only within one store.
-func (g *Shard) Step(now Time, from Peer, m *Message) {
-	g.advanceClock(now)
-	known := g.peers[from.Node]
-	if !g.registered || from.Node == g.cfg.Self.Node || from.Store != known.Store || from.Incarnation.SupersededBy(known.Incarnation) {
+// Step handles a message of another node's replica. It drops messages from superseded incarnations, and
+// from stores that the map does not name: incarnation numbers are comparable only within one store.
+func (s *Shard) Step(now Time, from Peer, m *Message) {
+	s.advanceClock(now)
+	known := s.peers[from.Node]
+	if !s.registered || from.Node == s.cfg.Self.Node || from.Store != known.Store || from.Incarnation.SupersededBy(known.Incarnation) {
 		return
 	}
-	g.peers[from.Node] = from
+	s.peers[from.Node] = from
 	switch m.Kind {
 	case BeaconMessage:
 		if m.Beacon != nil {
-			g.onBeacon(from, m.Beacon)
+			s.onBeacon(from, m.Beacon)
 		}
 	case BeaconReplyMessage:
 		if m.Reply != nil {
-			g.onBeaconReply(from, m.Reply)
+			s.onBeaconReply(from, m.Reply)
 		}
 	default:
-		if g.owns(m.Partition) {
-			if r := g.replica(m.Partition); !r.installingSnapshot {
+		if s.owns(m.Partition) {
+			if r := s.replica(m.Partition); !r.installingSnapshot {
 				r.step(from, m)
 			}
 		}
 	}
 }
 
-// Propose handles a client's operation. The group answers it exactly once, in the output of this
-// input or of a later one.
-func (g *Shard) Propose(now Time, op Operation) {
-	g.advanceClock(now)
-	if g.fenced {
-		g.out.Answers = append(g.out.Answers, Answer{Tag: op.Tag, Partition: op.Partition, Outcome: NotPrimary})
+// Propose handles a client's operation. The shard answers each operation exactly once, in the output of
+// this input or of a later input.
+func (s *Shard) Propose(now Time, op Operation) {
+	s.advanceClock(now)
+	if s.fenced {
+		s.out.Answers = append(s.out.Answers, Answer{Tag: op.Tag, Partition: op.Partition, Outcome: NotPrimary})
 		return
 	}
-	g.replica(op.Partition).propose(op)
+	s.replica(op.Partition).propose(op)
 }
 
 // SetConnected reports that the replication link to a node went up or down.
-func (g *Shard) SetConnected(now Time, node partition.NodeID, up bool) {
-	g.advanceClock(now)
-	g.connections[node] = connection{up: up, since: g.now}
+func (s *Shard) SetConnected(now Time, node partition.NodeID, up bool) {
+	s.advanceClock(now)
+	s.connections[node] = connection{up: up, since: s.now}
 	if !up {
 		return
 	}
-	for _, r := range g.sorted {
+	for _, r := range s.sorted {
 		if pr := r.progressOf(node); pr != nil && r.isPrimary() {
-			pr.resendUnacked(g.now)
+			pr.resendUnacked(s.now)
 			pr.snapshot.failures = 0
 			r.queueSend()
 		}
 	}
 }
 
-// maxTickDelay is the longest time between two ticks. After a longer one the group assumes that the
-// process was paused, and restarts all timeouts: it could not have received answers.
+// maxTickDelay is the longest time between two ticks. After a longer time the shard assumes that the
+// process was paused, and restarts all timeouts: a paused process receives no answers.
 const maxTickDelay = 500 * time.Millisecond
 
 // Tick runs everything that depends on time. The driver calls it every 10 to 50 ms.
-func (g *Shard) Tick(now Time) {
-	g.advanceClock(now)
-	paused := g.now.Sub(g.lastTick) > maxTickDelay
-	g.lastTick = g.now
-	if g.fenced {
+func (s *Shard) Tick(now Time) {
+	s.advanceClock(now)
+	paused := s.now.Sub(s.lastTick) > maxTickDelay
+	s.lastTick = s.now
+	if s.fenced {
 		return
 	}
 	if paused {
-		for node, c := range g.connections {
-			c.since = g.now
-			g.connections[node] = c
+		for node, c := range s.connections {
+			c.since = s.now
+			s.connections[node] = c
 		}
-		g.delays.discard()
+		s.delays.discard()
 	}
-	g.compareDelays()
-	for _, r := range g.sorted {
+	s.compareDelays()
+	for _, r := range s.sorted {
 		if paused {
 			r.resetTimeouts()
 		}
 		r.tick()
 	}
-	g.sweepExpired()
-	for _, r := range g.sorted { // after the sweep, which may log entries
+	s.sweepExpired()
+	for _, r := range s.sorted { // this loop follows the sweep, which may log entries
 		r.pauseSlowLearners()
 	}
-	if g.registered && g.now >= g.beacons.nextAt {
-		g.beacons.due = true
+	if s.registered && s.now >= s.beacons.nextAt {
+		s.beacons.due = true
 	}
 }
 
-// owns reports whether the partition belongs to this group.
-func (g *Shard) owns(id partition.ID) bool {
-	return int(id) < g.current.Settings.Partitions && (g.cfg.Owns == nil || g.cfg.Owns(id))
+// owns reports whether the partition belongs to this shard.
+func (s *Shard) owns(id partition.ID) bool {
+	return int(id) < s.current.Settings.Partitions && (s.cfg.Owns == nil || s.cfg.Owns(id))
 }
 
 // advanceClock sets the time of an input. Inputs may arrive with slightly older readings.
-func (g *Shard) advanceClock(now Time) { g.now = max(g.now, now) }
+func (s *Shard) advanceClock(now Time) { s.now = max(s.now, now) }
 
-// replica returns the partition's replica. It adds an idle one if there is none.
-func (g *Shard) replica(id partition.ID) *replica {
-	if r := g.replicas[id]; r != nil {
+// replica returns the partition's replica. It adds an idle replica if the shard has none.
+func (s *Shard) replica(id partition.ID) *replica {
+	if r := s.replicas[id]; r != nil {
 		return r
 	}
-	r := &replica{g: g, id: id}
-	r.dirtyKeys, r.clock = new(DirtyKeys), loggedClock{at: g.now}
-	g.replicas[id] = r
-	at, _ := slices.BinarySearchFunc(g.sorted, id, func(r *replica, id partition.ID) int {
+	r := &replica{shard: s, id: id}
+	r.dirtyKeys, r.clock = new(DirtyKeys), loggedClock{at: s.now}
+	s.replicas[id] = r
+	at, _ := slices.BinarySearchFunc(s.sorted, id, func(r *replica, id partition.ID) int {
 		return int(int64(r.id) - int64(id))
 	})
-	g.sorted = slices.Insert(g.sorted, at, r)
+	s.sorted = slices.Insert(s.sorted, at, r)
 	return r
 }
 
 func compareNodes(a, b partition.NodeID) int { return strings.Compare(string(a), string(b)) }
 
 // Output is the work that a Shard has for its driver. The driver hands the records to the log, then
-// sends the messages, gives the answers, and does the rest. It does not wait for the log in
-// between: the group acknowledges and commits entries only after Shard.Synced.
+// sends the messages, gives the answers, and does the rest. The driver does not wait for the log in
+// between: the shard acknowledges and commits entries only after Shard.Synced.
 type Output struct {
-	// Records are for the shared log, those of each partition in order.
+	// Records are for the shared log. The records of each partition are in order.
 	Records []entry.Record
 	// LastRecord is the number of the last record, for Shard.Synced; zero without records. The
-	// records of a group are numbered from 1.
+	// records of a shard are numbered from 1.
 	LastRecord       uint64
 	Messages         []Envelope
 	Answers          []Answer
-	Changes          []partition.Change // for the coordinators; the group repeats those that get lost
+	Changes          []partition.Change // the coordinators get these changes; the shard repeats lost changes
 	SnapshotRequests []SnapshotRequest
 	Findings         []Finding
 }
 
-// TakeOutput moves the output of all inputs since the last call into out. It reuses the slices of
-// out, so their previous contents are lost.
-func (g *Shard) TakeOutput(out *Output) {
-	if g.fenced {
-		g.discardOutput()
+// TakeOutput moves the output of all inputs since the last call into out. It reuses the slices of out,
+// and so overwrites their previous contents.
+func (s *Shard) TakeOutput(out *Output) {
+	if s.fenced {
+		s.discardOutput()
 	}
-	for i := 0; i < len(g.sendQueue); i++ { // sending may queue more
-		g.sendQueue[i].sendQueued = false
-		g.sendQueue[i].sendPending()
+	for i := 0; i < len(s.sendQueue); i++ { // sending may queue more
+		s.sendQueue[i].sendQueued = false
+		s.sendQueue[i].sendPending()
 	}
-	g.sendQueue = g.sendQueue[:0]
-	if g.shouldSendBeacons() {
-		g.sendBeacons()
+	s.sendQueue = s.sendQueue[:0]
+	if s.shouldSendBeacons() {
+		s.sendBeacons()
 	}
-	g.out.LastRecord = 0
-	if len(g.out.Records) > 0 {
-		g.out.LastRecord = g.lastRecord
+	s.out.LastRecord = 0
+	if len(s.out.Records) > 0 {
+		s.out.LastRecord = s.lastRecord
 	}
-	*out, g.out = g.out, Output{
+	*out, s.out = s.out, Output{
 		Records: out.Records[:0], Messages: out.Messages[:0], Answers: out.Answers[:0],
 		Changes: out.Changes[:0], SnapshotRequests: out.SnapshotRequests[:0], Findings: out.Findings[:0],
 	}
@@ -265,7 +268,7 @@ func (g *Shard) TakeOutput(out *Output) {
 func (r *replica) queueSend() {
 	if !r.sendQueued {
 		r.sendQueued = true
-		r.g.sendQueue = append(r.g.sendQueue, r)
+		r.shard.sendQueue = append(r.shard.sendQueue, r)
 	}
 }
 
@@ -285,17 +288,17 @@ func (r *replica) answer(a Answer) {
 	if r.conf != nil {
 		a.Epoch = r.conf.Epoch
 	}
-	r.g.out.Answers = append(r.g.out.Answers, a)
+	r.shard.out.Answers = append(r.shard.out.Answers, a)
 }
 
 func (r *replica) send(to partition.NodeID, m Message) {
 	m.Partition = r.id
-	if m.Epoch == 0 {
+	if m.Epoch == noEpoch {
 		m.Epoch = r.conf.Epoch
 	}
-	r.g.send(to, m)
+	r.shard.send(to, m)
 }
 
-func (g *Shard) send(to partition.NodeID, m Message) {
-	g.out.Messages = append(g.out.Messages, Envelope{To: to, Message: m})
+func (s *Shard) send(to partition.NodeID, m Message) {
+	s.out.Messages = append(s.out.Messages, Envelope{To: to, Message: m})
 }

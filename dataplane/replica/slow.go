@@ -15,7 +15,7 @@ import (
 const (
 	// slowAck is the least acknowledgement time that counts as slow.
 	slowAck = 100 * time.Millisecond
-	// slowAckFactor is how many times as long as the others' it must be.
+	// slowAckFactor is how many times as long as other nodes a slow node takes.
 	slowAckFactor = 10
 	// maxTimedBytes is the most bytes that may be on the way to a disk while an entry is timed.
 	// More bytes take long on any disk.
@@ -24,10 +24,10 @@ const (
 	slowCheckInterval = time.Second
 )
 
-// delays are the acknowledgement times of all nodes, measured over all partitions of a group.
+// delays are the acknowledgement times of all nodes, measured over all partitions of a shard.
 type delays struct {
 	comparedAt Time
-	disk       delay // of this node
+	disk       delay // the times of this node's disk
 	nodes      map[partition.NodeID]*delay
 }
 
@@ -40,24 +40,24 @@ func (d *delays) discard() {
 }
 
 // delayOf returns the times of a node's current incarnation.
-func (g *Shard) delayOf(node partition.NodeID) *delay {
-	d := g.delays.nodes[node]
-	if d == nil || d.peer != g.peers[node] {
-		if g.delays.nodes == nil {
-			g.delays.nodes = map[partition.NodeID]*delay{}
+func (s *Shard) delayOf(node partition.NodeID) *delay {
+	d := s.delays.nodes[node]
+	if d == nil || d.peer != s.peers[node] {
+		if s.delays.nodes == nil {
+			s.delays.nodes = map[partition.NodeID]*delay{}
 		}
-		d = &delay{peer: g.peers[node]}
-		g.delays.nodes[node] = d
+		d = &delay{peer: s.peers[node]}
+		s.delays.nodes[node] = d
 	}
 	return d
 }
 
-// measureAck measures an acknowledgement. Learners are measured only while their node is slow, to
-// see whether it still is. Otherwise they may be late only because they have much to catch up with.
+// measureAck measures an acknowledgement. A learner is measured only while its node is slow, to see
+// whether the node recovers. Other learners may be late only because they have much to catch up with.
 func (r *replica) measureAck(pr *progress) {
-	d := r.g.delayOf(pr.node)
+	d := r.shard.delayOf(pr.node)
 	if pr.inSync || d.slow {
-		pr.ackTimer.stop(pr.match, r.g.now, d)
+		pr.ackTimer.stop(pr.match, r.shard.now, d)
 	} else {
 		pr.ackTimer = stopwatch{}
 	}
@@ -66,50 +66,50 @@ func (r *replica) measureAck(pr *progress) {
 // compareDelays finds the slow nodes, once in each slowCheckInterval. It compares each other node
 // with the median of the rest, and this node's disk with the quickest node. It forgets nodes without a
 // connection: the last time of a node that has left would make the others look slow for ever.
-func (g *Shard) compareDelays() {
-	t := &g.cfg.Timings
-	if t.SlowReplicaAfter < 0 || g.now.Sub(g.delays.comparedAt) < slowCheckInterval {
+func (s *Shard) compareDelays() {
+	t := &s.cfg.Timings
+	if t.SlowReplicaAfter < 0 || s.now.Sub(s.delays.comparedAt) < slowCheckInterval {
 		return
 	}
-	g.delays.comparedAt = g.now
-	disk := &g.delays.disk
+	s.delays.comparedAt = s.now
+	disk := &s.delays.disk
 	disk.endInterval()
-	maps.DeleteFunc(g.delays.nodes, func(id partition.NodeID, d *delay) bool { return !d.slow && !g.connections[id].up })
+	maps.DeleteFunc(s.delays.nodes, func(id partition.NodeID, d *delay) bool { return !d.slow && !s.connections[id].up })
 	quickest := time.Duration(0)
-	for _, d := range g.delays.nodes {
+	for _, d := range s.delays.nodes {
 		if d.endInterval(); d.ackTime > 0 && (quickest == 0 || d.ackTime < quickest) {
 			quickest = d.ackTime
 		}
 	}
-	if disk.update(disk.isMuchSlowerThan(quickest), g.now, t) {
-		g.reportSlow(g.cfg.Self.Node, disk.ackTime)
+	if disk.update(disk.isMuchSlowerThan(quickest), s.now, t) {
+		s.reportSlow(s.cfg.Self.Node, disk.ackTime)
 	}
-	nodes := make([]partition.NodeID, 0, len(g.delays.nodes))
-	for id := range g.delays.nodes {
+	nodes := make([]partition.NodeID, 0, len(s.delays.nodes))
+	for id := range s.delays.nodes {
 		nodes = append(nodes, id)
 	}
-	slices.Sort(nodes) // so that the simulator can replay runs
+	slices.Sort(nodes) // a fixed order lets the simulator replay runs
 	for _, id := range nodes {
-		if d := g.delays.nodes[id]; d.update(d.isMuchSlowerThan(g.medianExcept(d)), g.now, t) {
-			g.reportSlow(id, d.ackTime)
+		if d := s.delays.nodes[id]; d.update(d.isMuchSlowerThan(s.medianExcept(d)), s.now, t) {
+			s.reportSlow(id, d.ackTime)
 		}
 	}
 }
 
-func (g *Shard) reportSlow(node partition.NodeID, ackTime time.Duration) {
-	g.beacons.due = true // recalls the grants that the removal would wait for
-	g.out.Findings = append(g.out.Findings, Finding{Kind: SlowNode, Slow: node, AckTime: ackTime})
+func (s *Shard) reportSlow(node partition.NodeID, ackTime time.Duration) {
+	s.beacons.due = true // the beacons recall the grants that the removal would wait for
+	s.out.Findings = append(s.out.Findings, Finding{Kind: SlowNode, Slow: node, AckTime: ackTime})
 }
 
-// medianExcept returns the median time of all nodes, this one included, but without one node and
-// without those known to be slow. Of two times it returns the longer: if another node takes as
-// long, a removal does not help. Zero means that nothing was measured.
-func (g *Shard) medianExcept(except *delay) time.Duration {
+// medianExcept returns the median time of all nodes, this node included, but without except and without
+// slow nodes. Of two times it returns the longer: if another node takes as long, a removal does not
+// help. Zero means that nothing was measured.
+func (s *Shard) medianExcept(except *delay) time.Duration {
 	var others []time.Duration
-	if d := &g.delays.disk; d.ackTime > 0 {
+	if d := &s.delays.disk; d.ackTime > 0 {
 		others = append(others, d.ackTime)
 	}
-	for _, d := range g.delays.nodes {
+	for _, d := range s.delays.nodes {
 		if d != except && !d.slow && d.ackTime > 0 {
 			others = append(others, d.ackTime)
 		}
@@ -122,57 +122,57 @@ func (g *Shard) medianExcept(except *delay) time.Duration {
 }
 
 // isSlow reports whether a node's current incarnation is slow.
-func (g *Shard) isSlow(node partition.NodeID) bool {
-	d := g.delays.nodes[node]
-	return d != nil && d.slow && d.peer == g.peers[node]
+func (s *Shard) isSlow(node partition.NodeID) bool {
+	d := s.delays.nodes[node]
+	return d != nil && d.slow && d.peer == s.peers[node]
 }
 
-// SlowNodes returns the nodes that this group's primaries measure as slow, sorted. This node is
-// among them if its disk is slow.
-func (g *Shard) SlowNodes() (nodes []partition.NodeID) {
-	for id := range g.delays.nodes {
-		if g.isSlow(id) {
+// SlowNodes returns the nodes that this shard's primaries measure as slow, sorted. The list has this
+// node if its disk is slow.
+func (s *Shard) SlowNodes() (nodes []partition.NodeID) {
+	for id := range s.delays.nodes {
+		if s.isSlow(id) {
 			nodes = append(nodes, id)
 		}
 	}
-	if g.delays.disk.slow {
-		nodes = append(nodes, g.cfg.Self.Node)
+	if s.delays.disk.slow {
+		nodes = append(nodes, s.cfg.Self.Node)
 	}
 	slices.Sort(nodes)
 	return nodes
 }
 
-// stopwatch measures how long a disk takes to write an entry. It times one entry at a time.
+// stopwatch measures how long a disk takes to write an entry. A stopwatch times one entry at a time.
 type stopwatch struct {
-	sequence uint64 // of the entry that is timed; zero: none
+	sequence uint64 // the entry that is timed, or noSequence
 	since    Time
 }
 
-// start times an entry, unless another one is being timed.
+// start times an entry, unless another entry is being timed.
 func (w *stopwatch) start(sequence uint64, now Time) {
-	if w.sequence == 0 {
+	if w.sequence == noSequence {
 		w.sequence, w.since = sequence, now
 	}
 }
 
-// stop adds the measured time to d, if the timed entry is among those up to sequence.
+// stop adds the measured time to d, if the timed entry is not after sequence.
 func (w *stopwatch) stop(sequence uint64, now Time, d *delay) {
-	if w.sequence != 0 && sequence >= w.sequence {
+	if w.sequence != noSequence && sequence >= w.sequence {
 		d.add(now.Sub(w.since))
-		w.sequence = 0
+		w.sequence = noSequence
 	}
 }
 
-// delay is how long one node takes to write entries to disk, and whether it is slow (C7).
+// delay is how long one node takes to write entries to disk, and whether the node is slow (C7).
 type delay struct {
 	peer         Peer
-	sum, squares float64 // of the times in this interval, in nanoseconds
+	sum, squares float64 // the sums of this interval's times and of their squares, in nanoseconds
 
-	ackTime  time.Duration // of the last interval with measurements; zero: none yet
+	ackTime  time.Duration // the mean of the last interval with measurements; zero: none yet
 	measured bool          // the last interval had measurements
 	slowFor  time.Duration // slow intervals minus others; intervals without measurements do not count
 	slowAt   Time          // the last slow interval
-	slow     bool          // slow for SlowReplicaAfter, and not steady for SteadyAfter since
+	slow     bool          // the node was slow for SlowReplicaAfter, and has not been steady for SteadyAfter since
 }
 
 func (d *delay) add(took time.Duration) {
@@ -215,29 +215,28 @@ func (d *delay) update(slow bool, now Time, t *Timings) (becameSlow bool) {
 }
 
 // avoidSlow proposes a change if a slow node delays writes: a primary with a slow disk hands over
-// (C8), any other removes a slow replica (C7). The removed replica stays a learner, keeps its data,
+// (C8), any other primary removes a slow replica (C7). The removed replica stays a learner, keeps its data,
 // and is added again once its node is steady.
 func (r *replica) avoidSlow() {
-	if r.g.delays.disk.slow {
-		if to := r.quickestReplica(); to != "" {
+	if r.shard.delays.disk.slow {
+		if to := r.quickestReplica(); to != noNode {
 			r.handOver(to, fmt.Sprintf("slow disk on %s: hand over to %s", r.self(), to))
 		}
 		return
 	}
 	if pr := r.slowReplica(); pr != nil {
-		r.removeReplica(pr.node, fmt.Sprintf("slow: %s acknowledges writes after %v", pr.node, r.g.delayOf(pr.node).ackTime.Round(time.Millisecond)))
+		r.removeReplica(pr.node, fmt.Sprintf("slow: %s acknowledges writes after %v", pr.node, r.shard.delayOf(pr.node).ackTime.Round(time.Millisecond)))
 	}
 }
 
-// mayRemoveSlow reports whether a replica may be removed because its node is slow: only the slowest
-// one of the partition, only if enough others stay in sync, and only if this node's disk is not
-// slow.
+// mayRemoveSlow reports whether a replica may be removed because its node is slow: only the partition's
+// slowest replica, only if enough others stay in sync, and only if this node's disk is not slow.
 func (r *replica) mayRemoveSlow(pr *progress) bool {
-	if !pr.inSync || !r.g.isSlow(pr.node) || r.g.delays.disk.slow || len(r.conf.Replicas) <= r.g.cfg.MinInSync {
+	if !pr.inSync || !r.shard.isSlow(pr.node) || r.shard.delays.disk.slow || len(r.conf.Replicas) <= r.shard.cfg.MinInSync {
 		return false
 	}
 	return !slices.ContainsFunc(r.progress, func(o *progress) bool {
-		return o != pr && r.g.isSlow(o.node) && (!o.inSync || r.g.delayOf(o.node).ackTime > r.g.delayOf(pr.node).ackTime)
+		return o != pr && r.shard.isSlow(o.node) && (!o.inSync || r.shard.delayOf(o.node).ackTime > r.shard.delayOf(pr.node).ackTime)
 	})
 }
 
@@ -252,18 +251,18 @@ func (r *replica) slowReplica() *progress {
 	return nil
 }
 
-// quickestReplica returns the in-sync replica on the quickest node, if that is much quicker than
-// this node's disk; otherwise "".
+// quickestReplica returns the in-sync replica on the quickest node, if that node is much quicker than
+// this node's disk; otherwise noNode.
 func (r *replica) quickestReplica() partition.NodeID {
 	var best *delay
 	for _, pr := range r.progress {
-		d := r.g.delayOf(pr.node)
+		d := r.shard.delayOf(pr.node)
 		if pr.inSync && !d.slow && d.ackTime > 0 && (best == nil || d.ackTime < best.ackTime) {
 			best = d
 		}
 	}
-	if best == nil || !r.g.delays.disk.isMuchSlowerThan(best.ackTime) {
-		return ""
+	if best == nil || !r.shard.delays.disk.isMuchSlowerThan(best.ackTime) {
+		return noNode
 	}
 	return best.peer.Node
 }

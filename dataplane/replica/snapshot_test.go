@@ -24,12 +24,12 @@ func TestLateSnapshotReplacesNoAcknowledgedEntry(t *testing.T) { // K1, K2, W2
 		c.deliver(d)
 	}
 	c.settle()
-	r := c.nodes["n1"].g.replicas[0]
+	r := c.nodes["n1"].shard.replicas[0]
 	if pr := r.progressOf("n3"); pr.match != 5 || r.committed != 4 {
 		t.Fatalf("got match %d, committed %d; want 5 and 4", pr.match, r.committed)
 	}
-	n3.g.replicas[0].applied = 3 // as if the last commit update were lost
-	if n3.g.StartSnapshotInstall(meta) {
+	n3.shard.replicas[0].applied = 3 // as if the last commit update were lost
+	if n3.shard.StartSnapshotInstall(meta) {
 		t.Fatal("the learner accepts a snapshot that lacks acknowledged entries")
 	}
 }
@@ -48,7 +48,7 @@ func TestSnapshotReplacesNoEntryBeingSynced(t *testing.T) { // K1, W2
 	if s := c.status("n3"); s.Last != 4 || s.Durable == 4 {
 		t.Fatalf("got n3 %+v, want 4 entries, not all of them synced", s)
 	}
-	if n3.g.StartSnapshotInstall(meta) {
+	if n3.shard.StartSnapshotInstall(meta) {
 		t.Fatal("the learner accepts a snapshot that replaces unsynced entries")
 	}
 }
@@ -59,7 +59,7 @@ func TestRecordsBeforeSnapshotAreNotDurableAfterIt(t *testing.T) { // K1, W2
 	t.Parallel()
 	c, meta := clusterWithLearner(t)
 	n3 := c.nodes["n3"]
-	r := n3.g.replicas[0]
+	r := n3.shard.replicas[0]
 	n3.stalled = true
 	e := &entry.Entry{Kind: entry.Noop, Position: entry.Position{Sequence: 5, Epoch: 1}}
 	for s := r.log.last().Sequence + 1; s < 5; s++ {
@@ -68,15 +68,15 @@ func TestRecordsBeforeSnapshotAreNotDurableAfterIt(t *testing.T) { // K1, W2
 	r.appendEntry(e)
 	r.invalid = true
 	c.settle()
-	if !n3.g.StartSnapshotInstall(meta) {
+	if !n3.shard.StartSnapshotInstall(meta) {
 		t.Fatal("the learner refuses the snapshot although its copy is invalid")
 	}
 	old := n3.lastRecord
 	n3.state = newTestState()
 	n3.state.applied = meta.Applied
-	n3.g.FinishSnapshotInstall(c.now, meta, n3.state)
+	n3.shard.FinishSnapshotInstall(c.now, meta, n3.state)
 	r.appendEntry(e)
-	n3.g.Synced(c.now, 0, old)
+	n3.shard.Synced(c.now, 0, old)
 	if r.durable >= 5 {
 		t.Fatalf("got durable %d, want less than 5: only the old copy's entry was synced", r.durable)
 	}
@@ -89,11 +89,11 @@ func TestSnapshotRequestIDsAreUnique(t *testing.T) { // K1
 	c := clusterWithoutN3(t)
 	c.do("n1", c.operation("a", Put, "a", "v"))
 	c.acceptChanges = false
-	r := c.nodes["n1"].g.replicas[0]
+	r := c.nodes["n1"].shard.replicas[0]
 	pr := r.progressOf("n3")
 	r.requestSnapshot(pr)
 	first := SnapshotRequest{Partition: 0, To: "n3", Epoch: r.conf.Epoch, ID: pr.snapshot.id}
-	pr.incarnation = c.nodes["n1"].g.peers["n3"].Incarnation
+	pr.incarnation = c.nodes["n1"].shard.peers["n3"].Incarnation
 	c.restart("n3")
 	again := r.progressOf("n3")
 	if again == pr {
@@ -104,7 +104,7 @@ func TestSnapshotRequestIDsAreUnique(t *testing.T) { // K1
 	if again.snapshot.id == first.ID {
 		t.Errorf("both requests have the ID %d", first.ID)
 	}
-	r.g.FinishSnapshotSend(c.now, first, nil)
+	r.shard.FinishSnapshotSend(c.now, first, nil)
 	if again.state != stateSnapshot {
 		t.Error("the end of the earlier snapshot ended the one under way")
 	}
@@ -120,7 +120,7 @@ func TestEligibleReplicaTakesNoSnapshot(t *testing.T) { // C5
 		conf.Replicas = conf.Replicas[:1]
 	})
 	c.settle()
-	if c.nodes["n3"].g.WantsSnapshot(SnapshotMeta{Lineage: 7, Applied: entry.Position{Sequence: 100, Epoch: 1}}) {
+	if c.nodes["n3"].shard.WantsSnapshot(SnapshotMeta{Lineage: 7, Applied: entry.Position{Sequence: 100, Epoch: 1}}) {
 		t.Fatal("WantsSnapshot is true for an eligible replica")
 	}
 }
@@ -131,8 +131,8 @@ func TestEligibleReplicaTakesNoSnapshot(t *testing.T) { // C5
 func clusterNeedingSnapshot(t *testing.T, onlyPrimary bool) *cluster {
 	t.Helper()
 	c := clusterWithoutN3(t)
-	g := c.nodes["n1"].g
-	g.cfg.LogRetention, g.cfg.DegradedLogRetention = 1, 1
+	shard := c.nodes["n1"].shard
+	shard.cfg.LogRetention, shard.cfg.DegradedLogRetention = 1, 1
 	for i := range 20 {
 		c.put(fmt.Sprint(i))
 	}
@@ -140,7 +140,7 @@ func clusterNeedingSnapshot(t *testing.T, onlyPrimary bool) *cluster {
 		c.kill("n2")
 		c.configure(func(conf *partition.Configuration) { conf.Replicas = conf.Replicas[:1] })
 	}
-	g.Trim(0, g.replicas[0].applied)
+	shard.Trim(0, shard.replicas[0].applied)
 	c.nodes["n3"].disk = nil
 	c.restart("n3")
 	return c
@@ -155,14 +155,14 @@ func (c *cluster) put(key string) {
 // failSnapshots moves the clock, and makes every snapshot fail. It returns the number of snapshot
 // requests, and the longest time between two.
 func (c *cluster) failSnapshots(d time.Duration) (requests int, longest time.Duration) {
-	g, last := c.nodes["n1"].g, c.now
+	shard, last := c.nodes["n1"].shard, c.now
 	for end := c.now.Add(d); c.now < end; {
 		c.advance(25 * time.Millisecond)
 		for _, o := range c.snapshotRequests {
 			requests++
 			longest, last = max(longest, c.now.Sub(last)), c.now
-			g.StartSnapshotSend(c.now, o)
-			g.FinishSnapshotSend(c.now, o, errors.New("damaged"))
+			shard.StartSnapshotSend(c.now, o)
+			shard.FinishSnapshotSend(c.now, o, errors.New("damaged"))
 		}
 		c.snapshotRequests = nil
 	}
@@ -173,15 +173,15 @@ func (c *cluster) failSnapshots(d time.Duration) (requests int, longest time.Dur
 func TestFailedSnapshotBacksOff(t *testing.T) { // K1
 	t.Parallel()
 	c := clusterNeedingSnapshot(t, false)
-	g := c.nodes["n1"].g
+	shard := c.nodes["n1"].shard
 	if requests, _ := c.failSnapshots(10 * time.Second); requests < 4 || requests > 8 {
 		t.Errorf("got %d snapshot requests in 10 s, want 4 to 8", requests)
 	}
 	if requests, _ := c.failSnapshots(5 * time.Minute); requests < 8 || requests > 15 {
 		t.Errorf("got %d snapshot requests in 5 min, want 8 to 15", requests)
 	}
-	g.SetConnected(c.now, "n3", false)
-	g.SetConnected(c.now, "n3", true)
+	shard.SetConnected(c.now, "n3", false)
+	shard.SetConnected(c.now, "n3", true)
 	if requests, _ := c.failSnapshots(time.Second); requests == 0 {
 		t.Error("got no snapshot request within 1 s after the learner reconnected")
 	}
@@ -206,20 +206,20 @@ func TestInstalledSnapshotIsNotSentAgain(t *testing.T) { // K1
 	for end, key := c.now.Add(10*time.Minute), 100; c.now < end && !c.m.Partitions[0].InSync("n3"); key++ {
 		c.advance(250 * time.Millisecond)
 		c.put(fmt.Sprint(key))
-		n1.g.Trim(0, n1.g.replicas[0].applied)
+		n1.shard.Trim(0, n1.shard.replicas[0].applied)
 		for _, o := range c.snapshotRequests {
-			n1.g.StartSnapshotSend(c.now, o)
+			n1.shard.StartSnapshotSend(c.now, o)
 			if failed++; failed > 7 {
 				meta := SnapshotMeta{Epoch: o.Epoch, Lineage: 7, ID: o.ID, Applied: n1.state.applied}
-				if !n3.g.StartSnapshotInstall(meta) {
+				if !n3.shard.StartSnapshotInstall(meta) {
 					t.Fatal("the learner refuses the snapshot")
 				}
 				n3.state = newTestState()
 				n3.state.applied = meta.Applied
-				n3.g.FinishSnapshotInstall(c.now, meta, n3.state)
+				n3.shard.FinishSnapshotInstall(c.now, meta, n3.state)
 				installed++
 			}
-			n1.g.FinishSnapshotSend(c.now, o, errors.New("the answer was lost"))
+			n1.shard.FinishSnapshotSend(c.now, o, errors.New("the answer was lost"))
 		}
 		c.snapshotRequests = nil
 	}
@@ -240,20 +240,20 @@ func TestFailedSnapshotBacksOffWhenLogsDiffer(t *testing.T) { // K1
 	}
 	for i := range 100 {
 		key := fmt.Sprint("u", i)
-		c.nodes["n1"].g.Propose(c.now, c.operation(key, Put, key, "v"))
+		c.nodes["n1"].shard.Propose(c.now, c.operation(key, Put, key, "v"))
 		c.settle()
 	}
 	c.kill("n1")
 	c.configure(func(conf *partition.Configuration) { conf.Primary, conf.Replicas = "n2", conf.Replicas[1:] })
 	c.waitUntilServing("n2")
-	g := c.nodes["n2"].g
-	g.cfg.LogRetention, g.cfg.DegradedLogRetention = 1, 1
+	shard := c.nodes["n2"].shard
+	shard.cfg.LogRetention, shard.cfg.DegradedLogRetention = 1, 1
 	for i := range 30 {
 		key := fmt.Sprint("w", i)
 		c.do("n2", c.operation(key, Put, key, "v"))
 		c.want(key, Done)
 	}
-	g.Trim(0, g.replicas[0].applied)
+	shard.Trim(0, shard.replicas[0].applied)
 	clear(c.cut)
 	c.restart("n1")
 	requests := 0
@@ -261,8 +261,8 @@ func TestFailedSnapshotBacksOffWhenLogsDiffer(t *testing.T) { // K1
 		c.advance(25 * time.Millisecond)
 		for _, o := range c.snapshotRequests {
 			requests++
-			g.StartSnapshotSend(c.now, o)
-			g.FinishSnapshotSend(c.now, o, errors.New("damaged"))
+			shard.StartSnapshotSend(c.now, o)
+			shard.FinishSnapshotSend(c.now, o, errors.New("damaged"))
 		}
 		c.snapshotRequests = nil
 	}
@@ -275,7 +275,7 @@ func TestFailedSnapshotBacksOffWhenLogsDiffer(t *testing.T) { // K1
 func TestSnapshotIsUrgentWhenCommitsWait(t *testing.T) { // K1, C2
 	t.Parallel()
 	c := clusterWithoutN3(t)
-	r := c.nodes["n1"].g.replicas[0]
+	r := c.nodes["n1"].shard.replicas[0]
 	pr := &progress{node: "n3", snapshot: snapshotSend{failures: 20}}
 	if pause := r.snapshotRetryDelay(pr); pause != maxSnapshotRetryDelay {
 		t.Errorf("learner: got retry delay %v, want %v", pause, maxSnapshotRetryDelay)
@@ -292,7 +292,7 @@ func TestProgressEndsSnapshotBackoff(t *testing.T) { // K1
 	c := clusterNeedingSnapshot(t, false)
 	n1, n3 := c.nodes["n1"], c.nodes["n3"]
 	c.failSnapshots(time.Minute)
-	pr := n1.g.replicas[0].progressOf("n3")
+	pr := n1.shard.replicas[0].progressOf("n3")
 	if pr.snapshot.failures < 5 {
 		t.Fatalf("got %d failures, want at least 5", pr.snapshot.failures)
 	}
@@ -300,17 +300,17 @@ func TestProgressEndsSnapshotBackoff(t *testing.T) { // K1
 		c.advance(25 * time.Millisecond)
 	}
 	meta := SnapshotMeta{Epoch: c.snapshotRequests[0].Epoch, Lineage: 7, ID: c.snapshotRequests[0].ID, Applied: n1.state.applied}
-	n1.g.StartSnapshotSend(c.now, c.snapshotRequests[0])
-	if !n3.g.StartSnapshotInstall(meta) {
+	n1.shard.StartSnapshotSend(c.now, c.snapshotRequests[0])
+	if !n3.shard.StartSnapshotInstall(meta) {
 		t.Fatal("the learner refuses the snapshot")
 	}
 	n3.state = newTestState()
 	n3.state.applied = meta.Applied
-	n3.g.FinishSnapshotInstall(c.now, meta, n3.state)
-	n1.g.FinishSnapshotSend(c.now, c.snapshotRequests[0], errors.New("the answer was lost"))
+	n3.shard.FinishSnapshotInstall(c.now, meta, n3.state)
+	n1.shard.FinishSnapshotSend(c.now, c.snapshotRequests[0], errors.New("the answer was lost"))
 	c.put("more")
 	c.advance(2 * time.Second)
-	if pr = n1.g.replicas[0].progressOf("n3"); pr.snapshot.failures != 0 || !c.m.Partitions[0].InSync("n3") {
+	if pr = n1.shard.replicas[0].progressOf("n3"); pr.snapshot.failures != 0 || !c.m.Partitions[0].InSync("n3") {
 		t.Errorf("got %d failures, n3 in sync %t; want 0 and true", pr.snapshot.failures, c.m.Partitions[0].InSync("n3"))
 	}
 }
@@ -319,23 +319,23 @@ func TestProgressEndsSnapshotBackoff(t *testing.T) { // K1
 func TestSnapshotRequestEndsWithIncarnationOrPrimary(t *testing.T) { // K1
 	t.Parallel()
 	c := clusterWithoutN3(t)
-	g := c.nodes["n1"].g
-	r := g.replicas[0]
+	shard := c.nodes["n1"].shard
+	r := shard.replicas[0]
 	request := c.requestSnapshot(r.progressOf("n3"))
 	other := request
 	other.ID++
-	if g.StartSnapshotSend(c.now, other) {
+	if shard.StartSnapshotSend(c.now, other) {
 		t.Error("a request with another ID is valid")
 	}
-	if !g.StartSnapshotSend(c.now, request) {
+	if !shard.StartSnapshotSend(c.now, request) {
 		t.Error("the request is not valid")
 	}
 	c.restart("n3")
-	if g.StartSnapshotSend(c.now, request) {
+	if shard.StartSnapshotSend(c.now, request) {
 		t.Error("the request is valid after its learner has restarted")
 	}
 	c.setPrimary("n2", "n1", "n2")
-	if g.StartSnapshotSend(c.now, request) {
+	if shard.StartSnapshotSend(c.now, request) {
 		t.Error("the request is valid although another node is primary")
 	}
 }

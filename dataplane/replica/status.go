@@ -14,19 +14,19 @@ type Status struct {
 	Role      Role
 	Serving   bool // the primary answers reads and writes
 	// NotServingSince is when a takeover began that is not finished, although enough replicas are
-	// in sync; zero otherwise.
+	// in sync; otherwise NoTime.
 	NotServingSince   Time
-	Invalid           bool   // unusable until a snapshot replaces the copy, or an unsafe recovery chooses it
-	CorruptReason     string // why the copy is corrupt; "": it is not known to be
+	Invalid           bool   // the copy is unusable until a snapshot replaces it, or an unsafe recovery chooses it
+	CorruptReason     string // why the copy is corrupt; "": no corruption is known
 	FirstSequence     uint64 // entries up to this one are not in memory
 	Last              uint64 // the end of the log
 	Durable           uint64 // entries up to this one are on disk
 	Committed         uint64
 	Applied           uint64
 	CommitWait        CommitWait // what a primary waits for before it commits more; NoWait in other roles
-	LogBytes          int        // of the log in memory
-	QueuedOperations  int        // wait until the primary can handle them
-	PendingOperations int        // wait for an entry to commit, or for the lease
+	LogBytes          int        // the size of the log in memory
+	QueuedOperations  int        // these operations wait until the primary can handle them
+	PendingOperations int        // these operations wait for an entry to commit, or for the lease
 	Learners          []LearnerStatus
 }
 
@@ -36,14 +36,15 @@ type LearnerStatus struct {
 	Acked            uint64 // entries up to this one are on the learner's disk
 	Last             uint64 // the end of the primary's log
 	SnapshotInFlight bool   // a snapshot is requested or under way
-	Promoting        bool   // its addition is proposed, and commits need it
-	RetainedBytes    int    // of the log in memory for this learner alone
-	PausedUntil      Time   // it was slower than the writes, and is paused until then; zero: never paused
+	Promoting        bool   // the learner's addition is proposed, and commits need the learner
+	RetainedBytes    int    // these bytes of log stay in memory for this learner alone
+	PausedUntil      Time   // the learner was slower than the writes, and is paused until then; NoTime: it was never paused
 }
 
-// Status returns the status of one replica; false if there is none, or it has no configuration.
-func (g *Shard) Status(id partition.ID) (Status, bool) {
-	r := g.replicas[id]
+// Status returns the status of one replica; false if there is no such replica, or the replica has no
+// configuration.
+func (s *Shard) Status(id partition.ID) (Status, bool) {
+	r := s.replicas[id]
 	if r == nil || r.conf == nil {
 		return Status{}, false
 	}
@@ -51,8 +52,8 @@ func (g *Shard) Status(id partition.ID) (Status, bool) {
 }
 
 // Statuses calls yield for every replica that has a configuration, in the order of partitions.
-func (g *Shard) Statuses(yield func(Status)) {
-	for _, r := range g.sorted {
+func (s *Shard) Statuses(yield func(Status)) {
+	for _, r := range s.sorted {
 		if r.conf != nil {
 			yield(r.status())
 		}
@@ -61,8 +62,8 @@ func (g *Shard) Statuses(yield func(Status)) {
 
 // Copies calls yield for each copy on this node, in the order of partitions. Only Partition,
 // Lineage, Adopted and Configuration are set.
-func (g *Shard) Copies(yield func(Copy)) {
-	for _, r := range g.sorted {
+func (s *Shard) Copies(yield func(Copy)) {
+	for _, r := range s.sorted {
 		if r.state != nil {
 			yield(Copy{Partition: r.id, Lineage: r.lineage, Adopted: r.adopted, Configuration: r.adoptedConf})
 		}
@@ -111,17 +112,17 @@ type FindingKind uint8
 const (
 	// HashesEqual means that all replicas that answered a hash check have the same hash.
 	HashesEqual FindingKind = iota + 1
-	// HashesDiffer means that they do not. If CorruptNode is empty, there is no majority, or too
-	// few replicas would be left: an operator must compare them.
+	// HashesDiffer means that the hashes of these replicas differ. If CorruptNode is empty, there is no
+	// majority, or too few replicas would be left: an operator must compare the replicas.
 	HashesDiffer
-	// CorruptReplica means that this node's copy is corrupt. A snapshot replaces it, if enough
+	// CorruptReplica means that this node's copy is corrupt. A snapshot replaces the copy, if enough
 	// other replicas are in sync (C9).
 	CorruptReplica
-	// InvalidEntries means that Sender sent entries with a gap or out of order. None was written.
+	// InvalidEntries means that Sender sent entries with a gap or out of order. No entry was written.
 	InvalidEntries
-	// LearnerPaused means that Learner was slower than the writes. It is retried after Pause.
+	// LearnerPaused means that Learner was slower than the writes. The primary tries again after Pause.
 	LearnerPaused
-	// SlowNode means that the node Slow delays writes. It is about no partition.
+	// SlowNode means that the node Slow delays writes. The finding is about no partition.
 	SlowNode
 )
 
@@ -140,7 +141,7 @@ type Finding struct {
 	AckTime     time.Duration    // SlowNode: how long the node takes to write entries to disk
 }
 
-func (r *replica) report(f Finding) { r.g.out.Findings = append(r.g.out.Findings, f) }
+func (r *replica) report(f Finding) { r.shard.out.Findings = append(r.shard.out.Findings, f) }
 
 func (r *replica) reportInvalidEntries(from Peer, m *Message) {
 	r.report(Finding{Kind: InvalidEntries, Partition: r.id, Sequence: m.Previous.Sequence, Sender: from.Node})

@@ -11,8 +11,8 @@ import (
 type takeover struct {
 	takeoverStartedAt Time             // when the map named this node as primary
 	tookOverAt        Time             // when Waiting ended; beacons sent before give no lease (L3)
-	noopSequence      uint64           // of the no-op entry that starts this primary's entries (T3)
-	fetchingFrom      partition.NodeID // has a newer log; "": none
+	noopSequence      uint64           // the no-op entry that starts this primary's entries (T3)
+	fetchingFrom      partition.NodeID // this node has a newer log; noNode: no fetch is under way
 	fetchSentAt       Time
 }
 
@@ -21,17 +21,17 @@ type takeover struct {
 func (r *replica) startTakeover(old *partition.Configuration) {
 	r.role = Waiting
 	r.resetPrimary()
-	r.takeoverStartedAt = r.g.now
+	r.takeoverStartedAt = r.shard.now
 	if !r.promisesCoverGrants(old) {
-		r.unknownGrantsUntil = r.g.now.Add(r.g.cfg.Timings.Promise)
+		r.unknownGrantsUntil = r.shard.now.Add(r.shard.cfg.Timings.Promise)
 	}
 	r.maybeBecomePrimary()
 }
 
-// promisesCoverGrants reports whether all grants of earlier primaries have ended when the promises
-// of this node have. This holds if the node was in sync in the previous epoch: leases bound all
-// grants, and the promises of in-sync replicas bound all leases. The first epoch has no earlier
-// primary. A node that missed the previous epoch, or that an operator made primary, cannot tell
+// promisesCoverGrants reports whether all grants of earlier primaries have ended when the promises of
+// this node have ended. The grants have ended if the node was in sync in the previous epoch: leases
+// bound all grants, and the promises of in-sync replicas bound all leases. The first epoch has no
+// earlier primary. A node that missed the previous epoch, or that an operator made primary, cannot tell
 // (L6).
 func (r *replica) promisesCoverGrants(old *partition.Configuration) bool {
 	return r.conf.Epoch == 1 || old != nil && old.Epoch+1 == r.conf.Epoch && old.InSync(r.self()) && old.Lineage == r.conf.Lineage
@@ -40,21 +40,21 @@ func (r *replica) promisesCoverGrants(old *partition.Configuration) bool {
 // maybeBecomePrimary continues the takeover once all promises have ended or were released, the
 // startup wait is over, and the epoch is on disk (L4, L5).
 func (r *replica) maybeBecomePrimary() {
-	if r.role != Waiting || r.invalid || r.installingSnapshot || r.hasActivePromise() || r.g.inStartupWait() || r.adoptedDurable < r.conf.Epoch {
+	if r.role != Waiting || r.invalid || r.installingSnapshot || r.hasActivePromise() || r.shard.inStartupWait() || r.adoptedDurable < r.conf.Epoch {
 		return
 	}
 	r.role = Comparing
-	r.tookOverAt = r.g.now
+	r.tookOverAt = r.shard.now
 	r.progress = nil
 	r.updateProgress()
 	r.blockCommits()
-	r.g.beacons.due = true
+	r.shard.beacons.due = true
 	r.compareLogs()
 	r.queueSend()
 }
 
 // continueAsPrimary moves a primary to the next epoch without a takeover: it keeps its leases and
-// the progress of replicas that stay, and logs no no-op entry (C6). This is safe only if no epoch
+// the progress of replicas that stay, and logs no no-op entry (C6). Continuing is safe only if no epoch
 // is skipped.
 func (r *replica) continueAsPrimary(old *partition.Configuration) {
 	r.dropEndedGrants(old)
@@ -70,15 +70,15 @@ func (r *replica) continueAsPrimary(old *partition.Configuration) {
 		for _, pr := range r.progress {
 			pr.probe.answered = false
 		}
-		r.fetchingFrom = ""
+		r.fetchingFrom = noNode
 		r.compareLogs()
 		return
 	}
 	r.maybeCommit()
 }
 
-// onProbeReply learns the end of a replica's log. A primary that compares logs keeps it for
-// compareLogs. Any other starts to replicate from there.
+// onProbeReply learns the end of a replica's log. A primary that compares logs keeps the position for
+// compareLogs. Any other primary starts to replicate from there.
 func (r *replica) onProbeReply(from Peer, m *Message) {
 	pr := r.recordReply(from)
 	if pr == nil {
@@ -116,8 +116,8 @@ func (r *replica) startReplicating(pr *progress, last entry.Position) {
 	pr.sendFrom(r.log.findConflictByEpoch(last))
 	pr.backlogEnd = r.log.last().Sequence
 	pr.sentCommit = 0
-	pr.progressAt = r.g.now
-	pr.pace.reset(r.g.now)
+	pr.progressAt = r.shard.now
+	pr.pace.reset(r.shard.now)
 	r.queueSend()
 	if pr.next > r.log.last().Sequence && r.adoptedDurable >= r.conf.Epoch {
 		r.sendAppend(pr, nil) // no entries are missing, but the logs must be compared
@@ -130,7 +130,7 @@ func (r *replica) compareLogs() {
 	if r.role != Comparing || r.invalid || r.adoptedDurable < r.conf.Epoch {
 		return
 	}
-	newest, holder := r.log.last(), partition.NodeID("")
+	newest, holder := r.log.last(), noNode
 	for _, pr := range r.progress {
 		if !pr.inSync {
 			continue
@@ -143,22 +143,22 @@ func (r *replica) compareLogs() {
 			newest, holder = pr.probe.logEnd, pr.node
 		}
 	}
-	if holder == "" {
+	if holder == noNode {
 		r.startCommitting()
 		return
 	}
-	if r.fetchingFrom == holder && r.g.now.Sub(r.fetchSentAt) < r.g.cfg.Timings.ResendAfter {
+	if r.fetchingFrom == holder && r.shard.now.Sub(r.fetchSentAt) < r.shard.cfg.Timings.ResendAfter {
 		return
 	}
 	r.fetch(holder, r.log.last())
 }
 
 func (r *replica) fetch(holder partition.NodeID, after entry.Position) {
-	r.fetchingFrom, r.fetchSentAt = holder, r.g.now
+	r.fetchingFrom, r.fetchSentAt = holder, r.shard.now
 	r.send(holder, Message{Kind: Fetch, Previous: after})
 }
 
-// onFetchReply appends entries that this log lacked. They replace its uncommitted entries where the
+// onFetchReply appends entries that this log lacked. The new entries replace uncommitted entries where the
 // logs differ.
 func (r *replica) onFetchReply(from Peer, m *Message) {
 	pr := r.recordReply(from)
@@ -169,9 +169,9 @@ func (r *replica) onFetchReply(from Peer, m *Message) {
 		at := r.log.findConflictByEpoch(m.Previous)
 		position, ok := r.log.position(at)
 		if !ok || position.Sequence+1 < m.First {
-			// The other log no longer has the entries in memory that this one lacks. This replica
-			// cannot be primary. The coordinators choose another one when they see that it does not
-			// serve.
+			// The other log no longer has the entries in memory that this log lacks. This replica
+			// cannot be primary. The coordinators see that the partition is not served, and choose
+			// another primary.
 			r.markCorrupt(r.log.last().Sequence, fmt.Sprintf("the log lacks entries that %s no longer has in memory", from.Node))
 			return
 		}
@@ -195,7 +195,7 @@ func (r *replica) onFetchReply(from Peer, m *Message) {
 		r.truncateFrom(e.Sequence)
 		r.appendEntry(e)
 	}
-	r.fetchingFrom = ""
+	r.fetchingFrom = noNode
 	r.compareLogs()
 }
 

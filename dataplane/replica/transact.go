@@ -28,7 +28,7 @@ func (r *replica) transact(op Operation) {
 		r.queue = append(r.queue, op)
 		return
 	}
-	j := judgement{replica: r, result: transaction.Result{FailedCheck: -1}}
+	j := judgement{replica: r, result: transaction.Result{FailedCheck: transaction.AllHeld}}
 	branch, err := j.choose(op.Transaction)
 	var writes []entry.Entry
 	if err == nil {
@@ -42,7 +42,7 @@ func (r *replica) transact(op Operation) {
 		r.answerUnlogged(&op, j.newest, Answer{Tag: op.Tag, Outcome: Decided, Value: j.result.Encode()})
 		return
 	}
-	if outcome := r.backpressure().refusalOf(writes); outcome != 0 {
+	if outcome := r.backpressure().refusalOf(writes); outcome != notRefused {
 		r.answer(Answer{Tag: op.Tag, Outcome: outcome})
 		return
 	}
@@ -80,17 +80,17 @@ type judgement struct {
 	*replica
 	result transaction.Result
 	newest uint64 // the newest entry that the result relies on
-	bytes  int    // of the values that the branch returns or writes
+	bytes  int    // the size of the values that the branch returns or writes
 }
 
-// version returns the newest version of a key, and notes that the result relies on it.
+// version returns the newest version of a key, and notes that the result relies on that version.
 func (j *judgement) version(key []byte) (entry.Version, bool, error) {
 	v, ok, err := j.newestVersion(key)
 	j.newest = max(j.newest, v.Sequence)
 	return v, ok, err
 }
 
-// choose judges the checks, and returns the branch that they choose.
+// choose judges the checks, and returns the chosen branch.
 func (j *judgement) choose(t *transaction.Transaction) ([]transaction.Op, error) {
 	for i := range t.Checks {
 		c := &t.Checks[i]
@@ -131,7 +131,7 @@ func (j *judgement) holds(c *transaction.Check) (bool, error) {
 	}
 }
 
-// value returns the value of a key for the client; nil if it has none.
+// value returns the value of a key for the client; nil if the key has no value.
 func (j *judgement) value(key []byte) (*transaction.Value, error) {
 	version, ok, err := j.version(key)
 	if err != nil || !ok {
@@ -142,7 +142,7 @@ func (j *judgement) value(key []byte) (*transaction.Value, error) {
 	return &transaction.Value{Sequence: version.Sequence, Format: version.Format, ExpiresIn: version.TimeLeft(j.loggedNow()), Data: data}, err
 }
 
-// run runs a branch, and returns its writes. If it is refused, there are none.
+// run runs a branch, and returns its writes. A refused branch has no writes.
 func (j *judgement) run(branch []transaction.Op) ([]entry.Entry, error) {
 	var writes []entry.Entry
 	if transaction.Writes(branch) {
@@ -185,7 +185,7 @@ func (j *judgement) refuse(why transaction.Refusal, operation int) {
 	j.result.Refusal, j.result.Refused, j.result.Operations, j.result.Current = why, operation, nil, nil
 }
 
-// fill sets the effect of a writing operation. version is that of the key's value, if it has one.
+// fill sets the effect of a writing operation. version describes the key's value, if the key has a value.
 func (j *judgement) fill(w *entry.Entry, o *transaction.Op, version entry.Version, result *transaction.OperationResult) (transaction.Refusal, error) {
 	if o.TTL > 0 {
 		w.Expires = j.loggedNow() + entry.LoggedTime(o.TTL/time.Millisecond)
@@ -204,7 +204,7 @@ func (j *judgement) fill(w *entry.Entry, o *transaction.Op, version entry.Versio
 		return j.increment(w, o, version, result)
 	default:
 	}
-	w.Kind, w.Expires, w.Format = entry.Delete, 0, ""
+	w.Kind, w.Expires, w.Format = entry.Delete, entry.Never, ""
 	return transaction.NotRefused, nil
 }
 

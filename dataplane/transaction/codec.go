@@ -121,7 +121,7 @@ func DecodeResult(b []byte) (*Result, error) {
 
 func (t *Result) walk(w *codec.Walker) {
 	codec.Int(w, &t.FailedCheck, "failed check")
-	w.Check(t.FailedCheck >= -1, "failed check")
+	w.Check(t.FailedCheck >= AllHeld, "failed check")
 	codec.Uint(w, &t.Refusal, "refusal")
 	w.Check(t.Refusal <= lastRefusal, "refusal")
 	if t.Refusal != NotRefused {

@@ -134,9 +134,12 @@ const (
 	lastRefusal = TooLarge
 )
 
+// AllHeld is the FailedCheck of a transaction whose checks all held.
+const AllHeld = -1
+
 // Result is the result of a transaction.
 type Result struct {
-	FailedCheck int // the index of the first check that did not hold; -1: all held
+	FailedCheck int // the index of the first check that did not hold, or AllHeld
 	Refusal     Refusal
 	Refused     int               // the index in its branch of the operation that Refusal is about
 	Operations  []OperationResult // the results of the branch that ran
