@@ -40,7 +40,7 @@ var batchActions = map[string]replica.Action{"get": replica.Get, "put": replica.
 
 // batch runs several operations, each for itself.
 func (g *Gateway) batch(w http.ResponseWriter, r *http.Request) {
-	req := kvRequest{gateway: g, w: w, r: r, action: actionBatch, startedAt: time.Now()}
+	req := kvRequest{gateway: g, w: w.(*responseWriter), r: r, action: actionBatch, startedAt: time.Now()}
 	defer req.finish()
 	if p, detail := req.parseJSONHeader(); p != nil {
 		req.reject(p, detail)

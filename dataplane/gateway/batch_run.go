@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"net/http"
+	"slices"
 
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/dataplane/routing"
@@ -63,21 +64,35 @@ func (b *batchRun) responseBytes() int { return 2 * (b.reads*firstReadSize + b.l
 // run runs the operations. It reads values again that were too large for the first attempt.
 func (b *batchRun) run() []batchResult {
 	for len(b.pending) > 0 {
-		running, operations := b.pending, b.operations
-		if len(running) < len(operations) {
-			operations = make([]replica.Operation, len(running))
-			for n, i := range running {
-				operations[n] = b.operations[i]
-			}
-		}
-		reserved := b.body.reserved
-		b.body.body = body{} // the operations release its memory
+		running := b.pending
 		b.pending = nil
-		for n, item := range b.gateway.runOperations(b.r.Context(), operations, reserved) {
-			b.take(running[n], &item.decision)
-		}
+		b.runRound(running)
 	}
 	return b.results
+}
+
+// runRound runs the operations with the given indices once.
+func (b *batchRun) runRound(indices []int) {
+	f := b.gateway.acquireForwarder(b.body.reserved)
+	defer f.finish()
+	b.body.body = body{} // the forwarder releases the body's memory
+	sent := make([]int, 0, len(indices))
+	for n, i := range indices {
+		op := &b.operations[i]
+		if op.Action == replica.Get {
+			if a, ok := b.gateway.backend.Read(op); ok {
+				b.take(i, &routing.Decision{Verdict: routing.Answered, Answer: a})
+				continue
+			}
+		}
+		f.operations = slices.Grow(f.operations, len(indices)-n)
+		f.add(*op)
+		sent = append(sent, i)
+	}
+	f.run(b.r.Context(), b.gateway.backend.Now())
+	for n, i := range sent {
+		b.take(i, &f.operations[n].decision)
+	}
 }
 
 // valuesRight returns an error if a caller has lost the right to a value in the response.

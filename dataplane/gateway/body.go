@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"errors"
 	"io"
 	"net"
@@ -33,7 +34,7 @@ type body struct {
 // bodyReader reads a request body.
 type bodyReader struct {
 	gateway *Gateway
-	w       http.ResponseWriter
+	w       *responseWriter
 	r       *http.Request
 	limit   int64 // of the body, in bytes
 	body
@@ -48,8 +49,10 @@ func (b *bodyReader) read() error {
 	case size == 0:
 		return nil
 	case size < 0 || size > smallBodySize:
+		b.w.expectLongWait()
 		return b.readLarge()
 	}
+	b.w.expectWait(memoryTimeout + b.gateway.limits.bodyTime(size))
 	if !b.reserveSmall(size) {
 		return errNoRequestMemory
 	}
@@ -77,26 +80,26 @@ func (b *bodyReader) readSmall() error {
 	for rest := b.bytes; len(rest) > 0; {
 		arrived := int64(len(b.bytes) - len(rest))
 		_ = conn.SetReadDeadline(b.gateway.limits.bodyDeadline(startedAt, arrived)) // if it fails, the server's ReadTimeout applies
-		n, err := b.readPart(conn, rest)
+		n, err := b.readPart(rest)
 		if rest = rest[n:]; err != nil && len(rest) > 0 {
 			return err // the deadline stays: net/http reads the rest of the body
 		}
 	}
-	_ = conn.SetReadDeadline(time.Time{}) // if it fails, the server's ReadTimeout applies
 	return nil
 }
 
 // readPart reads the next bytes. net/http may send 100 Continue first, which needs a write deadline. The read
 // itself ends before that deadline.
-func (b *bodyReader) readPart(conn *http.ResponseController, part []byte) (int, error) {
+func (b *bodyReader) readPart(part []byte) (n int, err error) {
 	if len(b.r.Header["Expect"]) == 0 {
 		return b.r.Body.Read(part)
 	}
 	limits := &b.gateway.limits
-	_ = conn.SetWriteDeadline(time.Now().Add(limits.BodyStallTimeout + limits.WriteStallTimeout)) // if it fails, so does the write
-	n, err := b.r.Body.Read(part)
-	_ = conn.SetWriteDeadline(time.Time{}) // if it fails, the connection has ended
-	return n, err
+	writeErr := b.w.within(limits.BodyStallTimeout+limits.WriteStallTimeout, func() error {
+		n, err = b.r.Body.Read(part)
+		return nil // the client still gets the response to an error of the read
+	})
+	return n, cmp.Or(writeErr, err)
 }
 
 // readLarge reads a large body, or one of unknown length.
@@ -112,9 +115,6 @@ func (b *bodyReader) readLarge() error {
 		}
 		return errNoRequestMemory
 	}
-	if err == nil {
-		_ = conn.SetReadDeadline(time.Time{}) // if it fails, the server's ReadTimeout applies
-	}
 	return err // after an error the deadline stays: net/http reads the rest of the body
 }
 
@@ -125,18 +125,21 @@ func (b *bodyReader) readGrowing(t *transfer, conn *http.ResponseController) err
 		limit = b.r.ContentLength
 	}
 	for {
-		if len(b.bytes) == cap(b.bytes) {
+		hasRoom := len(b.bytes) < cap(b.bytes)
+		if !hasRoom {
 			if int64(len(b.bytes)) == limit {
 				return expectEOF(b.r.Body)
 			}
-			if !b.grow(t, limit) {
-				return errNoRequestMemory
-			}
+			t.ifNotStopped(func() { _ = conn.SetReadDeadline(noDeadline) }) // see pauseBody
+			hasRoom = b.grow(t, limit)
 		}
 		t.ifNotStopped(func() {
 			_ = conn.SetReadDeadline(b.gateway.limits.bodyDeadline(t.startedAt.Add(t.waitTime), t.transferred.Load())) // if it fails, the server's ReadTimeout applies
 		})
-		n, err := b.readPart(conn, b.bytes[len(b.bytes):cap(b.bytes)])
+		if !hasRoom {
+			return errNoRequestMemory
+		}
+		n, err := b.readPart(b.bytes[len(b.bytes):cap(b.bytes)])
 		b.bytes = b.bytes[:len(b.bytes)+n]
 		t.addProgress(n)
 		if errors.Is(err, io.EOF) {
@@ -184,11 +187,23 @@ func expectEOF(r io.Reader) error {
 // and earlier if the body as a whole is slower than MinBodyRate.
 func (l *Limits) bodyDeadline(startedAt time.Time, arrived int64) time.Time {
 	stall := time.Now().Add(l.BodyStallTimeout)
-	atRate := time.Duration(float64(arrived) / float64(l.MinBodyRate) * float64(time.Second))
-	if slowest := startedAt.Add(l.BodyStallTimeout + atRate); slowest.Before(stall) {
+	if slowest := startedAt.Add(l.bodyTime(arrived)); slowest.Before(stall) {
 		return slowest
 	}
 	return stall
+}
+
+// bodyTime returns how long a body of a size may take.
+func (l *Limits) bodyTime(size int64) time.Duration {
+	return l.BodyStallTimeout + time.Duration(float64(size)/float64(l.MinBodyRate)*float64(time.Second))
+}
+
+// pauseBody clears the read deadline of an unread body until resume is called. The deadline must not pass while
+// the node itself waits, because net/http does not extend a deadline that has passed.
+func pauseBody(w http.ResponseWriter, l *Limits) (resume func()) {
+	conn := http.NewResponseController(w)
+	_ = conn.SetReadDeadline(noDeadline) // if this fails, the server's ReadTimeout applies
+	return func() { _ = conn.SetReadDeadline(time.Now().Add(l.BodyStallTimeout)) }
 }
 
 // bodyProblem returns the problem for an error of readBody.

@@ -329,6 +329,11 @@ func serve(t testing.TB, f *fakeBackend, limits Limits, configure ...func(*Optio
 	return &testNode{fakeBackend: f, gateway: g, metrics: registry, url: "http://" + l.Addr().String(), client: &http.Client{Transport: connections}, t: t}
 }
 
+// serveDirectly serves a request without a server.
+func (g *Gateway) serveDirectly(w http.ResponseWriter, r *http.Request) {
+	g.serveHTTP(newResponseWriter(w, r, g.limits.WriteStallTimeout), r)
+}
+
 // response is a response with its complete body.
 type response struct {
 	*http.Response

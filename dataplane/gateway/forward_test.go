@@ -272,7 +272,7 @@ func TestFirstMapArrivesDuringRequest(t *testing.T) {
 			t.Fatal(err)
 		}
 		answer := httptest.NewRecorder()
-		g.Handler().ServeHTTP(answer, httptest.NewRequestWithContext(t.Context(), "GET", "http://localhost/v1/kv/a", http.NoBody))
+		g.serveDirectly(answer, httptest.NewRequestWithContext(t.Context(), "GET", "http://localhost/v1/kv/a", http.NoBody))
 		if answer.Code != 404 {
 			t.Errorf("map at call %d: got %d %s, want 404", without+1, answer.Code, answer.Body)
 		}
@@ -304,4 +304,34 @@ func TestShutdownWaitsForRequests(t *testing.T) {
 			t.Errorf("got status %d, want 201", got)
 		}
 	})
+}
+
+// A new primary gets an operation at once. While other operations of a batch wait for answers, it may take one
+// mapCheckInterval.
+func TestNewMapEndsWaitForPrimary(t *testing.T) {
+	t.Parallel()
+	for body, limit := range map[string]time.Duration{
+		`{"operations":[{"op":"delete","key":"a"}]}`:                           0,
+		`{"operations":[{"op":"delete","key":"a"},{"op":"delete","key":"b"}]}`: mapCheckInterval,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			f, m := newFakeBackend("n4"), newFakeMap(2, 2, "n2")
+			m.Partitions[partition.OfString("a", fakePartitions)].Primary = ""
+			f.setMap(m)
+			sent := make(chan struct{})
+			f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
+				if string(op.Key) == "a" {
+					close(sent)
+				}
+				go func() { <-sent; done(f.apply(&op), routing.Replied) }()
+			}
+			const delay = 1001 * time.Millisecond
+			n, began := serve(t, f, Limits{}), time.Now()
+			time.AfterFunc(delay, func() { f.setMap(newFakeMap(3, 3, "n2")) })
+			n.do("POST", "/v1/batch", body, "Content-Type", jsonHeader).want(t, 200, "")
+			if late := time.Since(began) - delay; late < 0 || late > limit {
+				t.Errorf("%s: got the response %v after the map, want 0 to %v", body, late, limit)
+			}
+		})
+	}
 }

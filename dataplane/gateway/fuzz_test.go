@@ -32,7 +32,7 @@ func FuzzKey(f *testing.F) {
 		fake.mu.Unlock()
 		r := &http.Request{Method: http.MethodPut, URL: u, Header: http.Header{}, Body: http.NoBody}
 		w := httptest.NewRecorder()
-		g.Handler().ServeHTTP(w, r)
+		g.serveDirectly(w, r)
 		escaped, _, _ := strings.Cut(path, "?")
 		want, err := url.PathUnescape(escaped)
 		if err != nil {

@@ -32,7 +32,7 @@ func fuzzJSON(f *testing.F, path string, apply func(*fakeBackend, replica.Operat
 		r := httptest.NewRequest(http.MethodPost, "http://127.0.0.1"+path, bytes.NewReader(body))
 		r.Header.Set("Content-Type", jsonHeader)
 		w := httptest.NewRecorder()
-		g.Handler().ServeHTTP(w, r)
+		g.serveDirectly(w, r)
 		fake.mu.Lock()
 		sent := fake.sent
 		fake.mu.Unlock()

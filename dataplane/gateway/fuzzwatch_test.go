@@ -30,7 +30,7 @@ func (b *endingBackend) serveWatch(t *testing.T, g *Gateway, r *http.Request) (c
 	b.got = nil
 	r.Header.Set("Accept", acceptLines)
 	w := httptest.NewRecorder()
-	g.Handler().ServeHTTP(w, r)
+	g.serveDirectly(w, r)
 	if w.Code/100 == 4 && bytes.Contains(w.Body.Bytes(), []byte(`"code":"`)) && b.got == nil {
 		return "", false
 	}

@@ -28,6 +28,7 @@ type Gateway struct {
 	authorizer     *httpaccess.Authorizer // nil: authorization is off
 	metrics        *gatewayMetrics
 	router         *chi.Mux
+	keyRoutes      map[string]http.Handler // by method; the router has these routes too
 	server         *server
 	requestMemory  memoryBudget // for request bodies
 	responseMemory memoryBudget // for large values
@@ -87,12 +88,8 @@ func New(o Options) (*Gateway, error) {
 // other nodes before this one stops.
 func (g *Gateway) DisableKeepAlives() { g.keepAlivesDisabled.Store(true) }
 
-// Handler returns the HTTP interface without its server. The caller's server sets the timeouts
-// for headers and idle connections.
-func (g *Gateway) Handler() http.Handler { return http.HandlerFunc(g.serveHTTP) }
-
 // serveHTTP checks and serves a request.
-func (g *Gateway) serveHTTP(w http.ResponseWriter, r *http.Request) {
+func (g *Gateway) serveHTTP(w *responseWriter, r *http.Request) {
 	defer httpguard.LogPanic(g.log, r)
 	g.setCommonHeaders(w, r)
 	if refusal := g.guard.CheckHost(r.Host); refusal != nil {
@@ -114,10 +111,8 @@ func (g *Gateway) serveHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	httpguard.Admit(w, r, writeRefusal, func() {
-		g.router.ServeHTTP(w, r)
-		if response, ok := w.(*responseWriter); ok {
-			response.finish()
-		}
+		g.route(w, r)
+		w.awaitClient() // afterwards the request counts for no limit
 	})
 }
 

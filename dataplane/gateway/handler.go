@@ -18,7 +18,7 @@ import (
 // kvRequest is a request for a key. Its handler's goroutine owns it.
 type kvRequest struct {
 	gateway   *Gateway
-	w         http.ResponseWriter
+	w         *responseWriter
 	r         *http.Request
 	action    replica.Action
 	startedAt time.Time
@@ -55,20 +55,19 @@ type keyPartition struct {
 }
 
 func (g *Gateway) get(w http.ResponseWriter, r *http.Request) {
-	req := kvRequest{gateway: g, w: w, r: r, action: replica.Get}
+	req := kvRequest{gateway: g, w: w.(*responseWriter), r: r, action: replica.Get}
 	defer req.finish()
-	if !req.prepare() {
-		return
-	}
-	if req.query.wait > 0 {
+	switch {
+	case !req.parse():
+	case req.query.wait > 0:
 		req.serveWait()
-	} else {
+	case req.awaitPartition():
 		req.read(false)
 	}
 }
 
 func (g *Gateway) put(w http.ResponseWriter, r *http.Request) {
-	req := kvRequest{gateway: g, w: w, r: r, action: replica.Put}
+	req := kvRequest{gateway: g, w: w.(*responseWriter), r: r, action: replica.Put}
 	defer req.finish()
 	if !req.prepare() {
 		return
@@ -94,7 +93,7 @@ func (req *kvRequest) readBody(limit int64) bool {
 
 // patch changes when a value expires.
 func (g *Gateway) patch(w http.ResponseWriter, r *http.Request) {
-	req := kvRequest{gateway: g, w: w, r: r, action: replica.Touch}
+	req := kvRequest{gateway: g, w: w.(*responseWriter), r: r, action: replica.Touch}
 	defer req.finish()
 	if !req.prepare() {
 		return
@@ -107,7 +106,7 @@ func (g *Gateway) patch(w http.ResponseWriter, r *http.Request) {
 }
 
 func (g *Gateway) delete(w http.ResponseWriter, r *http.Request) {
-	req := kvRequest{gateway: g, w: w, r: r, action: replica.Delete}
+	req := kvRequest{gateway: g, w: w.(*responseWriter), r: r, action: replica.Delete}
 	defer req.finish()
 	if req.prepare() {
 		req.serveWrite()
@@ -129,14 +128,17 @@ func (req *kvRequest) finish() {
 
 // prepare parses the request header and finds the key's partition. If it returns false, it has
 // sent the response.
-func (req *kvRequest) prepare() bool {
+func (req *kvRequest) prepare() bool { return req.parse() && req.awaitPartition() }
+
+// parse parses the request header. If it returns false, it has sent the response.
+func (req *kvRequest) parse() bool {
 	req.startedAt = time.Now()
 	req.trace = newTrace(req.r)
 	if p, detail := req.parseHeader(); p != nil {
 		req.reject(p, detail)
 		return false
 	}
-	return req.awaitPartition()
+	return true
 }
 
 // awaitPartition finds the partition of the request's key. It waits for the node's first map. If it
@@ -144,6 +146,9 @@ func (req *kvRequest) prepare() bool {
 func (req *kvRequest) awaitPartition() bool {
 	if req.partition.count == 0 && req.gateway.backend.Fenced() == nil {
 		req.awaitFirstMap()
+		if req.hasLostRight() {
+			return false
+		}
 	}
 	if err := req.gateway.backend.Fenced(); err != nil {
 		req.partition = keyPartition{} // a fenced node has no role
@@ -230,6 +235,10 @@ func (req *kvRequest) findPartition(m *partition.Map) {
 // just started usually gets it within a moment.
 func (req *kvRequest) awaitFirstMap() {
 	if req.gateway.backend.Map() == nil {
+		req.w.expectLongWait()
+		if req.action == replica.Put && req.r.ContentLength != 0 {
+			defer pauseBody(req.w, &req.gateway.limits)()
+		}
 		req.gateway.awaitFirstMap(req.r.Context(), req.query.timeout)
 		req.mapWait = time.Since(req.startedAt)
 	}
@@ -253,19 +262,19 @@ func (req *kvRequest) read(mayWait bool) (hasResponded bool) {
 	f := req.gateway.acquireForwarder(0)
 	defer f.finish()
 	f.keyBuffer = append(f.keyBuffer[:0], req.key...)
-	f.op = replica.Operation{
+	o := f.add(replica.Operation{
 		Action: replica.Get, Partition: req.partition.id, Epoch: req.partition.epoch, Key: f.keyBuffer, MaxValueSize: req.unreservedSize(),
 		Deadline: req.deadline,
-	}
+	})
 	req.trace.endPhase(phaseBody)
 	for {
-		a, ok := req.readLocal(&f.op)
+		a, ok := req.readLocal(&o.op)
 		if ok {
 			req.route = routeLocal
 		} else if d := req.forward(f); req.hasLostRight() {
 			return true
 		} else if d.Verdict != routing.Answered {
-			req.respondVerdict(&d)
+			req.respondVerdict(d)
 			return true
 		} else {
 			a = d.Answer
@@ -282,7 +291,7 @@ func (req *kvRequest) read(mayWait bool) (hasResponded bool) {
 			req.reject(&overloaded, "")
 			return true
 		}
-		f.op.MaxValueSize = a.OmittedSize
+		o.op.MaxValueSize = a.OmittedSize
 	}
 }
 
@@ -298,42 +307,36 @@ func (req *kvRequest) readLocal(op *replica.Operation) (replica.Answer, bool) {
 func (req *kvRequest) serveWrite() {
 	f := req.gateway.acquireForwarder(req.body.reserved)
 	defer f.finish()
-	f.op = replica.Operation{
+	o := f.add(replica.Operation{
 		Action: req.action, Partition: req.partition.id, Key: []byte(req.key), Value: req.body.bytes, Condition: req.condition, TTL: req.query.ttl,
 		Format: req.format,
-	}
+	})
 	req.body.body = body{} // the forwarder releases its memory
 	switch {
 	case req.idempotencyKey != "":
-		f.op.Idempotency = newIdempotency(req.role, req.idempotencyKey, &f.op)
+		o.op.Idempotency = newIdempotency(req.role, req.idempotencyKey, &o.op)
 	case req.hidesExistence:
-		hideAbsence(&f.op)
+		hideAbsence(&o.op)
 	}
-	f.op.Request, f.op.LowestOpen = req.gateway.backend.OpenRequest()
-	defer req.gateway.backend.CloseRequest(f.op.Request)
 	req.trace.endPhase(phaseBody)
 	d := req.forward(f)
-	req.respondVerdict(&d)
+	req.respondVerdict(d)
 }
 
 // forward sends the operation to the nodes that can serve it, until there is a verdict.
-func (req *kvRequest) forward(f *forwarder) routing.Decision {
-	now := req.gateway.backend.Now()
-	if f.op.Deadline == 0 {
-		f.op.Deadline = now.Add(req.query.timeout - req.mapWait)
+func (req *kvRequest) forward(f *forwarder) *routing.Decision {
+	o, now := &f.operations[0], req.gateway.backend.Now()
+	if o.op.Deadline == 0 {
+		o.op.Deadline = now.Add(req.query.timeout - req.mapWait)
 		httpguard.AbortIfPaused(req.r.Context())
 	}
-	action := req.action
-	if req.isRead() {
-		action = replica.Get
-	}
-	f.request.Reset(req.partition.id, action, f.op.Deadline)
+	req.w.expectWait(o.op.Deadline.Sub(now) + routing.DeadlineGrace)
 	f.trace = req.trace
-	d := f.run(req.r.Context(), now)
-	if n := f.request.Attempts(); n > 1 {
+	f.run(req.r.Context(), now)
+	if n := o.request.Attempts(); n > 1 {
 		req.gateway.metrics.retries.Add(float64(n - 1))
 	}
-	if f.target == req.gateway.backend.Self() {
+	if o.target == req.gateway.backend.Self() {
 		req.route = routePrimary
 	} else {
 		req.route = routeForwarded
@@ -341,5 +344,5 @@ func (req *kvRequest) forward(f *forwarder) routing.Decision {
 	if req.r.Context().Err() != nil && httpaccess.LostRight(req.r.Context()) == nil {
 		req.gateway.metrics.disconnects.Inc()
 	}
-	return d
+	return &o.decision
 }

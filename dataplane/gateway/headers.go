@@ -55,7 +55,6 @@ var (
 	bytesType   = []string{"application/octet-stream"}
 	linesType   = []string{"application/x-ndjson"}
 	eventsType  = []string{"text/event-stream"}
-	zeroLength  = []string{"0"}
 	noSniff     = []string{"nosniff"}
 	sandbox     = []string{"sandbox; default-src 'none'"}
 	sameOrigin  = []string{"same-origin"}

@@ -2,8 +2,6 @@ package gateway
 
 import (
 	"net/http"
-	"sync/atomic"
-	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 )
@@ -24,6 +22,7 @@ func (req *kvRequest) unreservedSize() int {
 // reserveResponse reserves memory for a value before a replica reads it. The memory is released
 // after the response.
 func (req *kvRequest) reserveResponse(size int) bool {
+	req.w.expectLongWait()
 	budget := &req.gateway.responseMemory
 	if req.responseTransfer == nil {
 		req.responseTransfer = budget.add(nil)
@@ -40,11 +39,7 @@ func (req *kvRequest) releaseResponse() {
 	if req.responseTransfer == nil {
 		return
 	}
-	if stopped := req.gateway.responseMemory.remove(req.responseTransfer); stopped && req.outcome == outcomeOK {
-		// The transfer was stopped after the value had been written. Its last bytes may still be
-		// in net/http's buffer, so the deadline must not end them.
-		_ = http.NewResponseController(req.w).SetWriteDeadline(time.Time{}) // if it fails, the client gets a truncated value
-	}
+	req.gateway.responseMemory.remove(req.responseTransfer)
 	req.gateway.responseMemory.release(req.responseTransfer.reserved)
 	req.responseTransfer = nil
 }
@@ -56,22 +51,19 @@ func (req *kvRequest) writeValue(value []byte) bool {
 		_, err := req.w.Write(value)
 		return err == nil
 	}
-	conn := http.NewResponseController(req.w)
-	req.gateway.responseMemory.restartClock(req.responseTransfer, func() { _ = conn.SetWriteDeadline(aLongTimeAgo) }) // if it fails, the write timeout ends it
-	var hasLostRight atomic.Bool
-	defer req.endWithRight(func() {
-		hasLostRight.Store(true)
-		_ = conn.SetWriteDeadline(aLongTimeAgo) // if it fails, the value ends with its next part
-	})()
-	for len(value) > 0 && !req.responseTransfer.isStopped() && !hasLostRight.Load() {
-		n, err := req.w.Write(value[:min(len(value), writeChunkSize)])
-		if err != nil {
-			return false
-		}
-		req.responseTransfer.addProgress(n)
-		value = value[n:]
+	defer req.endWithRight(req.w.stop)()
+	return req.gateway.responseMemory.send(req.responseTransfer, req.w, value) == nil
+}
+
+// send writes the bytes of a transfer. If the client is slow while other transfers wait for memory, the budget
+// stops the response.
+func (b *memoryBudget) send(t *transfer, w *responseWriter, data []byte) (err error) {
+	b.restartClock(t, w.stop)
+	for n := 0; err == nil && len(data) > 0; data = data[n:] {
+		n, err = w.Write(data[:min(len(data), writeChunkSize)])
+		t.addProgress(n)
 	}
-	return len(value) == 0
+	return err
 }
 
 // needsValue reports whether the response needs a value that the answer omitted for its size.

@@ -80,7 +80,7 @@ func newListNext(after []byte) listNext {
 
 // list serves a page of keys, or all keys as a stream of lines.
 func (g *Gateway) list(w http.ResponseWriter, r *http.Request) {
-	l := listRequest{gateway: g, w: w, r: r, startedAt: time.Now()}
+	l := listRequest{gateway: g, w: w.(*responseWriter), r: r, startedAt: time.Now()}
 	defer l.finish()
 	q, p, detail := g.parseListQuery(r)
 	if p != nil {
@@ -136,7 +136,7 @@ func (l *listRequest) encode(page *listing.Page) []byte {
 // listRequest is a request for many keys. Its handler's goroutine owns it.
 type listRequest struct {
 	gateway   *Gateway
-	w         http.ResponseWriter
+	w         *responseWriter
 	r         *http.Request
 	query     listQuery
 	memory    *transfer // of the present page; nil: none
@@ -161,15 +161,10 @@ func (l *listRequest) authorize() (p *problem, detail string) {
 	if l.endSession = end; s != nil {
 		l.r = l.r.WithContext(ctx)
 		// A client that does not read must not delay the end.
-		conn, done := http.NewResponseController(l.w), make(chan struct{})
-		stop := context.AfterFunc(ctx, func() {
-			defer close(done)
-			_ = conn.SetWriteDeadline(time.Now().Add(lastLineTimeout)) // if it fails, the connection has ended
-		})
+		w := l.w
+		stop := context.AfterFunc(ctx, func() { w.endWithin(lastLineTimeout) })
 		l.endSession = func() {
-			if !stop() {
-				<-done // the deadline must not reach the next request of the connection
-			}
+			stop()
 			end()
 		}
 	}
@@ -318,18 +313,10 @@ func (l *listRequest) writeLines(page *listing.Page) error {
 // write sends the present page. If its client is slow and others wait for memory, the budget stops it: the
 // client gets a truncated list and a closed connection.
 func (l *listRequest) write(page []byte) (err error) {
-	conn, budget := http.NewResponseController(l.w), &l.gateway.responseMemory
-	budget.restartClock(l.memory, func() { _ = conn.SetWriteDeadline(aLongTimeAgo) }) // if it fails, the write timeout ends it
-	for n := 0; err == nil && len(page) > 0; page = page[n:] {
-		n, err = l.w.Write(page[:min(len(page), writeChunkSize)])
-		l.memory.addProgress(n)
+	budget := &l.gateway.responseMemory
+	defer budget.restartClock(l.memory, nil) // the time of the next page's read does not count
+	if err := budget.send(l.memory, l.w, page); err != nil {
+		return err
 	}
-	if err == nil {
-		err = conn.Flush()
-	}
-	budget.restartClock(l.memory, nil)
-	if err == nil && l.memory.isStopped() {
-		_ = conn.SetWriteDeadline(time.Time{}) // it was stopped after the last write; the deadline must not end the next page
-	}
-	return err
+	return l.w.FlushError()
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/listing"
@@ -24,7 +25,7 @@ type deletedKeys struct {
 // request with the returned position, until there is none. After an error some keys may be
 // deleted, and the client can repeat the request.
 func (g *Gateway) deletePrefix(w http.ResponseWriter, r *http.Request) {
-	l := listRequest{gateway: g, w: w, r: r, startedAt: time.Now()}
+	l := listRequest{gateway: g, w: w.(*responseWriter), r: r, startedAt: time.Now()}
 	defer l.finish()
 	q, p, detail := g.parseListQuery(r)
 	switch {
@@ -101,14 +102,17 @@ func (g *Gateway) deleteAll(ctx context.Context, items []listing.Item, timeout t
 	if m == nil { // the node was fenced after the list
 		return deletionCounts{unavailable: len(items)}
 	}
-	operations, deadline := make([]replica.Operation, len(items)), g.backend.Now().Add(timeout)
+	f, now := g.acquireForwarder(0), g.backend.Now()
+	defer f.finish()
 	httpguard.AbortIfPaused(ctx)
+	f.operations = slices.Grow(f.operations, len(items))
 	for i := range items {
 		key := items[i].Name
-		operations[i] = replica.Operation{Action: replica.Delete, Partition: partition.Of(key, len(m.Partitions)), Key: key, Deadline: deadline}
+		f.add(replica.Operation{Action: replica.Delete, Partition: partition.Of(key, len(m.Partitions)), Key: key, Deadline: now.Add(timeout)})
 	}
-	for _, item := range g.runOperations(ctx, operations, 0) {
-		switch d := &item.decision; {
+	f.run(ctx, now)
+	for i := range f.operations {
+		switch d := &f.operations[i].decision; {
 		case d.Verdict == routing.OutcomeUnknown:
 			counts.unknown++
 		case d.Verdict == routing.Answered && d.Answer.Outcome == replica.Overloaded:

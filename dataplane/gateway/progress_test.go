@@ -71,9 +71,14 @@ func serveWrappedPipes(t *testing.T, f *fakeBackend, limits Limits, wrap func(ne
 	return g, c
 }
 
-func sendGet(t *testing.T, c net.Conn, in *bufio.Reader, path string) *http.Response {
+func sendGet(t *testing.T, c net.Conn, in *bufio.Reader, key string) *http.Response {
 	t.Helper()
-	if _, err := fmt.Fprintf(c, "GET /v1/kv/%s HTTP/1.1\r\nHost: localhost\r\n\r\n", path); err != nil {
+	return sendGetPath(t, c, in, kvPrefix+key)
+}
+
+func sendGetPath(t *testing.T, c net.Conn, in *bufio.Reader, path string) *http.Response {
+	t.Helper()
+	if _, err := fmt.Fprintf(c, "GET %s HTTP/1.1\r\nHost: localhost\r\n\r\n", path); err != nil {
 		t.Fatal(err)
 	}
 	r, err := http.ReadResponse(in, nil)
@@ -111,8 +116,8 @@ func TestWriteDeadlineIsPerChunk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 5 * writeChunkSize
 		g, c := servePipes(t, newFakeBackend("n2"), Limits{WriteStallTimeout: time.Minute})
-		g.router.Get("/v1/kv/one-write", func(w http.ResponseWriter, _ *http.Request) { w.Write(make([]byte, size)) })
-		r := sendGet(t, c, bufio.NewReader(c), "one-write")
+		g.router.Get("/one-write", func(w http.ResponseWriter, _ *http.Request) { w.Write(make([]byte, size)) })
+		r := sendGetPath(t, c, bufio.NewReader(c), "/one-write")
 		for range size / writeChunkSize {
 			advance(25 * time.Second)
 			if _, err := io.CopyN(io.Discard, r.Body, writeChunkSize); err != nil {

@@ -110,7 +110,6 @@ func (req *kvRequest) respondWritten(a *replica.Answer) {
 		return
 	}
 	h[headerETag] = []string{etagOf(a).String()}
-	h[headerContentLength] = zeroLength
 	if a.Result.Existed || req.hidesExistence {
 		req.w.WriteHeader(http.StatusOK)
 		return

@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"net/http"
+	"os"
 	"sync"
 	"time"
 )
@@ -11,32 +12,59 @@ import (
 // large response, and a client that stops reading is disconnected.
 const writeChunkSize = 64 << 10
 
-// aLongTimeAgo is a deadline that ends a read or a write at once.
-var aLongTimeAgo = time.Unix(1, 0)
+var (
+	// aLongTimeAgo is a deadline that ends a read or a write at once.
+	aLongTimeAgo = time.Unix(1, 0)
+	// noDeadline clears a deadline.
+	noDeadline time.Time
+)
 
-// responseWriter gives each chunk of a response its own write deadline. Between writes there is none,
-// because net/http does not extend a deadline that has passed. Other goroutines than the handler's may call
-// SetWriteDeadline.
+// responseWriter owns the write deadline of a response. net/http does not extend a deadline that has passed.
+// So there is no deadline between writes, and a deadline that has passed fails the response for good.
+//
+// A short request keeps the deadline of http.Server.WriteTimeout instead: to clear that deadline and to set
+// others takes 6 % of the instructions of a GET. So a handler for keys calls expectWait before it waits.
+//
+// Only the handler's goroutine uses a responseWriter, except for stop and endWithin.
 type responseWriter struct {
 	http.ResponseWriter
 	timeout time.Duration // for a chunk
 	isHTTP2 bool
-	status  int // 0 until the handler calls WriteHeader
 
-	mayBuffer bool // the handler has written since the last flush
+	status            int           // the handler has passed it to WriteHeader
+	mayBuffer         bool          // the handler has written since the last flush
+	hasServerDeadline bool          // the deadline of http.Server.WriteTimeout still runs
+	expectedWaits     time.Duration // the sum of the arguments of expectWait
+	err               error         // a write has failed, so all later writes fail
 
-	mu              sync.Mutex
-	handlerDeadline bool // the handler's deadline replaces those of the chunks
+	mu       sync.Mutex
+	deadline time.Time     // of the write in progress, or noDeadline
+	timeLeft time.Duration // endWithin has left this time for the rest, and no write has begun since
+	endsAt   time.Time     // no write may last longer; or noDeadline
 }
 
 func newResponseWriter(w http.ResponseWriter, r *http.Request, timeout time.Duration) *responseWriter {
-	out := &responseWriter{ResponseWriter: w, timeout: timeout, isHTTP2: r.ProtoMajor >= 2}
-	out.clearDeadline() // that of the server's WriteTimeout
-	return out
+	return &responseWriter{ResponseWriter: w, timeout: timeout, isHTTP2: r.ProtoMajor >= 2, hasServerDeadline: true}
 }
 
 // Unwrap makes the other methods of the response available to http.ResponseController.
 func (w *responseWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+
+// expectWait says that the handler may now wait for up to d. The server's deadline stays while it leaves
+// the client half of the timeout.
+func (w *responseWriter) expectWait(d time.Duration) {
+	if w.expectedWaits += d; w.expectedWaits > w.timeout/2 {
+		w.expectLongWait()
+	}
+}
+
+// expectLongWait says that the handler may now wait for any time.
+func (w *responseWriter) expectLongWait() {
+	if w.hasServerDeadline {
+		w.hasServerDeadline = false
+		w.setDeadline(noDeadline)
+	}
+}
 
 // WriteHeader implements http.ResponseWriter.
 func (w *responseWriter) WriteHeader(status int) {
@@ -47,11 +75,16 @@ func (w *responseWriter) WriteHeader(status int) {
 // Write implements http.ResponseWriter.
 func (w *responseWriter) Write(b []byte) (n int, err error) {
 	w.mayBuffer = true
-	defer w.clearDeadline()
+	if w.hasServerDeadline && len(b) <= writeChunkSize {
+		return w.ResponseWriter.Write(b)
+	}
 	for {
-		w.startDeadline()
-		m, err := w.ResponseWriter.Write(b[n:min(len(b), n+writeChunkSize)])
-		if n += m; err != nil || n == len(b) {
+		err = w.within(w.timeout, func() error {
+			m, err := w.ResponseWriter.Write(b[n:min(len(b), n+writeChunkSize)])
+			n += m
+			return err
+		})
+		if err != nil || n == len(b) {
 			return n, err
 		}
 	}
@@ -60,41 +93,104 @@ func (w *responseWriter) Write(b []byte) (n int, err error) {
 // FlushError sends what is buffered. http.ResponseController calls it.
 func (w *responseWriter) FlushError() error {
 	w.mayBuffer = false
-	w.startDeadline()
-	defer w.clearDeadline()
-	return http.NewResponseController(w.ResponseWriter).Flush()
+	if w.hasServerDeadline {
+		return w.flush()
+	}
+	return w.within(w.timeout, w.flush)
 }
 
-// finish limits the time for the rest of the response, which net/http sends after the handler's end. Over
-// HTTP/2, finish waits until the client has taken the body, because afterwards the request counts for no limit.
-// It may be called more than once.
+func (w *responseWriter) flush() error { return http.NewResponseController(w.ResponseWriter).Flush() }
+
+// within calls write, which uses the embedded ResponseWriter, with a deadline. If the deadline passes, the
+// response has failed, even if write has not.
+func (w *responseWriter) within(timeout time.Duration, write func() error) error {
+	if w.err != nil {
+		return w.err
+	}
+	w.hasServerDeadline = false
+	if w.beginWrite(timeout) {
+		w.err = write()
+	}
+	if !w.endWrite() && w.err == nil {
+		w.err = os.ErrDeadlineExceeded
+	}
+	return w.err
+}
+
+// beginWrite sets the deadline of a write, and reports whether there is time left.
+func (w *responseWriter) beginWrite(timeout time.Duration) (isInTime bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	now := time.Now()
+	if w.timeLeft > 0 {
+		w.endsAt, w.timeLeft = earlier(w.endsAt, now.Add(w.timeLeft)), 0
+	}
+	w.deadline = earlier(w.endsAt, now.Add(timeout))
+	w.setDeadline(w.deadline)
+	return now.Before(w.deadline)
+}
+
+// endWrite clears the deadline of a write, unless the deadline has passed.
+func (w *responseWriter) endWrite() (isInTime bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	isInTime = time.Now().Before(w.deadline)
+	if w.deadline = noDeadline; isInTime {
+		w.setDeadline(noDeadline)
+	}
+	return isInTime
+}
+
+// stop fails the write in progress, and all later writes. Any goroutine may call stop, also after the request.
+func (w *responseWriter) stop() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.endAt(aLongTimeAgo)
+}
+
+// endWithin leaves the client the time d for all that it has still to take. If no write is in progress, the time
+// begins with the next write. Any goroutine may call endWithin, also after the request.
+func (w *responseWriter) endWithin(d time.Duration) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.deadline.Equal(noDeadline) {
+		w.timeLeft = d
+		return
+	}
+	w.endAt(time.Now().Add(d))
+}
+
+// endAt limits the write in progress, and all later writes. The caller holds mu.
+func (w *responseWriter) endAt(t time.Time) {
+	w.endsAt = earlier(w.endsAt, t)
+	if t.Before(w.deadline) {
+		w.deadline = t
+		w.setDeadline(t)
+	}
+}
+
+// earlier returns the earlier of a deadline, which may be noDeadline, and a time.
+func earlier(deadline, t time.Time) time.Time {
+	if deadline.Equal(noDeadline) || t.Before(deadline) {
+		return t
+	}
+	return deadline
+}
+
+// finish limits the time for the rest of the response, which net/http sends after the handler's end.
 func (w *responseWriter) finish() {
-	switch {
-	case !w.isHTTP2:
-		w.startDeadline()
-	case w.mayBuffer:
-		_ = w.FlushError() // if it fails, the client has gone
+	if !w.hasServerDeadline && w.err == nil {
+		w.setDeadline(time.Now().Add(w.timeout))
 	}
 }
 
-// startDeadline gives the client the whole timeout.
-func (w *responseWriter) startDeadline() { w.setChunkDeadline(time.Now().Add(w.timeout)) }
-
-func (w *responseWriter) clearDeadline() { w.setChunkDeadline(time.Time{}) }
-
-// setChunkDeadline sets the write deadline, unless the handler has set one.
-func (w *responseWriter) setChunkDeadline(t time.Time) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if !w.handlerDeadline {
-		_ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(t) // if it fails, so does the write
+// awaitClient waits until a client over HTTP/2 has taken the body. Until then the body is in memory.
+func (w *responseWriter) awaitClient() {
+	if w.isHTTP2 && w.mayBuffer {
+		_ = w.FlushError() // if the flush fails, the client has gone
 	}
 }
 
-// SetWriteDeadline replaces the deadlines of the chunks, until it is called with the zero time.
-func (w *responseWriter) SetWriteDeadline(t time.Time) error {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.handlerDeadline = !t.IsZero()
-	return http.NewResponseController(w.ResponseWriter).SetWriteDeadline(t)
+func (w *responseWriter) setDeadline(t time.Time) {
+	_ = http.NewResponseController(w.ResponseWriter).SetWriteDeadline(t) // if this fails, so does the write
 }

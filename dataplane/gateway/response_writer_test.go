@@ -2,10 +2,14 @@ package gateway
 
 import (
 	"bufio"
+	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptest"
+	"os"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -40,9 +44,9 @@ func TestWriteDeadlineDoesNotPassBetweenWrites(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		limits := Limits{WriteStallTimeout: time.Second}
 		g, c := serveWrappedPipes(t, newFakeBackend("n4"), limits, func(c net.Conn) net.Conn { return &finalDeadlineConn{Conn: c} })
-		g.router.Get("/v1/kv/pauses", pausingHandler)
+		g.router.Get("/pauses", pausingHandler)
 		in := bufio.NewReader(c)
-		if b, err := io.ReadAll(sendGet(t, c, in, "pauses").Body); err != nil || string(b) != "ab" {
+		if b, err := io.ReadAll(sendGetPath(t, c, in, "/pauses").Body); err != nil || string(b) != "ab" {
 			t.Fatalf("got %q, %v, want %q", b, err, "ab")
 		}
 		fmt.Fprint(c, "PUT /v1/kv/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\nExpect: 100-continue\r\n\r\n")
@@ -66,12 +70,88 @@ func TestPauseDoesNotEndResponseOverTLS(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := serveSecure(t, newFakeBackend("n4"), Limits{WriteStallTimeout: time.Second})
-		n.gateway.router.Get("/v1/kv/pauses", pausingHandler)
+		n.gateway.router.Get("/pauses", pausingHandler)
 		for _, client := range []*http.Client{n.testNode.client, n.http2Client(t)} {
 			client.Timeout, n.testNode.client = 0, client
-			if r := n.do("GET", "/v1/kv/pauses", ""); string(r.body) != "ab" {
+			if r := n.do("GET", "/pauses", ""); string(r.body) != "ab" {
 				t.Errorf("%s: got %q, want %q", r.Proto, r.body, "ab")
 			}
+		}
+	})
+}
+
+// passedDeadlineWriter is a response whose deadline passes just before a write returns.
+type passedDeadlineWriter struct {
+	*httptest.ResponseRecorder
+	duringWrite func()
+	deadline    time.Time
+}
+
+func (w *passedDeadlineWriter) Write(b []byte) (int, error) {
+	w.duringWrite()
+	return len(b), nil
+}
+
+func (w *passedDeadlineWriter) SetWriteDeadline(t time.Time) error {
+	w.deadline = t
+	return nil
+}
+
+// Over HTTP/2, a deadline that passes resets the stream, even if the write has just succeeded.
+func TestPassedDeadlineFailsResponse(t *testing.T) {
+	t.Parallel()
+	below := &passedDeadlineWriter{ResponseRecorder: httptest.NewRecorder()}
+	w := newResponseWriter(below, &http.Request{}, time.Minute)
+	w.expectLongWait()
+	below.duringWrite = w.stop
+	for range 2 {
+		if _, err := io.WriteString(w, "a"); !errors.Is(err, os.ErrDeadlineExceeded) {
+			t.Errorf("got %v, want %v", err, os.ErrDeadlineExceeded)
+		}
+	}
+	if w.finish(); !below.deadline.Equal(aLongTimeAgo) {
+		t.Errorf("got the deadline %v, want the one that has passed", below.deadline)
+	}
+}
+
+// The time in which the node itself waits does not count against a body. Over HTTP/2, a read deadline that has
+// passed ends the body for good.
+func TestReadDeadlineDoesNotPassWhileNodeWaits(t *testing.T) {
+	t.Parallel()
+	const value, limit = 1 << 20, 100 * time.Millisecond // the value is larger than the window of a stream
+	for name, block := range map[string]func(*secureNode) (release func()){
+		"map": func(n *secureNode) func() {
+			n.setMap(nil)
+			return func() { n.setMap(newFakeMap(1, 1, "n2")) }
+		},
+		"memory": func(n *secureNode) func() {
+			budget := &n.gateway.requestMemory
+			other := budget.add(nil)
+			budget.reserve(t.Context(), other, budget.largeLimit)
+			return func() { budget.remove(other); budget.release(other.reserved) }
+		},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			n := serveSecure(t, newFakeBackend("n4"), Limits{ReadHeaderTimeout: limit, BodyStallTimeout: limit, WriteStallTimeout: limit})
+			n.testNode.client = n.http2Client(t)
+			time.AfterFunc(time.Second, block(n))
+			if r := n.do("PUT", "/v1/kv/a", strings.Repeat("x", value)); r.StatusCode != 201 {
+				t.Errorf("after a wait for %s: got %d %s, want 201", name, r.StatusCode, r.body)
+			}
+		})
+	}
+}
+
+// A watch has no use for a body. A client that announces one and sends nothing must not keep the watch.
+func TestStalledBodyEndsWatch(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g, c := servePipes(t, newFakeBackend("n2"), Limits{ReadHeaderTimeout: time.Second, BodyStallTimeout: time.Second})
+		fmt.Fprint(c, "GET /v1/watch?key=a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1\r\n\r\n")
+		go io.Copy(io.Discard, c)
+		advance(3 * time.Second)
+		if open := g.openWatches(); open != 0 {
+			t.Errorf("got %d open watches, want 0", open)
 		}
 	})
 }

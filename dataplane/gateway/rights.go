@@ -132,12 +132,9 @@ func (req *kvRequest) endWithRight(stop func()) (end func()) {
 		return func() {}
 	}
 	ctx, unfollow := req.gateway.session(req.r).Follow(req.r.Context(), right)
-	done := make(chan struct{})
-	cancel := context.AfterFunc(ctx, func() { defer close(done); stop() })
+	cancel := context.AfterFunc(ctx, stop)
 	return func() {
-		if !cancel() {
-			<-done // its deadline must not reach the next request of the connection
-		}
+		cancel()
 		unfollow()
 	}
 }

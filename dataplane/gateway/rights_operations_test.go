@@ -1,6 +1,8 @@
 package gateway
 
 import (
+	"bytes"
+	"io"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -157,6 +159,44 @@ func TestWatchesEndWithRight(t *testing.T) {
 					t.Errorf("%s: the watches ended after %v over %s and %s, want at most 2s over HTTP/%d", name, took, s.response.Proto, got.Proto, version)
 				}
 			}
+		}
+	})
+}
+
+// A node that has just started waits for its first map. That wait ends with the caller's right too.
+func TestWaitForFirstMapEndsWithRight(t *testing.T) {
+	t.Parallel()
+	for _, path := range []string{"/v1/kv/a/x?wait=50s", "/v1/watch?key=a/x"} {
+		synctest.Test(t, func(t *testing.T) {
+			n := protect(t, access.Read|access.Watch)
+			n.setMap(nil)
+			got := make(chan response)
+			go func() { got <- n.as("read-watch", "GET", path, "") }()
+			advance(time.Second)
+			began := time.Now()
+			n.change(access.SetRole{Role: access.Role{Name: "read-watch"}})
+			if r := <-got; !strings.Contains(string(r.body), "permission-denied") || time.Since(began) > 2*time.Second {
+				t.Errorf("%s: got %d %s after %v, want permission-denied within 2s", path, r.StatusCode, r.body, time.Since(began))
+			}
+		})
+	}
+}
+
+// A client that takes a large message steadily gets no more time for it than a client that takes nothing.
+func TestWatchEndsWithRightDuringLargeMessage(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		n := protect(t, access.Read|access.List|access.Watch)
+		n.values["a/x"] = fakeValue{value: bytes.Repeat([]byte("v"), 8<<20), sequence: 1}
+		s := n.watch(t, "GET", "/v1/watch?key=a/x&initial=true&values=true", "", "Authorization", "Bearer "+n.tokens["read-list-watch"])
+		synctest.Wait()
+		n.change(access.SetRole{Role: access.Role{Name: "read-list-watch"}})
+		for range 20 { // 2 MiB in each second
+			advance(100 * time.Millisecond)
+			io.CopyN(io.Discard, s.in, 200<<10)
+		}
+		if open := n.gateway.openWatches(); open != 0 {
+			t.Errorf("got %d open watches 2s after the revocation, want 0", open)
 		}
 	})
 }

@@ -1,7 +1,9 @@
 package gateway
 
 import (
+	"cmp"
 	"net/http"
+	"strings"
 
 	"github.com/go-chi/chi/v5"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
@@ -20,11 +22,13 @@ func (g *Gateway) registerRoutes(o Options) {
 	routes.Get("/v1/kv", g.list)
 	routes.Head("/v1/kv", g.list)
 	routes.Delete("/v1/kv", g.deletePrefix)
-	routes.Get("/v1/kv/*", g.get)
-	routes.Head("/v1/kv/*", g.get)
-	routes.Put("/v1/kv/*", g.put)
-	routes.Patch("/v1/kv/*", g.patch)
-	routes.Delete("/v1/kv/*", g.delete)
+	g.keyRoutes = map[string]http.Handler{}
+	for method, handler := range map[string]http.HandlerFunc{
+		http.MethodGet: g.get, http.MethodHead: g.get, http.MethodPut: g.put, http.MethodPatch: g.patch, http.MethodDelete: g.delete,
+	} {
+		routes.Method(method, keyPattern, handler)
+		g.keyRoutes[method] = g.authorizer.Middleware(handler)
+	}
 	routes.Post("/v1/batch", g.batch)
 	routes.Post("/v1/txn", g.transact)
 	routes.Get("/v1/watch", g.watch)
@@ -54,6 +58,21 @@ func (g *Gateway) registerRoutes(o Options) {
 		routes.Method(http.MethodGet, "/metrics", metrics)
 		routes.Method(http.MethodHead, "/metrics", metrics)
 	}
+}
+
+// keyPattern is the route of all keys.
+const keyPattern = kvPrefix + "*"
+
+// route calls the handler of a request. A request for a key does not pass the router, which would take
+// 5 % of the instructions of a GET. Like the router, route decides by the escaped path.
+func (g *Gateway) route(w *responseWriter, r *http.Request) {
+	if handler := g.keyRoutes[r.Method]; handler != nil && strings.HasPrefix(cmp.Or(r.URL.RawPath, r.URL.Path), kvPrefix) {
+		r.Pattern = keyPattern
+		handler.ServeHTTP(w, r)
+		return
+	}
+	w.expectLongWait()
+	g.router.ServeHTTP(w, r)
 }
 
 // getOpenAPI returns the description of the HTTP interface.

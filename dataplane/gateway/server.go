@@ -40,8 +40,8 @@ func newServer(g *Gateway) *server {
 		ReadHeaderTimeout: g.limits.ReadHeaderTimeout,
 		// ReadTimeout applies to bodies that no handler reads. bodyReader sets its own deadlines.
 		ReadTimeout: g.limits.ReadHeaderTimeout + g.limits.BodyStallTimeout,
-		// WriteTimeout applies to net/http's responses to malformed requests. responseWriter sets its own
-		// deadlines.
+		// WriteTimeout applies to short requests, and to net/http's responses to malformed ones. responseWriter
+		// sets the other deadlines.
 		WriteTimeout: g.limits.WriteStallTimeout,
 		IdleTimeout:  g.limits.IdleTimeout,
 		HTTP2: &http.HTTP2Config{

@@ -105,7 +105,7 @@ func TestStorageAdminRequiresLocalCaller(t *testing.T) {
 			}
 			before := d.compactions.Load() + d.emptied.Load()
 			w := httptest.NewRecorder()
-			g.Handler().ServeHTTP(w, r)
+			g.serveDirectly(w, r)
 			if done := d.compactions.Load() + d.emptied.Load() - before; w.Code != want || done != 0 == (want == 403) {
 				t.Errorf("%s from %q to %q with header %q: got %d, executed %d times; want %d", path, c.from, c.to, c.header, w.Code, done, want)
 			}

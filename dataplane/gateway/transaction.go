@@ -22,7 +22,7 @@ type transactionResponse struct {
 
 // transact runs a transaction on keys of one hash slot.
 func (g *Gateway) transact(w http.ResponseWriter, r *http.Request) {
-	req := kvRequest{gateway: g, w: w, r: r, action: replica.Transact, startedAt: time.Now(), trace: newTrace(r)}
+	req := kvRequest{gateway: g, w: w.(*responseWriter), r: r, action: replica.Transact, startedAt: time.Now(), trace: newTrace(r)}
 	defer req.finish()
 	if p, detail := req.parseJSONHeader(); p != nil {
 		req.reject(p, detail)
@@ -55,39 +55,35 @@ func (req *kvRequest) serveTransaction(t *transaction.Transaction) {
 	f := req.gateway.acquireForwarder(req.body.reserved)
 	defer f.finish()
 	req.body.body = body{} // the forwarder releases its memory
-	f.op = replica.Operation{Action: replica.Transact, Partition: req.partition.id, Value: t.Encode(), MaxValueSize: req.unreservedSize()}
+	o := f.add(replica.Operation{Action: replica.Transact, Partition: req.partition.id, Value: t.Encode(), MaxValueSize: req.unreservedSize()})
 	if int64(t.LargestValue()) > req.gateway.limits.MaxValueBytes {
 		req.reject(&valueTooLarge, "a value of the transaction is too large; the limit is "+strconv.FormatInt(req.gateway.limits.MaxValueBytes, 10)+" bytes. Nothing was applied")
 		return
 	}
-	if len(f.op.Value) > transaction.MaxBytes {
+	if len(o.op.Value) > transaction.MaxBytes {
 		req.reject(&valueTooLarge, "the transaction is too large; the limit is "+strconv.Itoa(transaction.MaxBytes)+" bytes. Nothing was applied")
 		return
 	}
 	var err error
-	if f.op.Transaction, err = transaction.Decode(f.op.Value); err != nil { // parseTransaction has checked it
+	if o.op.Transaction, err = transaction.Decode(o.op.Value); err != nil { // parseTransaction has checked it
 		panic(err)
 	}
-	req.transaction = f.op.Transaction
+	req.transaction = o.op.Transaction
 	if req.idempotencyKey != "" {
-		f.op.Idempotency = newIdempotency(req.role, req.idempotencyKey, &f.op)
+		o.op.Idempotency = newIdempotency(req.role, req.idempotencyKey, &o.op)
 	}
 	req.trace.endPhase(phaseBody)
 	for {
-		if !t.IsReadOnly() { // a new ID each time: the primary may refuse first attempts of the last one (Q4)
-			f.op.Request, f.op.LowestOpen = req.gateway.backend.OpenRequest()
-			defer req.gateway.backend.CloseRequest(f.op.Request) // there are few rounds
-		}
-		d := req.forward(f)
+		d := req.forward(f) // each round has a new ID: the primary may refuse first attempts of the last ID (Q4)
 		if d.Verdict != routing.Answered || d.Answer.OmittedSize == 0 {
-			req.respondVerdict(&d)
+			req.respondVerdict(d)
 			return
 		}
 		if !req.reserveResponse(2 * d.Answer.OmittedSize) { // the response has each value a second time, as JSON
 			req.reject(&overloaded, "")
 			return
 		}
-		f.op.MaxValueSize = d.Answer.OmittedSize
+		o.op.MaxValueSize = d.Answer.OmittedSize
 	}
 }
 

@@ -18,11 +18,15 @@ var errHasResponded = errors.New("the client has got its response")
 // again. So the response is always that of an ordinary GET.
 func (req *kvRequest) serveWait() {
 	g, limit := req.gateway, req.gateway.limits.DefaultTimeout
-	req.query.timeout = req.query.wait + limit // for the texts of errors
-	req.deadline = g.backend.Now().Add(req.query.timeout - req.mapWait)
+	req.w.expectLongWait()
 	ctx, unfollow := g.session(req.r).Follow(req.r.Context(), func(c *access.Caller) error { return c.CheckKey(access.Read, req.key) })
 	defer unfollow()
 	req.r = req.r.WithContext(ctx) // reads end with it too
+	if !req.awaitPartition() {
+		return
+	}
+	req.query.timeout = req.query.wait + limit // for the texts of errors
+	req.deadline = g.backend.Now().Add(req.query.timeout - req.mapWait)
 	if req.read(true) {
 		return
 	}

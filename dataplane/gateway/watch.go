@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -15,8 +16,15 @@ import (
 func (g *Gateway) watch(w http.ResponseWriter, r *http.Request) {
 	result := outcomeFailed
 	defer func() { g.metrics.requests[actionWatch][result].Inc() }()
-	s := &stream{gateway: g, ctx: r.Context(), w: w, conn: http.NewResponseController(w), isLines: strings.Contains(r.Header.Get("Accept"), "application/x-ndjson")}
-	q, why, p, detail := s.prepare(r)
+	s := &stream{gateway: g, ctx: r.Context(), w: w.(*responseWriter), isLines: strings.Contains(r.Header.Get("Accept"), "application/x-ndjson")}
+	q, p, detail := s.parse(r)
+	var why *watchEnd
+	if p == nil {
+		var unfollow context.CancelFunc
+		s.ctx, unfollow = g.session(r).Follow(r.Context(), watchRight(&q))
+		defer unfollow()
+		why, p = s.findPosition(&q)
+	}
 	switch {
 	case p != nil:
 		result = outcomeRejected
@@ -33,8 +41,8 @@ func (g *Gateway) watch(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// prepare parses the request. why is set if the node cannot serve it now.
-func (s *stream) prepare(r *http.Request) (q watch.Request, why *watchEnd, p *problem, detail string) {
+// parse parses the request, and judges its caller.
+func (s *stream) parse(r *http.Request) (q watch.Request, p *problem, detail string) {
 	var w watchRequest
 	invalid := &badParameter
 	if r.Method == http.MethodPost {
@@ -44,31 +52,36 @@ func (s *stream) prepare(r *http.Request) (q watch.Request, why *watchEnd, p *pr
 		w, p, detail = parseWatchQuery(r)
 	}
 	if p != nil {
-		return q, nil, p, detail
+		return q, p, detail
 	}
 	if q.Target, p, detail = w.target(invalid); p != nil {
-		return q, nil, p, detail
+		return q, p, detail
 	}
 	if !isCursorText(w.Cursor) { // it may be sent back before it can be parsed
-		return q, nil, &badCursor, ""
+		return q, &badCursor, ""
 	}
 	q.Values, q.Initial, s.values, s.position = w.Values, w.Initial, w.Values, w.Cursor
 	if err := s.gateway.session(r).Check(watchRight(&q)); err != nil {
 		p, detail = denied(err)
-		return q, nil, p, detail
+		return q, p, detail
 	}
-	partitions, detail := s.gateway.awaitPartitions(r.Context())
+	return q, nil, ""
+}
+
+// findPosition sets where the watch begins. That needs the map. why is set if the node cannot serve the watch now.
+func (s *stream) findPosition(q *watch.Request) (why *watchEnd, p *problem) {
+	partitions, detail := s.gateway.awaitPartitions(s.ctx)
 	if detail != "" {
-		return q, endOf(&unavailable, detail), nil, ""
+		return cmp.Or(endOfContext(s.ctx), endOf(&unavailable, detail)), nil
 	}
-	if q.Resync = w.Cursor == noCursor; q.Resync || w.Cursor == "" {
-		return q, nil, nil, ""
+	if q.Resync = s.position == noCursor; q.Resync || s.position == "" {
+		return nil, nil
 	}
 	var err error
-	if q.Cursor, err = watch.ParseCursor(w.Cursor, q.Partitions(partitions)); err != nil {
-		return q, nil, &badCursor, ""
+	if q.Cursor, err = watch.ParseCursor(s.position, q.Partitions(partitions)); err != nil {
+		return nil, &badCursor
 	}
-	return q, nil, nil, ""
+	return nil, nil
 }
 
 // awaitPartitions returns the number of partitions. A node that has just started waits for its first map.
@@ -87,9 +100,7 @@ func (g *Gateway) awaitPartitions(ctx context.Context) (count int, detail string
 
 // run sends the changes until the watch ends.
 func (s *stream) run(r *http.Request, q watch.Request) outcome {
-	ctx, unfollow := s.gateway.session(r).Follow(r.Context(), watchRight(&q))
-	defer unfollow()
-	ctx, open, why := s.gateway.watches.begin(ctx, r.RemoteAddr)
+	ctx, open, why := s.gateway.watches.begin(s.ctx, r.RemoteAddr)
 	if why != nil {
 		s.begin()
 		s.end(why)
@@ -97,7 +108,7 @@ func (s *stream) run(r *http.Request, q watch.Request) outcome {
 	}
 	defer s.gateway.watches.remove(open)
 	s.ctx = ctx
-	defer context.AfterFunc(ctx, s.shortenDeadline)()
+	defer context.AfterFunc(ctx, func() { s.w.endWithin(endTimeout) })()
 	s.begin()
 	defer s.endRead()
 	var err error
@@ -124,6 +135,9 @@ const freeBacklog = 1 << 20
 
 // take sends a message. If a watch reads much for itself alone, take waits until it may.
 func (s *stream) take(c *watch.Content, readsContents bool) error {
+	if err := s.ctx.Err(); err != nil { // the caller may have lost its right
+		return err
+	}
 	if c.Backlog > freeBacklog {
 		if err := s.beginRead(); err != nil {
 			return err

@@ -149,7 +149,7 @@ func startWatch(t *testing.T, g *Gateway, query string, cursor ...string) *bubbl
 	}
 	go func() {
 		defer close(w.done)
-		g.Handler().ServeHTTP(w.slowWriter, r)
+		g.serveDirectly(w.slowWriter, r)
 	}()
 	return w
 }

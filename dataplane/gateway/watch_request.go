@@ -75,7 +75,7 @@ func parseWatchQuery(r *http.Request) (w watchRequest, p *problem, detail string
 }
 
 // parseWatchBody reads and parses the body of a POST.
-func (g *Gateway) parseWatchBody(w http.ResponseWriter, r *http.Request) (q watchRequest, p *problem, detail string) {
+func (g *Gateway) parseWatchBody(w *responseWriter, r *http.Request) (q watchRequest, p *problem, detail string) {
 	switch {
 	case r.URL.RawQuery != "":
 		return q, &badParameter, "a POST has no query; send everything in the body"

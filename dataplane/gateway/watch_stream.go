@@ -5,7 +5,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"net/http"
-	"os"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -18,14 +18,16 @@ const (
 	// maxEventID is the length of the longest cursor that is sent as an ID. The client returns it in a
 	// header, and common proxies refuse headers of 8 KiB.
 	maxEventID = 4 << 10
-	// messageTimeout is how long a client may take for a message, and for each further MiB of it.
+	// messageTimeout is how long a client may take for a message, and for each further timedPart.
 	messageTimeout = 30 * time.Second
 	// endTimeout is how long a client may take after its watch has ended.
 	endTimeout = time.Second
 	// quietInterval is how often a client hears from a watch that has not begun yet. Later, package watch
 	// sends bookmarks.
 	quietInterval = 10 * time.Second
-	// messagePart is how much of a message is written at a time. It divides 1 MiB.
+	// timedPart is how much of a message the client must take within messageTimeout, in bytes.
+	timedPart = 1 << 20
+	// messagePart is how much of a message is written at a time, in bytes.
 	messagePart = 256 << 10
 )
 
@@ -33,8 +35,7 @@ const (
 type stream struct {
 	gateway *Gateway
 	ctx     context.Context // of the watch
-	w       http.ResponseWriter
-	conn    *http.ResponseController
+	w       *responseWriter
 	isLines bool
 	values  bool // the client wants values
 
@@ -44,10 +45,6 @@ type stream struct {
 	quiet    *time.Timer // sends bookmarks until there is a cursor; nil: it has ended
 	read     *transfer   // while the initial contents, or many missed changes, are read
 	err      error       // of a write: the client has gone
-
-	deadlineMu sync.Mutex
-	isWriting  bool
-	sending    *watch.Content // nil: none of the watch itself
 }
 
 func (s *stream) setHeaders() {
@@ -65,7 +62,6 @@ func (s *stream) setHeaders() {
 func (s *stream) begin() {
 	s.setHeaders()
 	s.w.WriteHeader(http.StatusOK)
-	_ = s.conn.SetReadDeadline(time.Time{}) // if it fails, there is none
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.quiet = time.AfterFunc(quietInterval, s.sendBookmark)
@@ -108,9 +104,10 @@ func (s *stream) send(c *watch.Content) error {
 	} else if s.quiet != nil {
 		s.quiet.Reset(quietInterval)
 	}
-	s.setSending(c)
-	defer s.setSending(nil)
-	defer c.AfterDrop(func() { s.endDropped(c) })()
+	if c.IsDropped() {
+		s.w.stop()
+	}
+	defer c.AfterDrop(s.w.stop)()
 	s.sendMessage(data)
 	return s.err
 }
@@ -172,91 +169,40 @@ func (s *stream) write(data []byte, end string, fields ...string) {
 	if s.err != nil {
 		return
 	}
-	s.startDeadline()
-	defer s.clearDeadline()
-	if s.read != nil { // only a slow client may end it, not a slow read
-		s.gateway.initialReads.restartClock(s.read, func() { s.limitWrite(aLongTimeAgo) })
+	if s.read != nil { // the budget stops a read for a slow client, but not for a slow cluster
+		s.gateway.initialReads.restartClock(s.read, s.w.stop)
 		defer s.gateway.initialReads.restartClock(s.read, nil)
 	}
-	for _, field := range fields {
-		s.writeString(field)
+	s.gateway.metrics.watchBytes.Add(float64(len(data)))
+	for s.err == nil && len(data) > timedPart {
+		s.err = s.w.within(messageTimeout, func() error { return s.writePart(fields, data[:timedPart]) })
+		fields, data = nil, data[timedPart:]
 	}
-	for at := 0; at < len(data) && s.err == nil; at += messagePart {
-		if at > 0 && at%(1<<20) == 0 {
-			s.startDeadline()
+	s.err = s.w.within(messageTimeout, func() error {
+		if err := s.writePart(fields, data); err != nil {
+			return err
 		}
-		part := data[at:min(len(data), at+messagePart)]
-		_, s.err = s.w.Write(part)
+		if _, err := io.WriteString(s.w.Unwrap(), end); err != nil {
+			return err
+		}
+		return s.w.flush()
+	})
+}
+
+// writePart writes fields and data under the deadline that the caller has set. The caller holds mu.
+func (s *stream) writePart(fields []string, data []byte) error {
+	for _, field := range fields {
+		if _, err := io.WriteString(s.w.Unwrap(), field); err != nil {
+			return err
+		}
+	}
+	for part := range slices.Chunk(data, messagePart) {
+		if _, err := s.w.Unwrap().Write(part); err != nil {
+			return err
+		}
 		if s.read != nil {
 			s.read.addProgress(len(part))
-			if s.read.isStopped() {
-				s.err = os.ErrDeadlineExceeded
-			}
 		}
 	}
-	s.writeString(end)
-	if s.err == nil {
-		s.err = s.conn.Flush()
-	}
-	s.gateway.metrics.watchBytes.Add(float64(len(data)))
-}
-
-func (s *stream) writeString(text string) {
-	if s.err == nil && text != "" {
-		_, s.err = io.WriteString(s.w, text)
-	}
-}
-
-// startDeadline sets the deadline of a write. If the watch has ended, or ends during the write, the client
-// has less time.
-func (s *stream) startDeadline() {
-	s.deadlineMu.Lock()
-	defer s.deadlineMu.Unlock()
-	s.isWriting = true
-	switch {
-	case s.sending != nil && s.sending.IsDropped():
-		s.setDeadline(aLongTimeAgo)
-	case s.ctx.Err() != nil:
-		s.setDeadline(time.Now().Add(endTimeout))
-	default:
-		s.setDeadline(time.Now().Add(messageTimeout))
-	}
-}
-
-func (s *stream) clearDeadline() {
-	s.deadlineMu.Lock()
-	defer s.deadlineMu.Unlock()
-	s.isWriting = false
-	s.setDeadline(time.Time{})
-}
-
-// shortenDeadline is called when the watch ends.
-func (s *stream) shortenDeadline() { s.limitWrite(time.Now().Add(endTimeout)) }
-
-func (s *stream) setSending(c *watch.Content) {
-	s.deadlineMu.Lock()
-	defer s.deadlineMu.Unlock()
-	s.sending = c
-}
-
-// endDropped ends the write of a message that the node has dropped.
-func (s *stream) endDropped(c *watch.Content) {
-	s.deadlineMu.Lock()
-	defer s.deadlineMu.Unlock()
-	if s.isWriting && s.sending == c {
-		s.setDeadline(aLongTimeAgo)
-	}
-}
-
-// limitWrite sets the deadline of the write in progress, if there is one.
-func (s *stream) limitWrite(t time.Time) {
-	s.deadlineMu.Lock()
-	defer s.deadlineMu.Unlock()
-	if s.isWriting {
-		s.setDeadline(t)
-	}
-}
-
-func (s *stream) setDeadline(t time.Time) {
-	_ = s.conn.SetWriteDeadline(t) // if it fails, the deadline of the connection itself applies
+	return nil
 }

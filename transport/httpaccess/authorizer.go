@@ -33,7 +33,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/go-chi/chi/v5"
 	"github.com/go-chi/chi/v5/middleware"
 
 	"github.com/holdfast-io/holdfast/transport/access"
@@ -225,7 +224,7 @@ func RefusalOf(err error) *httpguard.Refusal {
 }
 
 // Middleware wraps the handlers of the routes in Server.Rights. A nil Authorizer returns the handler
-// unchanged. Use it with chi's Router.With, so that it runs after the route is known.
+// unchanged. Use it with chi's Router.With, so that the request has its Pattern.
 func (a *Authorizer) Middleware(next http.Handler) http.Handler {
 	if a == nil {
 		return next
@@ -260,7 +259,7 @@ func (a *Authorizer) Middleware(next http.Handler) http.Handler {
 }
 
 func routeOf(r *http.Request) Route {
-	route := Route{Method: r.Method, Pattern: chi.RouteContext(r.Context()).RoutePattern()}
+	route := Route{Method: r.Method, Pattern: r.Pattern}
 	if route.Method == http.MethodHead {
 		route.Method = http.MethodGet
 	}
