@@ -80,13 +80,13 @@ chaos: build ## inject faults into a cluster under load, and check the history; 
 	@go run ./scripts/chaos $(CHAOS)
 
 examples: build ## inject faults into the example programs of the cluster library: make examples EXAMPLES="-only store"
-	@go run ./scripts/examples $(EXAMPLES)
+	@go run ./scripts/chaos examples $(EXAMPLES)
 
 wholenode: ## whole nodes in one process, with the race detector: make wholenode MINUTES=10
 	@CGO_ENABLED=1 go run -race ./scripts/wholenode $(if $(MINUTES),-minutes $(MINUTES)) $(WHOLENODE)
 
 powerloss: build ## cut the power of a cluster, LOSSES times, and check that no acknowledged write is lost (root)
-	@go run ./scripts/powerloss $(if $(LOSSES),-losses $(LOSSES)) $(POWERLOSS)
+	@go run ./scripts/chaos powerloss $(if $(LOSSES),-losses $(LOSSES)) $(POWERLOSS)
 
 simulate: ## as many seeds as wanted: make simulate SEEDS=10000, or MINUTES=10
 	@go run ./scripts/simulate $(if $(SEEDS),-seeds $(SEEDS)) $(if $(MINUTES),-minutes $(MINUTES)) $(SIMULATE)

@@ -172,7 +172,7 @@ ci() {
   fi
   stage "process tests" scripts/test.sh process -skip '^TestRollingRestartBehindHAProxy$' # make nightly has that one
   stage "chaos" chaos -duration 15s
-  stage "examples" go run ./scripts/examples -duration 4s
+  stage "examples" go run ./scripts/chaos examples -duration 4s
   if has "power losses" root; then
     stage "power losses" make powerloss LOSSES=2
   fi
@@ -203,7 +203,7 @@ nightly() {
   stage "chaos" chaos -duration 6m
   stage "chaos with certificates" chaos -secure -duration 3m
   stage "long faults" chaos -only long -clients 8 -lists 2 -watches 2
-  stage "examples" go run ./scripts/examples -duration 2m -longest 5s
+  stage "examples" go run ./scripts/chaos examples -duration 2m -longest 5s
   stage "power losses" make powerloss LOSSES=60
 }
 

@@ -22,7 +22,7 @@ var errMapChanged = errors.New("the original changed")
 
 // copyCluster starts a copy of the cluster at other addresses. The original must not change. A busy machine
 // changes configurations too, by a failover. So a change is excused if the original then restarts, and one of two
-// new copies leaves it unchanged. An original that has adopted a copy's epochs fails that.
+// new copies leaves it unchanged. An original that has adopted a copy's epochs changes again.
 func (n *nemesis) copyCluster(ctx context.Context, kind string) error {
 	if err := n.insist("/v1/rebalance", `{"paused": true}`); err != nil {
 		return err
@@ -43,7 +43,7 @@ func (n *nemesis) copyCluster(ctx context.Context, kind string) error {
 }
 
 // runCopy runs a copy whose last node does not start. So the copy's map keeps the address of the original's
-// last node, and the copy's primaries dial that one.
+// last node, and the copy's primaries dial this address.
 func (n *nemesis) runCopy(ctx context.Context, kind string) error {
 	const key = "copied"
 	defer n.record(kind, "kill -9 all, and start a copy of their directories beside them")()
@@ -109,7 +109,7 @@ func (n *nemesis) newCopy() (copied *cluster.Cluster, err error) {
 	return copied, n.cluster.Start()
 }
 
-// awaitSteadyMap returns the map once all replicas are in sync, and it has not changed for 2 s.
+// awaitSteadyMap returns the map once all replicas are in sync, and the map has not changed for 2 s.
 func (n *nemesis) awaitSteadyMap(ctx context.Context) (steady mapjson.Partitions, err error) {
 	if err := n.waitForRecovery(); err != nil {
 		return steady, err
@@ -131,10 +131,8 @@ func (n *nemesis) awaitSteadyMap(ctx context.Context) (steady mapjson.Partitions
 // overtake starts the copy without the absent node. It restarts the other nodes until their incarnations are
 // newer than the original's, and so is the epoch of a partition that lists the absent node.
 func overtake(ctx context.Context, copied *cluster.Cluster, original mapjson.Partitions, absent partition.NodeID) error {
-	for _, m := range copied.Coordinators {
-		if err := m.Start(); err != nil {
-			return err
-		}
+	if err := forEach(copied.Coordinators, (*cluster.Member).Start); err != nil {
+		return err
 	}
 	const rounds = 10
 	for round := range rounds {
@@ -172,7 +170,7 @@ func restartAndAccept(ctx context.Context, copied *cluster.Cluster, m *cluster.M
 	}
 	return await(ctx, copied, "the copy of "+m.Name+" has joined", func(ctx context.Context) error {
 		wait.Sleep(ctx, 200*time.Millisecond)
-		_ = copied.Send(ctx, nodeCommand(m, "accept-start")) // it is refused unless the node waits for it
+		_ = copied.Send(ctx, nodeCommand(m, "accept-start")) // the command is refused unless the node waits for it
 		var nodes mapjson.Nodes
 		if err := m.Get(ctx, "/v1/nodes", &nodes); err != nil {
 			return err

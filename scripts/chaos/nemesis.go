@@ -5,13 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"sync"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+	"github.com/holdfast-io/holdfast/scripts/internal/history"
 	"github.com/holdfast-io/holdfast/scripts/internal/network"
 	"github.com/holdfast-io/holdfast/scripts/internal/powerfs"
 	"github.com/holdfast-io/holdfast/scripts/internal/wait"
@@ -22,26 +20,33 @@ import (
 type fault struct {
 	kind        string
 	description string
-	start, end  time.Duration // from end on, all processes and links work; 0: not yet
-	recovered   time.Duration // all replicas were in sync again; 0: not yet
+	start, end  time.Duration // from end on, all processes and links work
+	recovered   time.Duration // all replicas were in sync again
 }
 
-// nemesis injects one fault after another into a cluster, and repairs it.
+// notYet is a fault's end or time of recovery while the fault or the recovery goes on.
+const notYet time.Duration = 0
+
+// nemesis injects one fault after another into a cluster, and repairs each.
 type nemesis struct {
+	dir      string
 	cluster  *cluster.Cluster
 	network  *network.Network // nil: links cannot be cut
 	disks    *powerfs.FS      // nil: disks cannot fail
 	names    *nameServer      // nil: members have no host names
-	workload *workload.Workload
-	wipes    bool
-	only     *choice // nil: all kinds that are not long
+	history  *history.Recorder
+	workload *workload.Workload // nil: the nodes are example programs
 	start    time.Time
 	random   *rand.Rand
-	starved  []*fault // times at which the machine was too busy; only watchStarvation uses it until it ends
+
+	awaitRecovery func(context.Context) error // returns when the cluster has recovered from all faults
+	longestPause  time.Duration
+	isEphemeral   bool // the coordinators remove absent nodes, which then end
+	power         powerLosses
 
 	mu          sync.Mutex // two faults may be injected at the same time
 	faults      []*fault
-	unreachable []string // nodes whose links are cut
+	unreachable []*cluster.Member // nodes whose links are cut
 }
 
 // lockedSource lets two faults draw random numbers at the same time.
@@ -57,31 +62,17 @@ func (s *lockedSource) Uint64() uint64 {
 	return s.Source.Uint64()
 }
 
-// kind is a kind of fault. inject injects it, and returns when it is repaired.
-type kind struct {
-	name   string
-	weight int
-	inject func(n *nemesis, ctx context.Context, kind string) error
+func (n *nemesis) log(format string, args ...any) {
+	fmt.Printf("%6.1f s  %s\n", time.Since(n.start).Seconds(), fmt.Sprintf(format, args...))
 }
 
-// inject injects a random fault, by weight.
-func (n *nemesis) inject(ctx context.Context, kinds []kind) error {
-	sum := 0
-	for _, k := range kinds {
-		sum += k.weight
-	}
-	drawn := n.random.IntN(sum)
-	chosen := kinds[slices.IndexFunc(kinds, func(k kind) bool { drawn -= k.weight; return drawn < 0 })]
-	return chosen.inject(n, ctx, chosen.name)
-}
-
-// record notes that a fault was injected. The caller must call ended when it is repaired.
+// record notes that a fault was injected. The caller must call ended after the repair.
 func (n *nemesis) record(kind, description string) (ended func()) {
 	f := &fault{kind: kind, description: description, start: time.Since(n.start)}
+	n.log("%s", description)
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.faults = append(n.faults, f)
-	fmt.Printf("%6.1f s  %s\n", f.start.Seconds(), description)
 	return func() {
 		n.mu.Lock()
 		defer n.mu.Unlock()
@@ -89,115 +80,72 @@ func (n *nemesis) record(kind, description string) (ended func()) {
 	}
 }
 
-// run injects faults for a time, or a long fault once, and leaves a cluster whose replicas are in sync. An
-// error means that a process ended by itself, that the cluster did not recover, or that it broke a promise.
-func (n *nemesis) run(ctx context.Context, duration time.Duration) error {
-	if n.only.isLong() {
-		wait.Sleep(ctx, time.Second) // the clients write before the fault too
-		if err := n.only.inject(n, ctx, n.only.name); err != nil {
-			return err
-		}
-		wait.Sleep(ctx, 15*time.Second-time.Since(n.start)) // a shorter history may be inconclusive
-		return errors.Join(n.waitForRecovery(), n.cluster.UnexpectedExit())
-	}
+// repeat calls step again and again for a time, and then waits until the cluster has recovered. A process
+// that ends by itself is an error.
+func (n *nemesis) repeat(ctx context.Context, duration time.Duration, step func(context.Context) error) error {
 	ctx, cancel := context.WithTimeout(ctx, duration)
 	defer cancel()
-	for n.sleep(ctx, 500*time.Millisecond, 2500*time.Millisecond) {
-		if err := n.next(ctx); err != nil {
-			return err
-		}
-		if err := n.cluster.UnexpectedExit(); err != nil {
+	for ctx.Err() == nil {
+		if err := errors.Join(step(ctx), n.cluster.UnexpectedExit()); err != nil {
 			return err
 		}
 	}
 	return n.waitForRecovery()
 }
 
-// next injects a fault of a process, of links, or of both at the same time. A wiped disk
-// and other disk faults come alone.
-func (n *nemesis) next(ctx context.Context) error {
-	if n.only != nil {
-		return n.only.inject(n, ctx, n.only.name)
-	}
-	if n.disks != nil && n.random.IntN(2) == 0 {
-		return n.inject(ctx, diskFaults)
-	}
-	all := processFaults
-	if n.wipes {
-		all = append(slices.Clone(all), wipeFault)
-	}
-	if n.network == nil {
-		return n.inject(ctx, all)
-	}
-	switch p := n.random.IntN(100); {
-	case p < 35:
-		return n.inject(ctx, linkFaults)
-	case p < 50:
-		var both errgroup.Group
-		both.Go(func() error { return n.inject(ctx, processFaults) })
-		both.Go(func() error { return n.inject(ctx, linkFaults) })
-		return both.Wait()
-	}
-	return n.inject(ctx, all)
-}
-
-// sleep waits for a random time. It returns false if ctx ended.
-func (n *nemesis) sleep(ctx context.Context, from, to time.Duration) bool {
+// linger waits for a random time. It returns false if ctx ended.
+func (n *nemesis) linger(ctx context.Context, from, to time.Duration) bool {
 	return wait.Sleep(ctx, workload.Between(n.random, from, to))
 }
 
-func (n *nemesis) anyNode() *cluster.Member {
-	return n.cluster.Nodes[n.random.IntN(len(n.cluster.Nodes))]
+func (n *nemesis) anyOf(members []*cluster.Member) *cluster.Member {
+	return members[n.random.IntN(len(members))]
 }
 
-func (n *nemesis) anyCoordinator() *cluster.Member {
-	return n.cluster.Coordinators[n.random.IntN(len(n.cluster.Coordinators))]
-}
+func (n *nemesis) anyNode() *cluster.Member { return n.anyOf(n.cluster.Nodes) }
 
+// recoveryTimeout limits the time in which a cluster recovers from all faults.
+const recoveryTimeout = 90 * time.Second
+
+// waitForRecovery has no context, because the recovery is also checked after the time for faults has ended.
 func (n *nemesis) waitForRecovery() error {
-	ctx, cancel := context.WithTimeout(context.Background(), 90*time.Second)
+	ctx, cancel := context.WithTimeout(context.Background(), recoveryTimeout)
 	defer cancel()
-	return n.cluster.WaitFullyReplicated(ctx)
+	return n.awaitRecovery(ctx)
 }
 
-// watchRecovery records, until ctx ends, when all replicas are in sync again after each fault.
-func (n *nemesis) watchRecovery(ctx context.Context) {
-	for wait.Sleep(ctx, 100*time.Millisecond) {
-		asked := time.Since(n.start)
-		asking, cancel := context.WithTimeout(ctx, time.Second)
-		err := n.cluster.FullyReplicated(asking)
-		cancel()
-		if err == nil {
-			n.recordRecovery(asked)
+// await calls check until check returns nil, for a minute at most. A violation ends the wait at once.
+func await(ctx context.Context, c *cluster.Cluster, what string, check func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	return c.Wait(ctx, what, func(ctx context.Context) error {
+		err := check(ctx)
+		if errors.Is(err, errViolation) {
+			cancel()
 		}
-	}
+		return err
+	})
 }
 
-// recordRecovery notes that all replicas were in sync at a time.
-func (n *nemesis) recordRecovery(at time.Duration) {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	for _, f := range n.faults {
-		if f.end != 0 && f.end < at && f.recovered == 0 {
-			f.recovered = at
+// awaitLeader returns the coordinator that leads.
+func (n *nemesis) awaitLeader(ctx context.Context) (leader *cluster.Member, err error) {
+	err = await(ctx, n.cluster, "a coordinator leads", func(ctx context.Context) error {
+		if leader = n.cluster.Leader(ctx, nil); leader == nil {
+			return errors.New("there is no leader")
 		}
-	}
+		return nil
+	})
+	return leader, err
 }
 
-const starvation = "starved machine"
-
-// watchStarvation records, until ctx ends, each time at which this process runs more than
-// 300 ms late. The cluster's processes are late then too, so an outage may have no other cause.
-func (n *nemesis) watchStarvation(ctx context.Context) {
-	const interval = 50 * time.Millisecond
-	last := time.Since(n.start)
-	for wait.Sleep(ctx, interval) {
-		now := time.Since(n.start)
-		if late := now - last - interval; late > 300*time.Millisecond {
-			n.starved = append(n.starved, &fault{
-				kind: starvation, description: fmt.Sprintf("the machine was too busy for %v", late.Round(time.Millisecond)), start: last, end: now, recovered: now,
-			})
+// mustPut writes a key at a node until a write is applied. The writes are recorded, so the check of the history
+// notices if the key has a wrong value at the end.
+func (n *nemesis) mustPut(ctx context.Context, m *cluster.Member, key string, size int) error {
+	return await(ctx, n.cluster, key+" is written", func(context.Context) error {
+		o, err := n.workload.Put(nemesisWriter, m, key, size)
+		if err == nil && o.Outcome != history.Applied {
+			err = errors.New(o.Detail)
 		}
-		last = now
-	}
+		return err
+	})
 }

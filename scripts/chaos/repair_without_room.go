@@ -15,6 +15,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+	"github.com/holdfast-io/holdfast/scripts/internal/powerfs"
 	"github.com/holdfast-io/holdfast/scripts/internal/wait"
 )
 
@@ -29,7 +30,7 @@ func configureSmallDisks(o *cluster.Options) {
 }
 
 // repairWithoutRoom kills a node whose replicas do not all fit on the other node of its zone. The repair must
-// copy some, and then wait, while writes go on. It must end when the disk has grown.
+// copy some, and then wait, while writes go on. The repair must end when the disk has grown.
 func (n *nemesis) repairWithoutRoom(ctx context.Context, kind string) error {
 	lost, small := n.cluster.Nodes[0], n.cluster.Nodes[3]
 	if err := n.fill(ctx); err != nil {
@@ -54,21 +55,21 @@ func (n *nemesis) repairWithoutRoom(ctx context.Context, kind string) error {
 			return err
 		}
 		if time.Since(since) < 3*time.Second {
-			return errors.New("it has just stopped")
+			return errors.New("the repair has just stopped")
 		}
 		return nil
 	})
 	if err != nil {
 		return err
 	}
-	disk.Resize(0)
+	disk.Resize(powerfs.Unlimited)
 	if err := n.waitForRecovery(); err != nil {
 		return violation("the repair does not end although there is room: %v", err)
 	}
 	return errors.Join(n.checkNoDiskFull(), lost.Start())
 }
 
-// fill writes 24 MiB. They fit into one file of the log, so no new one takes space during the repair.
+// fill writes 24 MiB. The values fit into one file of the log, so no new file takes space during the repair.
 func (n *nemesis) fill(ctx context.Context) error {
 	var writers errgroup.Group
 	writers.SetLimit(8)
@@ -93,7 +94,7 @@ func partitionFiles(m *cluster.Member) (count int, size int64, err error) {
 
 // checkNoDiskFull returns a violation if a client's write was refused because a disk is full.
 func (n *nemesis) checkNoDiskFull() error {
-	operations := n.workload.History.Operations()
+	operations := n.history.Operations()
 	for i := range operations {
 		if o := &operations[i]; strings.Contains(o.Detail, "disk-full") {
 			return violation("the repair has filled a disk: %s", o.Detail)

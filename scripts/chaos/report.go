@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -12,14 +13,15 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/history"
+	"github.com/holdfast-io/holdfast/scripts/internal/wait"
 )
 
 // outage is a time in which a key took no write, although clients tried.
 type outage struct {
 	key        string
 	start, end time.Duration
-	fault      *fault // the only one that explains it; nil: none or several
-	cause      string // the kind of that fault, or "no fault", "several faults"
+	fault      *fault // the only fault that explains the outage; nil: none or several do
+	cause      string // the kind of the fault, or "no fault", or "several faults"
 }
 
 func (o *outage) length() time.Duration { return o.end - o.start }
@@ -60,7 +62,7 @@ func findOutages(operations []history.Operation, faults []*fault) (out []outage)
 func (o *outage) explain(faults []*fault) {
 	o.cause = "no fault"
 	for _, f := range faults {
-		if f.start >= o.end || f.end != 0 && f.recovered != 0 && max(f.end+2500*time.Millisecond, f.recovered) <= o.start {
+		if f.start >= o.end || f.end != notYet && f.recovered != notYet && max(f.end+2500*time.Millisecond, f.recovered) <= o.start {
 			continue
 		}
 		if o.cause != "no fault" {
@@ -71,26 +73,12 @@ func (o *outage) explain(faults []*fault) {
 	}
 }
 
-// limits has the kinds of fault that may cause longer outages than -longest allows. With
-// afterRepair the time counts from the repair, because some keys cannot be written before it.
-var limits = map[string]struct {
-	longest     time.Duration
-	afterRepair bool
-}{
-	"kill everything":    {10 * time.Second, true},
-	"kill two nodes":     {5 * time.Second, true},
-	"full disk":          {0, true},
-	stalledLeaderAndKill: {5 * time.Second, false},
-	"slow disk":          {5 * time.Second, false}, // the node is removed after 10 s at most
-	"stutter":            {5 * time.Second, false},
-}
-
 // isTooLong reports whether a single fault caused an outage above its limit.
 func (o *outage) isTooLong(longest time.Duration) bool {
 	if o.fault == nil || o.fault.kind == starvation {
 		return false
 	}
-	limit, start := limits[o.fault.kind], o.start
+	limit, start := kindNamed(o.fault.kind).outage, o.start
 	if limit.afterRepair {
 		start = max(start, o.fault.end)
 	}
@@ -137,7 +125,7 @@ func printReport(w io.Writer, operations []history.Operation, faults []*fault, t
 	fmt.Fprintln(w, "\nLongest time without a write of a key, by cause:")
 	for _, cause := range slices.Sorted(maps.Keys(longest)) {
 		o, lasted := longest[cause], ""
-		if o.fault != nil && o.fault.end != 0 {
+		if o.fault != nil && o.fault.end != notYet {
 			lasted = fmt.Sprintf("; the fault lasted %.1f s", (o.fault.end - o.fault.start).Seconds())
 		}
 		fmt.Fprintf(w, "%6.1f s  %s (%s, from %.1f s on%s)\n", o.length().Seconds(), cause, o.key, o.start.Seconds(), lasted)
@@ -158,4 +146,47 @@ func reason(detail string) string {
 		return found[1]
 	}
 	return strings.TrimSpace(detail[strings.LastIndex(detail, ": ")+1:])
+}
+
+// watchRecovery records, until ctx ends, when all replicas are in sync again after each fault.
+func (n *nemesis) watchRecovery(ctx context.Context) {
+	for wait.Sleep(ctx, 100*time.Millisecond) {
+		asked := time.Since(n.start)
+		asking, cancel := context.WithTimeout(ctx, time.Second)
+		err := n.cluster.FullyReplicated(asking)
+		cancel()
+		if err == nil {
+			n.recordRecovery(asked)
+		}
+	}
+}
+
+// recordRecovery notes that all replicas were in sync at a time.
+func (n *nemesis) recordRecovery(at time.Duration) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, f := range n.faults {
+		if f.end != notYet && f.end < at && f.recovered == notYet {
+			f.recovered = at
+		}
+	}
+}
+
+const starvation = "starved machine"
+
+// watchStarvation returns, when ctx ends, each time at which this process ran more than
+// 300 ms late. The cluster's processes were late then too, so an outage may have no other cause.
+func (n *nemesis) watchStarvation(ctx context.Context) (starved []*fault) {
+	const interval = 50 * time.Millisecond
+	last := time.Since(n.start)
+	for wait.Sleep(ctx, interval) {
+		now := time.Since(n.start)
+		if late := now - last - interval; late > 300*time.Millisecond {
+			starved = append(starved, &fault{
+				kind: starvation, description: fmt.Sprintf("the machine was too busy for %v", late.Round(time.Millisecond)), start: last, end: now, recovered: now,
+			})
+		}
+		last = now
+	}
+	return starved
 }

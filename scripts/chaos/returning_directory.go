@@ -24,8 +24,8 @@ func (n *nemesis) returnDirectories(ctx context.Context, kind string) error {
 	return nil
 }
 
-// returnDirectory commits a change without one coordinator. Then that one runs alone with the replaced
-// directory of another. The two must elect no leader: neither has the change.
+// returnDirectory commits a change without one coordinator. Then only this coordinator runs, and a second
+// one on its replaced directory. The two must elect no leader: neither has the change.
 func (n *nemesis) returnDirectory(ctx context.Context, kind string, round int) error {
 	replaced, behind, current := n.cluster.Coordinators[0], n.cluster.Coordinators[1], n.cluster.Coordinators[2]
 	old, replacement := replaced.Data+".old", replaced.Data+".new"

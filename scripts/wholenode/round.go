@@ -79,8 +79,8 @@ func (r *round) run(ctx context.Context) *result {
 		out.lostChanges += m.lostChanges
 	}
 	out.err = errors.Join(append(c.problems, out.err)...)
-	operations, err := recorder.Close()
-	out.err = errors.Join(out.err, err)
+	operations := recorder.Operations()
+	out.err = errors.Join(out.err, recorder.Close())
 	out.operations = operations
 	out.findings = workload.Check(operations, out.streams, out.plan.shape.partitions, r.checkTimeout, filepath.Join(r.dir, "not-linearizable.html"))
 	return out

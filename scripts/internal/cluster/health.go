@@ -30,7 +30,7 @@ func (c *Cluster) Wait(ctx context.Context, what string, check func(context.Cont
 // itself, or nil.
 func (c *Cluster) UnexpectedExit() error {
 	for _, m := range c.Members() {
-		if m.exitedByItself() {
+		if m.exitedByItself() && !m.EndedAsExpected() {
 			return fmt.Errorf("%s ended by itself with exit code %d:\n%s", m.Name, m.ExitCode(), m.LogTail(30))
 		}
 	}

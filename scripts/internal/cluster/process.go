@@ -25,8 +25,16 @@ type Process struct {
 	cmd    *exec.Cmd
 	exited chan struct{} // closed when the process has ended; nil before the first start
 	paused bool
-	ending syscall.Signal // the signal that was sent to end it; 0: none
+	ending syscall.Signal // the signal that was sent to end the process
+	// expectedExit is a part of the last log line with which the process may end by itself.
+	expectedExit string
 }
+
+const (
+	noSignal syscall.Signal = 0
+	// NoExit is the text for ExpectExit if the process must not end by itself.
+	NoExit = ""
+)
 
 // Start starts the process. It must not be running.
 func (p *Process) Start() error {
@@ -47,9 +55,9 @@ func (p *Process) Start() error {
 		return fmt.Errorf("start %s: %w", p.Name, err)
 	}
 	exited := make(chan struct{})
-	p.cmd, p.exited, p.paused, p.ending = cmd, exited, false, 0
-	go func() { // ends with the process
-		_ = cmd.Wait() // ProcessState says how it ended
+	p.cmd, p.exited, p.paused, p.ending = cmd, exited, false, noSignal
+	go func() { // the goroutine ends with the process
+		_ = cmd.Wait() // ProcessState says how the process ended
 		close(exited)
 	}()
 	return nil
@@ -119,10 +127,29 @@ func (p *Process) exitedByItself() bool {
 		return false
 	}
 	// If the process had crashed before the SIGKILL, it has an exit code.
-	return p.ending == 0 || p.ending == syscall.SIGKILL && p.cmd.ProcessState.ExitCode() != -1
+	return p.ending == noSignal || p.ending == syscall.SIGKILL && p.cmd.ProcessState.ExitCode() != -1
+}
+
+// ExpectExit allows the process to end by itself, if its last log line contains the text. Then the exit is
+// no error for Cluster.UnexpectedExit, and signals succeed without effect.
+func (p *Process) ExpectExit(text string) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.expectedExit = text
+}
+
+// EndedAsExpected reports whether the process has ended by itself, as ExpectExit allows.
+func (p *Process) EndedAsExpected() bool {
+	p.mu.Lock()
+	text := p.expectedExit
+	p.mu.Unlock()
+	return text != NoExit && p.exitedByItself() && strings.Contains(p.LogTail(1), text)
 }
 
 func (p *Process) signal(s syscall.Signal) (exited <-chan struct{}, err error) {
+	if p.EndedAsExpected() {
+		return p.Exited(), nil
+	}
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !p.running() {
@@ -133,7 +160,7 @@ func (p *Process) signal(s syscall.Signal) (exited <-chan struct{}, err error) {
 		p.paused = true
 	case syscall.SIGCONT:
 		p.paused = false
-	case syscall.SIGHUP: // it does not end a server
+	case syscall.SIGHUP: // SIGHUP does not end a server
 	default:
 		p.ending = s
 	}
@@ -202,7 +229,7 @@ func (p *Process) End(timeout time.Duration) {
 			return
 		}
 	}
-	_ = p.Kill() // it may have ended meanwhile
+	_ = p.Kill() // the process may have ended meanwhile
 }
 
 // LogTail returns the last lines of the log.

@@ -137,7 +137,7 @@ func TestRecorderFile(t *testing.T) {
 	for _, o := range want {
 		h.Add(o)
 	}
-	if _, err := h.Close(); err != nil {
+	if err := h.Close(); err != nil {
 		t.Fatal(err)
 	}
 	got, err := Read(path)

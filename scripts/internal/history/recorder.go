@@ -3,6 +3,7 @@ package history
 import (
 	"bufio"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -61,16 +62,14 @@ func (r *Recorder) Operations() []Operation {
 	return slices.Clone(r.operations)
 }
 
-// Close closes the file, and returns all operations. It returns them even with an error.
-func (r *Recorder) Close() ([]Operation, error) {
+// Close closes the file.
+func (r *Recorder) Close() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, err := range []error{r.fileErr, r.out.Flush(), r.file.Close()} {
-		if err != nil {
-			return r.operations, fmt.Errorf("write the history: %w", err)
-		}
+	if err := errors.Join(r.fileErr, r.out.Flush(), r.file.Close()); err != nil {
+		return fmt.Errorf("write the history: %w", err)
 	}
-	return r.operations, nil
+	return nil
 }
 
 // Read reads the operations from a file that a Recorder has written.

@@ -14,7 +14,7 @@ type Faults struct {
 	delay      [2]time.Duration
 	errno      [2]syscall.Errno
 	waiting    int   // operations that are held or delayed
-	used, size int64 // bytes; size 0: no limit
+	used, size int64 // in bytes
 }
 
 // Operation is a kind of operation that faults apply to.
@@ -23,6 +23,11 @@ type Operation int
 const (
 	Sync  Operation = iota // fsync and fdatasync of files and directories
 	Write                  // changes of content, sizes and names
+)
+
+const (
+	NoError   syscall.Errno = 0 // Fail with NoError ends the failures
+	Unlimited int64         = 0 // Resize with Unlimited removes the limit
 )
 
 // Faults returns the faults of a process's disk, which is the directory of that name.
@@ -62,7 +67,7 @@ func (d *Faults) Delay(o Operation, by time.Duration) {
 	d.delay[o] = by
 }
 
-// Fail makes operations fail with an error, and without effect. 0 ends it.
+// Fail makes operations fail with an error, and without effect.
 func (d *Faults) Fail(o Operation, errno syscall.Errno) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -70,7 +75,7 @@ func (d *Faults) Fail(o Operation, errno syscall.Errno) {
 }
 
 // Resize limits the bytes that the process's files have together. Writes beyond that fail
-// with ENOSPC. 0 removes the limit.
+// with ENOSPC.
 func (d *Faults) Resize(bytes int64) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -107,7 +112,7 @@ func (d *Faults) release(bytes int64) {
 func (d *Faults) reserve(bytes int64) syscall.Errno {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.size > 0 && d.used+bytes > d.size {
+	if d.size != Unlimited && d.used+bytes > d.size {
 		return syscall.ENOSPC
 	}
 	d.used += bytes

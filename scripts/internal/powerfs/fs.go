@@ -1,7 +1,7 @@
 // Package powerfs is a FUSE file system that can lose power. It drops what processes have
 // written and not synced, at one instant for all of them. It can also stall, delay and
 // fail the operations of a process, and limit its disk. It needs Linux, root and /dev/fuse.
-// powerloss, chaos and the process tests use it. DESIGN.md describes what is durable.
+// scripts/chaos and the process tests use it. DESIGN.md describes what is durable.
 package powerfs
 
 import (

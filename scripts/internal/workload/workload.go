@@ -1,5 +1,5 @@
 // Package workload has clients that write and read keys of a cluster and record every
-// operation (package history). chaos, powerloss and wholenode use them, and have the
+// operation (package history). chaos and wholenode use them, and have the
 // history checked afterwards.
 package workload
 
@@ -30,12 +30,12 @@ type Workload struct {
 	Nodes       []*cluster.Member
 	Start       time.Time
 	History     *history.Recorder
-	Prefix      string                 // of keys
-	Keys        int                    // keys in use at a time
-	ValueSize   int                    // bytes; 0: a few
-	LargeOneIn  int                    // one value in so many has up to 8 MiB; 0: none
-	Pause       time.Duration          // mean time between two operations of a client
-	IsReachable func(node string) bool // whether a node's links work; nil: all do
+	Prefix      string                     // of keys
+	Keys        int                        // keys in use at a time
+	ValueSize   int                        // bytes; 0: a few
+	LargeOneIn  int                        // one value in so many has up to 8 MiB; 0: none
+	Pause       time.Duration              // mean time between two operations of a client
+	IsReachable func(*cluster.Member) bool // whether a node's links work; nil: all do
 	// Certificates are those of the clients. Nil: the nodes use plain HTTP. Call UseCertificates with them too.
 	Certificates *certs.Store
 	Repeats      atomic.Int64 // writes that were repeated and answered
@@ -99,9 +99,13 @@ func (c *Client) Close() {
 	}
 }
 
-// Run sends operations until ctx ends, and closes the client. An error means that a
-// response contradicts the documentation.
-func (c *Client) Run(ctx context.Context) error {
+// RunClient sends operations with a new client until ctx ends. An error means that a response contradicts
+// the documentation.
+func (w *Workload) RunClient(ctx context.Context, number int, seed uint64) error {
+	c, err := NewClient(w, number, seed)
+	if err != nil {
+		return err
+	}
 	defer c.Close()
 	for ctx.Err() == nil {
 		keys := c.w.keys(time.Since(c.Start)).Keys
@@ -136,7 +140,7 @@ func (w *Workload) chooseNode(random *rand.Rand) *cluster.Member {
 	first := random.IntN(len(w.Nodes))
 	for i := range w.Nodes {
 		m := w.Nodes[(first+i)%len(w.Nodes)]
-		if m.Running() && !m.Paused() && (w.IsReachable == nil || w.IsReachable(m.Name)) {
+		if m.Running() && !m.Paused() && (w.IsReachable == nil || w.IsReachable(m)) {
 			return m
 		}
 	}

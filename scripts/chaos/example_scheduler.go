@@ -14,24 +14,36 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/bootclock"
 	"github.com/holdfast-io/holdfast/partition"
-	"github.com/holdfast-io/holdfast/scripts/examples/ownerlog"
-	"github.com/holdfast-io/holdfast/scripts/internal/cli"
+	"github.com/holdfast-io/holdfast/scripts/chaos/ownerlog"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+	"github.com/holdfast-io/holdfast/scripts/internal/overlay"
 )
 
 // schedulerTest checks that no partition has two owners.
 type schedulerTest struct {
-	*testbed
-	receiver *cluster.Process // gets the requests of all jobs
+	*exampleTest
+	receiver *cluster.Process // the receiver gets the requests of all jobs
 	jobs     []string
 }
 
-func newSchedulerTest(r *testbed) (test, error) {
-	t := &schedulerTest{testbed: r}
+// recordOwners adds a line to the scheduler, which records its ownerships.
+var recordOwners = []overlay.Edit{
+	{File: schedulerSource, Old: "\nimport (\n", New: "\nimport (\n\t\"github.com/holdfast-io/holdfast/scripts/chaos/ownerlog\"\n"},
+	{File: schedulerSource, Old: "		runJobs(owned, jobs, log)\n", New: "		ownerlog.Record(owned)\n		runJobs(owned, jobs, log)\n"},
+}
+
+const schedulerSource = exampleSources + "scheduler/scheduler.go"
+
+func prepareScheduler(e *exampleTest, o *cluster.Options) (func(context.Context) error, error) {
+	t := &schedulerTest{exampleTest: e}
+	o.Nodes, o.Replicas = 4, 1
+	e.makeEphemeral(o)
+	e.arguments = func(*cluster.Member) []string { return []string{"-jobs", t.jobsFile()} }
+	e.recovered, e.separatesFaults = t.checkOwners, true
 	if err := os.MkdirAll(t.records(), 0o700); err != nil {
 		return nil, err
 	}
-	if err := os.Setenv(ownerlog.Variable, t.records()); err != nil { // for the servers
+	if err := os.Setenv(ownerlog.Variable, t.records()); err != nil { // the servers inherit the variable
 		return nil, err
 	}
 	addresses, err := cluster.FreeAddresses(1)
@@ -39,25 +51,23 @@ func newSchedulerTest(r *testbed) (test, error) {
 		return nil, err
 	}
 	t.receiver = &cluster.Process{
-		Name: "receiver", Log: filepath.Join(r.dir, "receiver.log"), Args: []string{filepath.Join(r.dir, "..", "bin", r.name), "-receive", addresses[0]},
+		Name: "receiver", Log: filepath.Join(e.dir, "logs", "receiver.log"), Args: []string{filepath.Join(e.dir, serverFile), "-receive", addresses[0]},
 	}
 	var file strings.Builder
-	for i := 0; len(t.jobs) < partitions; i++ { // one job in each partition
-		if name := fmt.Sprintf("job-%d", i); partition.OfString(name, partitions) == partition.ID(len(t.jobs)) {
+	for i := 0; len(t.jobs) < examplePartitions; i++ { // each partition gets one job
+		if name := fmt.Sprintf("job-%d", i); partition.OfString(name, examplePartitions) == partition.ID(len(t.jobs)) {
 			t.jobs = append(t.jobs, name)
 			fmt.Fprintf(&file, "%s 100ms http://%s/%s\n", name, addresses[0], name)
 		}
 	}
-	return t, os.WriteFile(t.jobsFile(), []byte(file.String()), 0o600)
+	return t.run, os.WriteFile(t.jobsFile(), []byte(file.String()), 0o600)
 }
 
 func (t *schedulerTest) records() string  { return filepath.Join(t.dir, "ownerships") }
 func (t *schedulerTest) jobsFile() string { return filepath.Join(t.dir, "jobs.txt") }
 
-func (t *schedulerTest) command(*cluster.Member) []string { return []string{"-jobs", t.jobsFile()} }
-
-// recovered implements test. All coordinators are ready, and every partition has an owner now.
-func (t *schedulerTest) recovered(ctx context.Context) error {
+// checkOwners returns nil if all coordinators are ready, and every partition has an owner now.
+func (t *schedulerTest) checkOwners(ctx context.Context) error {
 	for _, m := range t.cluster.Coordinators {
 		if err := m.Get(ctx, "/readyz", nil); err != nil {
 			return err
@@ -67,7 +77,7 @@ func (t *schedulerTest) recovered(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	valid := make([]time.Duration, partitions)
+	valid := make([]time.Duration, examplePartitions)
 	for _, o := range all {
 		valid[o.Partition] = max(valid[o.Partition], o.Valid)
 	}
@@ -84,7 +94,7 @@ func (t *schedulerTest) run(ctx context.Context) error {
 		return err
 	}
 	defer t.receiver.End(time.Second)
-	if err := t.injectFaults(ctx, nil); err != nil {
+	if err := t.injectFaults(ctx); err != nil {
 		return err
 	}
 	all, err := ownerlog.Read(t.records())
@@ -94,13 +104,13 @@ func (t *schedulerTest) run(ctx context.Context) error {
 	gaps, overlaps := ownerlog.Check(all)
 	fmt.Printf("%d ownerships, %d overlaps\n", len(all), len(overlaps))
 	if len(overlaps) > 0 {
-		return fmt.Errorf("%w: %w", errViolation, errors.Join(overlaps...))
+		return violation("%v", errors.Join(overlaps...))
 	}
 	if err := t.checkJobs(); err != nil {
 		return err
 	}
 	if len(gaps) == 0 {
-		return cli.Inconclusively(errors.New("inconclusive: no partition changed its owner"))
+		return inconclusive("no partition changed its owner")
 	}
 	return t.checkGaps(gaps)
 }
@@ -114,7 +124,7 @@ func (t *schedulerTest) checkJobs() error {
 	text := string(log)
 	for _, name := range t.jobs {
 		if !strings.Contains(text, `msg="job done" job=/`+name+" ") {
-			return fmt.Errorf("%w: %s has not run", errViolation, name)
+			return violation("%s has not run", name)
 		}
 	}
 	fmt.Printf("%d jobs done, %d late requests refused\n", strings.Count(text, "job done"), strings.Count(text, "late request refused"))
@@ -123,11 +133,11 @@ func (t *schedulerTest) checkJobs() error {
 
 // checkGaps prints for how long partitions had no owner, by the fault before.
 func (t *schedulerTest) checkGaps(gaps []ownerlog.Gap) error {
-	byKind := map[string][]time.Duration{}
+	byKind, start := map[string][]time.Duration{}, bootclock.Now()-time.Since(t.start)
 	for _, g := range gaps {
 		kind := "no fault"
-		for _, f := range t.faults.list {
-			if f.at < g.To {
+		for _, f := range t.faults {
+			if start+f.start < g.To {
 				kind = f.kind
 			}
 		}
@@ -139,8 +149,8 @@ func (t *schedulerTest) checkGaps(gaps []ownerlog.Gap) error {
 		slices.Sort(all)
 		fmt.Printf("  %-22s %4d times, median %5.2f s, longest %5.2f s\n", kind, len(all), all[len(all)/2].Seconds(), all[len(all)-1].Seconds())
 	}
-	if killed := byKind["kill server"]; t.Longest > 0 && len(killed) > 0 && slices.MaxFunc(killed, cmp.Compare[time.Duration]) > t.Longest {
-		return fmt.Errorf("%w: a partition had no owner for longer than %v after one server was killed", errViolation, t.Longest)
+	if killed := byKind[killNode]; t.flags.Longest != noLimit && len(killed) > 0 && slices.MaxFunc(killed, cmp.Compare[time.Duration]) > t.flags.Longest {
+		return violation("a partition had no owner for longer than %v after one server was killed", t.flags.Longest)
 	}
 	return nil
 }

@@ -15,8 +15,8 @@ import (
 type Ownership struct {
 	Partition partition.ID
 	Token     uint64
-	Began     time.Duration // it was valid at this time or before
-	Valid     time.Duration // it was valid at this time or later; 0: only at Began or before
+	Began     time.Duration // the ownership was valid at this time or before
+	Valid     time.Duration // the ownership was valid at this time or later; 0: only at Began or before
 }
 
 // Gap is the time between two owners of a partition.
@@ -61,7 +61,7 @@ func Read(dir string) ([]Ownership, error) {
 // Check returns the times between two owners of a partition, and an error for each owner that began before
 // the end of one with a lower token. The ownerships are sorted as Read returns them.
 func Check(all []Ownership) (gaps []Gap, overlaps []error) {
-	var last Ownership // the one that was valid longest, of the partition
+	var last Ownership // the partition's ownership that was valid longest
 	for _, o := range all {
 		if o.Partition != last.Partition {
 			last = Ownership{}

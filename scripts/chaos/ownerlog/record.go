@@ -1,5 +1,5 @@
 // Package ownerlog records when servers owned partitions, and checks that no two of them did so at the
-// same time. scripts/examples adds a call of Record to the scheduler when it builds it.
+// same time. scripts/chaos builds the scheduler example with an added call of Record.
 package ownerlog
 
 import (
@@ -34,7 +34,7 @@ func Record(owned *cluster.Ownership) {
 		}
 	}
 	write(0)
-	go func() { // ends with the ownership
+	go func() { // the goroutine ends with the ownership
 		defer f.Close()
 		ticks := time.NewTicker(recordInterval)
 		defer ticks.Stop()

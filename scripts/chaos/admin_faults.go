@@ -1,0 +1,105 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+)
+
+// nodeCommand returns an admin command about a node.
+func nodeCommand(m *cluster.Member, verb string) *cluster.AdminCommand {
+	return &cluster.AdminCommand{Path: "/v1/nodes/" + m.Name + "/" + verb}
+}
+
+// request sends a command once. The result is false if the coordinators did not execute the command:
+// they have no leader, or too few other nodes.
+func (n *nemesis) request(ctx context.Context, command *cluster.AdminCommand) bool {
+	return n.cluster.Send(ctx, command) == nil || command.MaybeApplied
+}
+
+// insist repeats a command for up to 30 s until it is applied. A refused command is
+// replaced by a new one.
+func (n *nemesis) insist(path, body string) error {
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Second)
+	defer cancel()
+	command := &cluster.AdminCommand{Path: path, Body: body}
+	return n.cluster.Wait(ctx, "the coordinators apply "+path, func(ctx context.Context) error {
+		err := n.cluster.Send(ctx, command)
+		if errors.Is(err, cluster.ErrRefused) {
+			if n.isEphemeral {
+				return nil // the node was removed meanwhile, and joins again as an active one
+			}
+			command = &cluster.AdminCommand{Path: path, Body: body}
+		}
+		return err
+	})
+}
+
+// drain drains a node for a while.
+func (n *nemesis) drain(ctx context.Context, kind string) error {
+	m := n.anyNode()
+	if !n.request(ctx, nodeCommand(m, "drain")) {
+		return nil
+	}
+	defer n.record(kind, "drain "+m.Name)()
+	n.linger(ctx, time.Second, 6*time.Second)
+	return n.insist(nodeCommand(m, "undrain").Path, "")
+}
+
+// remove removes a node from the cluster, and starts it again with an empty disk. If the
+// process does not end within 30 s, the node stays.
+func (n *nemesis) remove(ctx context.Context, kind string) error {
+	m := n.anyNode()
+	if !n.request(ctx, nodeCommand(m, "remove")) {
+		return nil
+	}
+	defer n.record(kind, "remove "+m.Name+", which joins again with an empty disk")()
+	select {
+	case <-m.Exited():
+	case <-time.After(30 * time.Second):
+		if err := n.insist(nodeCommand(m, "undrain").Path, ""); err == nil || !n.isRemoved(m) {
+			return err
+		}
+		<-m.Exited()
+	}
+	return errors.Join(m.Wipe(), m.Start())
+}
+
+// isRemoved reports whether the coordinators do not know a node any more.
+func (n *nemesis) isRemoved(m *cluster.Member) bool {
+	ctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
+	defer cancel()
+	for _, c := range n.cluster.Coordinators {
+		var nodes mapjson.Nodes
+		if c.Get(ctx, "/v1/nodes", &nodes) != nil {
+			continue
+		}
+		for _, one := range nodes.Nodes {
+			if one.ID == partition.NodeID(m.Name) {
+				return false
+			}
+		}
+		return true
+	}
+	return false
+}
+
+// replaceCoordinator removes a coordinator from the group, and adds it again with an empty disk.
+func (n *nemesis) replaceCoordinator(_ context.Context, kind string) error {
+	m := n.anyOf(n.cluster.Coordinators)
+	defer n.record(kind, "kill -9 "+m.Name+", wipe its disk and replace it")()
+	if err := m.Kill(); err != nil {
+		return err
+	}
+	if n.insist("/v1/coordinators/"+m.Name+"/remove", "") != nil {
+		return m.Start() // too few others run; a coordinator that was not removed needs its disk
+	}
+	if err := errors.Join(m.Wipe(), m.Start()); err != nil {
+		return err
+	}
+	return n.insist("/v1/coordinators/"+m.Name+"/add", "")
+}

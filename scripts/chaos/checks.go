@@ -1,0 +1,77 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"github.com/holdfast-io/holdfast/scripts/internal/cli"
+	"github.com/holdfast-io/holdfast/scripts/internal/history"
+	"github.com/holdfast-io/holdfast/scripts/internal/partitionlog"
+	"github.com/holdfast-io/holdfast/scripts/internal/workload"
+)
+
+// errViolation means that the cluster broke a promise. Other errors do not count as a noticed defect.
+var errViolation = errors.New("broken promise")
+
+func violation(format string, args ...any) error {
+	return fmt.Errorf("%w: %s", errViolation, fmt.Sprintf(format, args...))
+}
+
+// inconclusive returns the error of a run in which too little happened.
+func inconclusive(format string, args ...any) error {
+	return cli.Inconclusively(fmt.Errorf("inconclusive: "+format, args...))
+}
+
+// checkVerdict returns an error unless every key is linearizable.
+func checkVerdict(v *history.Verdict) error {
+	switch {
+	case len(v.Faults) > 0:
+		return violation("%s", v.Faults[0])
+	case v.Wrong():
+		return violation("%s is not linearizable; see %s", v.Key, v.Picture)
+	case !v.Good():
+		return fmt.Errorf("the check of %s took too long", v.Key)
+	}
+	return nil
+}
+
+// checkFindings prints the findings about a history, and returns an error unless the history is right.
+func checkFindings(f *workload.Findings) error {
+	f.Print(os.Stdout)
+	if len(f.Faults) > 0 {
+		return violation("%.300s", f.Faults[0])
+	}
+	return checkVerdict(&f.Verdict)
+}
+
+func countAcknowledged(operations []history.Operation) (count int) {
+	for i := range operations {
+		if operations[i].IsAcknowledged() {
+			count++
+		}
+	}
+	return count
+}
+
+type checkCommand struct {
+	History      string        `arg:"" type:"existingfile" help:"The history.jsonl of a run of the command faults."`
+	Partitions   int           `default:"16" help:"Partitions of the run."`
+	CheckTimeout time.Duration `default:"2m" help:"Time to check one key."`
+}
+
+// Run checks a history, and the watches beside it.
+func (c *checkCommand) Run(context.Context) error {
+	operations, err := history.Read(c.History)
+	if err != nil {
+		return err
+	}
+	streams, err := partitionlog.ReadStreams(filepath.Join(filepath.Dir(c.History), watchesFile))
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return err
+	}
+	return checkFindings(workload.Check(operations, streams, c.Partitions, c.CheckTimeout, c.History+".html"))
+}

@@ -1,0 +1,87 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"path"
+	"strings"
+
+	"github.com/holdfast-io/holdfast/scripts/internal/overlay"
+)
+
+// defect breaks one promise. The flag -sabotage plants the defect, and a trial must notice it.
+type defect struct {
+	name         string
+	noticedBy    string                 // a kind of fault, or an example
+	edits        []overlay.Edit         // changes of the program
+	lie          func(path string) bool // the paths whose fsync has no effect
+	restoreEvery int                    // replaces the flag -restore
+}
+
+func edit(file, old, replacement string) []overlay.Edit {
+	return []overlay.Edit{{File: file, Old: old, New: replacement}}
+}
+
+var faultDefects = []defect{
+	{name: "long-pause", noticedBy: "stale requests", edits: edit("transport/httpguard/pause.go",
+		"maxPause = 10 * time.Second", "maxPause = time.Hour")},
+	{name: "any-directory", noticedBy: "returning directory", edits: edit("coordinator/internal/raftgroup/raft_stream.go",
+		" || binary.LittleEndian.Uint64(wanted[8:]) != uint64(s.store)", "")},
+	{name: "any-address", noticedBy: "copied cluster", edits: edit("dataplane/peer/handshake.go",
+		"&& h.Addr != n.PeerAddr {", "&& false {")},
+	{name: "forgotten-addresses", noticedBy: "silent name server", edits: edit("transport/resolver/resolver.go",
+		"return system.dial(ctx, network, address)", "return new(net.Dialer).DialContext(ctx, network, address)")},
+	{name: "every-copy-fits", noticedBy: "repair without room", edits: edit("coordinator/rebalance/room.go",
+		"return !isLimited || left >= r.copySize", "return !isLimited || left >= r.copySize || true")},
+}
+
+var powerDefects = []defect{
+	{name: "log", lie: matches("log/*.log")},
+	{name: "directories", lie: func(path string) bool { return strings.HasSuffix(path, "/") }},
+	// Records of adopted epochs are in the same log as entries, so the program must omit these records. The
+	// coordinators' map has the epochs too, so their loss shows only after the map was restored from a backup.
+	{name: "epochs", restoreEvery: 2, edits: edit("dataplane/storage/group_commit.go",
+		"func (w *logWriter) add(r record) {\n",
+		"func (w *logWriter) add(r record) {\n	if r.kind == adoptedRecord {\n		r = record{kind: idleRecord}\n	}\n")},
+	{name: "partitions", lie: matches("partitions/*.db")},
+	{name: "raft", lie: matches("raft.db")},
+	{name: "store", lie: matches("store.json*")},
+}
+
+var exampleDefects = []defect{
+	// No write is on the disk.
+	{name: "store-disk", noticedBy: "store", edits: edit(exampleSources+"store/disk_log.go",
+		"content snapshot) error {\n	if l == nil {\n", "content snapshot) error {\n	if true {\n")},
+	// New replicas start empty.
+	{name: "cache-copies", noticedBy: "cache", edits: edit(exampleSources+"cache/cache.go",
+		"IsSnapshot: true, Entries: answer.Entries})", `IsSnapshot: true, Entries: map[string]entry{"": answer.Entries[""]}})`)},
+	// A server owns its partitions until it hears from the coordinators.
+	{name: "scheduler-lease", noticedBy: "scheduler", edits: edit("coordinator/ownership/lease.go",
+		"		if int64(now) < end {\n", "		if int64(now) < end || end != 0 {\n")},
+}
+
+// matches matches files by their path in a process's data directory.
+func matches(pattern string) func(path string) bool {
+	return func(full string) bool {
+		_, below, _ := strings.Cut(full, "/")
+		ok, err := path.Match(pattern, below)
+		return ok && err == nil
+	}
+}
+
+// runDefects runs a trial for each of the defects that the flag -sabotage names.
+func (f *commonFlags) runDefects(ctx context.Context, defects []defect, newTrial func(d *defect) trial) error {
+	var trials []trial
+	var names []string
+	for _, d := range defects {
+		if names = append(names, d.name); f.Sabotage == d.name || f.Sabotage == "all" {
+			t := newTrial(&d)
+			t.name, t.defect = d.name, &d
+			trials = append(trials, t)
+		}
+	}
+	if len(trials) == 0 {
+		return fmt.Errorf("-sabotage %q: want \"all\" or one of %q", f.Sabotage, names)
+	}
+	return f.runTrials(ctx, trials)
+}

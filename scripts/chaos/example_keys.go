@@ -1,0 +1,157 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+	"github.com/holdfast-io/holdfast/scripts/internal/history"
+	"github.com/holdfast-io/holdfast/scripts/internal/wait"
+)
+
+const (
+	requestTimeout = 8 * time.Second
+	// hotKeys are used all the time, so that requests overlap. The hot keys change every hotKeyLifetime, because
+	// the checker needs short histories. coldKeys keep a lost write visible until the end.
+	hotKeys, coldKeys = 8, 2000
+	hotKeyLifetime    = 10 * time.Second
+	minAcknowledged   = 200
+)
+
+// keyTest sends requests to servers that have keys and values, and records the requests.
+type keyTest struct {
+	*exampleTest
+	http   *http.Client
+	values atomic.Int64
+}
+
+func newKeyTest(e *exampleTest) *keyTest {
+	t := &keyTest{exampleTest: e, http: &http.Client{Timeout: requestTimeout, Transport: &http.Transport{MaxIdleConnsPerHost: e.flags.Clients}}}
+	e.recovered = func(ctx context.Context) error {
+		if err := forEach(e.cluster.Nodes, func(m *cluster.Member) error { return m.Get(ctx, "/syncz", nil) }); err != nil {
+			return err
+		}
+		return e.cluster.FullyReplicated(ctx)
+	}
+	return t
+}
+
+// prepareStore returns the test that the store loses no acknowledged write.
+func prepareStore(e *exampleTest, o *cluster.Options) (func(context.Context) error, error) {
+	o.Nodes, o.Replicas = 4, 3
+	e.arguments = func(m *cluster.Member) []string { return []string{"-addr", m.HTTP, "-dir", m.Data} }
+	t := newKeyTest(e)
+	return func(ctx context.Context) error {
+		if err := t.injectUnderLoad(ctx); err != nil {
+			return err
+		}
+		return t.check()
+	}, nil
+}
+
+// injectUnderLoad injects faults while clients run. Then it reads every key, so that a lost write is in the history.
+func (t *keyTest) injectUnderLoad(ctx context.Context) error {
+	loading, stop := context.WithCancel(ctx)
+	var clients sync.WaitGroup
+	for i := range t.flags.Clients {
+		clients.Go(func() { t.runClient(loading, i+1) })
+	}
+	err := t.injectFaults(ctx)
+	stop()
+	clients.Wait()
+	for _, key := range t.history.Keys() {
+		if err == nil {
+			_, err = t.mustRequest(ctx, history.Get, key)
+		}
+	}
+	return err
+}
+
+func (t *keyTest) runClient(ctx context.Context, number int) {
+	for wait.Sleep(ctx, rand.N(20*time.Millisecond)) {
+		key := fmt.Sprintf("cold-%d", rand.IntN(coldKeys))
+		if rand.IntN(2) == 0 {
+			key = fmt.Sprintf("hot-%d-%d", time.Since(t.start)/hotKeyLifetime, rand.IntN(hotKeys))
+		}
+		t.sendToAny(number, []history.Kind{history.Get, history.Put}[rand.IntN(2)], key)
+	}
+}
+
+// sendToAny sends a request to a random server, once, and records the request.
+func (t *keyTest) sendToAny(client int, kind history.Kind, key string) history.Operation {
+	to := t.cluster.Nodes[rand.IntN(len(t.cluster.Nodes))]
+	o := history.Operation{Client: client, Node: to.Name, Kind: kind, Key: key, Blind: kind == history.Put, Call: time.Since(t.start)}
+	method := http.MethodGet
+	if kind == history.Put {
+		method, o.Value = http.MethodPut, fmt.Sprintf("%d", t.values.Add(1))
+	}
+	o.Outcome, o.Detail = t.send(to, method, &o)
+	o.Return = time.Since(t.start)
+	t.history.Add(o)
+	return o
+}
+
+// send sends the request of an operation. It returns the outcome and the text of an error.
+func (t *keyTest) send(to *cluster.Member, method string, o *history.Operation) (outcome history.Outcome, detail string) {
+	r, err := http.NewRequest(method, "http://"+to.HTTP+"/kv/"+o.Key, strings.NewReader(o.Value))
+	if err != nil {
+		return history.NotApplied, err.Error()
+	}
+	response, err := t.http.Do(r)
+	var network *net.OpError
+	switch {
+	case errors.As(err, &network) && network.Op == "dial":
+		return history.NotApplied, err.Error()
+	case err != nil:
+		return history.Unknown, err.Error()
+	}
+	defer response.Body.Close()
+	body, err := io.ReadAll(response.Body)
+	switch {
+	case response.StatusCode == http.StatusServiceUnavailable:
+		return history.NotApplied, string(body)
+	case err != nil:
+		return history.Unknown, err.Error()
+	case response.StatusCode == http.StatusNoContent && o.Kind == history.Put, response.StatusCode == http.StatusNotFound && o.Kind == history.Get:
+		return history.Applied, ""
+	case response.StatusCode == http.StatusOK && o.Kind == history.Get:
+		o.Found, o.Read = true, string(body)
+		return history.Applied, ""
+	}
+	return history.Unknown, response.Status + ": " + string(body)
+}
+
+// mustRequest repeats a request until a server applies it.
+func (t *keyTest) mustRequest(ctx context.Context, kind history.Kind, key string) (o history.Operation, err error) {
+	err = await(ctx, t.cluster, fmt.Sprintf("%s of %s succeeds", kind, key), func(context.Context) error {
+		if o = t.sendToAny(t.flags.Clients+1, kind, key); o.Outcome != history.Applied {
+			return errors.Join(errors.New(o.Detail), t.revive())
+		}
+		return nil
+	})
+	return o, err
+}
+
+// check checks the history.
+func (t *keyTest) check() error {
+	operations := t.history.Operations()
+	s := history.Summarize(operations, func(string) string { return "" })
+	fmt.Printf("%d writes acknowledged, %d reads, %d not applied, %d of unknown outcome\n", s.Acknowledged, s.Reads, s.NotApplied, s.Unknown)
+	verdict := history.Check(operations, t.flags.CheckTimeout, filepath.Join(t.dir, pictureFile))
+	verdict.Print(os.Stdout)
+	if err := checkVerdict(&verdict); err != nil || s.Acknowledged >= minAcknowledged {
+		return err
+	}
+	return inconclusive("%d acknowledged writes, want at least %d", s.Acknowledged, minAcknowledged)
+}

@@ -1,0 +1,126 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/ownership"
+	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+	"github.com/holdfast-io/holdfast/scripts/internal/wait"
+)
+
+const (
+	exampleSources    = "coordinator/cluster/example/"
+	examplePartitions = 8
+	// removedText is in the last line of a server that the coordinators have removed.
+	removedText = "does not have this node any more"
+)
+
+// examples describe the cluster of each example program, and return its test.
+var examples = map[string]func(e *exampleTest, o *cluster.Options) (func(context.Context) error, error){
+	"store": prepareStore, "cache": prepareCache, "scheduler": prepareScheduler,
+}
+
+type examplesCommand struct {
+	commonFlags
+	Duration time.Duration `default:"1m" help:"How long faults are injected into each program."`
+	Only     string        `enum:",store,cache,scheduler" default:"" help:"Run only this program: store, cache or scheduler."`
+	Clients  int           `default:"8" help:"Clients of the store and the cache, each with one request at a time."`
+	Longest  time.Duration `help:"Fail if a partition had no owner for longer than this after one server of the scheduler was killed. 0: no limit."`
+}
+
+// Run runs one trial for each example, or for each defect.
+func (c *examplesCommand) Run(ctx context.Context) error {
+	if c.Sabotage != "" {
+		return c.runDefects(ctx, exampleDefects, func(d *defect) trial { return c.newTrial(d.noticedBy) })
+	}
+	var trials []trial
+	for _, name := range slices.Sorted(maps.Keys(examples)) {
+		if c.Only == "" || c.Only == name {
+			trials = append(trials, c.newTrial(name))
+		}
+	}
+	return c.runTrials(ctx, trials)
+}
+
+func (c *examplesCommand) newTrial(name string) trial {
+	return trial{name: name, example: name, prepare: func(n *nemesis, o *cluster.Options) (func(context.Context) error, error) {
+		e := &exampleTest{flags: c, nemesis: n}
+		o.Partitions, o.CoordinatorFlags = examplePartitions, append(o.CoordinatorFlags, "--application", name)
+		o.Server = func(m *cluster.Member, coordinators []string) []string {
+			if n.isEphemeral {
+				m.ExpectExit(removedText)
+			}
+			return append([]string{filepath.Join(n.dir, serverFile), "-id", m.Name, "-coordinators", strings.Join(coordinators, ",")}, e.arguments(m)...)
+		}
+		n.longestPause = 8 * time.Second // a lease is shorter
+		n.awaitRecovery = func(ctx context.Context) error {
+			return n.cluster.Wait(ctx, "the cluster has recovered", func(ctx context.Context) error { return errors.Join(e.revive(), e.recovered(ctx)) })
+		}
+		return examples[name](e, o)
+	}}
+}
+
+// exampleTest is what the tests of all examples share.
+type exampleTest struct {
+	flags *examplesCommand
+	*nemesis
+	arguments       func(m *cluster.Member) []string // returns the flags that only this example has
+	recovered       func(context.Context) error      // returns nil if the cluster has recovered
+	separatesFaults bool                             // each fault waits until the cluster has recovered from the last one
+	revived         int
+}
+
+func (e *exampleTest) makeEphemeral(o *cluster.Options) {
+	e.isEphemeral, o.CoordinatorFlags = true, append(o.CoordinatorFlags, "--ephemeral")
+}
+
+// revive starts the servers that the coordinators have removed, as a service manager does.
+func (e *exampleTest) revive() error {
+	return forEach(e.cluster.Nodes, func(m *cluster.Member) error {
+		if !m.EndedAsExpected() {
+			return nil
+		}
+		e.revived++
+		return m.Start()
+	})
+}
+
+func (e *exampleTest) killFirstServer(ctx context.Context) error {
+	return kill(func(n *nemesis) []*cluster.Member { return n.cluster.Nodes[:1] }, time.Second)(e.nemesis, ctx, killNode)
+}
+
+// injectFaults injects at least one fault, and returns when the cluster has recovered.
+func (e *exampleTest) injectFaults(ctx context.Context) error {
+	if err := e.killFirstServer(ctx); err != nil {
+		return err
+	}
+	// The end of the duration does not shorten a fault, so a short run has a whole one too.
+	err := e.repeat(ctx, e.flags.Duration, func(context.Context) error { return e.injectNext(ctx) })
+	fmt.Printf("%d faults; %d servers ended because the coordinators had removed them, and were started again\n", len(e.faults), e.revived)
+	return err
+}
+
+func (e *exampleTest) injectNext(ctx context.Context) error {
+	if e.separatesFaults && strings.Contains(e.faults[len(e.faults)-1].kind, "coordinator") {
+		wait.Sleep(ctx, ownership.Lease) // the servers may lose their leases until then
+	}
+	if e.separatesFaults || e.random.IntN(2) == 0 {
+		if err := e.waitForRecovery(); err != nil {
+			return err
+		}
+	}
+	if !e.linger(ctx, 50*time.Millisecond, time.Second) {
+		return nil
+	}
+	if err := e.revive(); err != nil {
+		return err
+	}
+	return e.injectAny(ctx, func(k *kind) int { return k.exampleWeight })
+}

@@ -1,0 +1,233 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+	"github.com/holdfast-io/holdfast/scripts/internal/network"
+	"github.com/holdfast-io/holdfast/scripts/internal/partitionlog"
+	"github.com/holdfast-io/holdfast/scripts/internal/wait"
+	"github.com/holdfast-io/holdfast/scripts/internal/workload"
+)
+
+type faultsCommand struct {
+	commonFlags
+	Duration   time.Duration `default:"1m" help:"How long faults are injected."`
+	Nodes      int           `default:"5" help:"Data nodes."`
+	Partitions int           `default:"16" help:"Partitions."`
+	Clients    int           `default:"24" help:"Clients, each with one request at a time."`
+	Lists      int           `default:"6" help:"Further clients, which list, and send batches and transactions."`
+	Watches    int           `default:"8" help:"Clients that watch keys, and continue at other nodes."`
+	Keys       int           `default:"24" help:"Keys in use at a time."`
+	Pause      time.Duration `default:"15ms" help:"Mean time between two requests of a client."`
+	Large      int           `default:"1000" help:"One value in this many has up to 8 MiB. 0: none."`
+	Wipes      bool          `default:"true" negatable:"" help:"Wipe the disk of a node now and then."`
+	Grey       bool          `help:"Also inject slow, stalled and full disks, and processes that stutter. Needs root and /dev/fuse."`
+	Only       []string      `sep:"none" placeholder:"KIND" help:"Inject only this kind of fault, such as \"stalled disk\". Repeat the flag for several kinds: each gets a cluster of its own. \"long\" names all long kinds, which are injected once, whatever the duration."`
+	Longest    time.Duration `help:"Fail if a key took no write for longer than this because of a single fault. Some faults have a higher limit. 0: no limit."`
+	Secure     bool          `help:"All processes and clients use certificates."`
+	Network    string        `default:"auto" enum:"auto,namespaces,none" help:"Cut and delay links too: namespaces (needs root, iproute2 and /dev/net/tun), none, or auto: namespaces if possible."`
+}
+
+// noLimit is the default of the flags -longest.
+const noLimit time.Duration = 0
+
+// anyKind stands for a trial that draws its kinds of faults.
+var anyKind = &kind{name: "random faults"}
+
+// Run runs one trial, or one for each kind of fault or defect that the flags name.
+func (c *faultsCommand) Run(ctx context.Context) error {
+	if c.Network == "auto" {
+		c.Network = "namespaces"
+		if probe, err := network.New(); err != nil {
+			c.Network = "none"
+			fmt.Printf("no link is cut or delayed: %v\n", err)
+		} else if err := probe.Close(); err != nil {
+			return err
+		}
+	}
+	if c.Sabotage != "" {
+		return c.runDefects(ctx, faultDefects, func(d *defect) trial { return c.newTrial(kindNamed(d.noticedBy)) })
+	}
+	if len(c.Only) == 0 {
+		return c.runTrials(ctx, []trial{c.newTrial(anyKind)})
+	}
+	var trials []trial
+	for _, name := range c.Only {
+		before, names := len(trials), []string{"long"}
+		for _, k := range kinds {
+			if names = append(names, k.name); k.name == name || k.isLong && name == "long" {
+				trials = append(trials, c.newTrial(&k))
+			}
+		}
+		if len(trials) == before {
+			return fmt.Errorf("-only %q: want one of %q", name, names)
+		}
+	}
+	return c.runTrials(ctx, trials)
+}
+
+func (c *faultsCommand) newTrial(only *kind) trial {
+	needs := only.needs
+	if c.Grey {
+		needs |= failingDisks
+	}
+	if c.Network != "none" && !only.isLong {
+		needs |= cuttableLinks
+	}
+	return trial{name: only.name, needs: needs, prepare: func(n *nemesis, o *cluster.Options) (func(context.Context) error, error) {
+		if c.Secure && only.isLong {
+			return nil, errors.New("-secure: long kinds run without certificates")
+		}
+		o.Nodes, o.Partitions, o.Secure = c.Nodes, c.Partitions, c.Secure
+		o.NodeFlags = []string{"--hash-check-interval", "2s", "--shutdown-delay", "0s"}
+		if only.configure != nil {
+			only.configure(o)
+		}
+		return (&faultsTest{flags: c, nemesis: n, only: only}).run, nil
+	}}
+}
+
+// The numbers of the first clients of a kind.
+const (
+	firstSeveralKeys = 1001 // these clients list, and send batches and transactions
+	firstWatcher     = 2001
+	finalClient      = 3001
+	nemesisWriter    = 4001
+)
+
+// faultsTest injects faults under load, and checks the whole history at the end.
+type faultsTest struct {
+	flags *faultsCommand
+	*nemesis
+	only    *kind
+	starved []*fault // times at which the machine was too busy
+}
+
+func (t *faultsTest) run(ctx context.Context) error {
+	f := t.flags
+	t.workload = &workload.Workload{
+		Nodes: t.cluster.Nodes, Start: t.start, History: t.history, Prefix: "chaos", Keys: f.Keys, Pause: f.Pause,
+		IsReachable: t.isReachable, Certificates: t.cluster.Client,
+	}
+	if !t.only.isLong { // large values would change the disks' free space, and cause failovers on a busy machine
+		t.workload.LargeOneIn = f.Large
+	}
+	watching := workload.StartWatchers(ctx, workload.NewWatchers(t.workload, f.Watches, firstWatcher, f.Seed))
+	err := t.injectUnderLoad(ctx)
+	took := time.Since(t.start)
+	if err == nil {
+		err = t.checkService(ctx, watching)
+	}
+	streams, errWatches := watching.Stop()
+	err = errors.Join(err, errWatches, partitionlog.WriteStreams(filepath.Join(t.dir, watchesFile), streams))
+	if err == nil {
+		err = workload.WaitForHashChecks(ctx, t.cluster, f.Partitions)
+	}
+	operations := t.history.Operations()
+	outages := printReport(os.Stdout, operations, append(t.faults, t.starved...), took)
+	fmt.Printf("%d writes were repeated with their Idempotency-Key, and got the first response\n", t.workload.Repeats.Load())
+	findings := workload.Check(operations, streams, f.Partitions, f.CheckTimeout, filepath.Join(t.dir, pictureFile))
+	if err = errors.Join(err, checkFindings(findings)); f.Longest != noLimit {
+		err = errors.Join(err, checkOutages(outages, f.Longest))
+	}
+	if err != nil {
+		return err
+	}
+	return t.checkEnough(countAcknowledged(operations), findings)
+}
+
+// injectUnderLoad returns when the cluster has recovered from the last fault, and all clients have ended.
+func (t *faultsTest) injectUnderLoad(ctx context.Context) (err error) {
+	loading, stop := context.WithCancel(ctx)
+	var load errgroup.Group
+	defer func() {
+		stop()
+		err = errors.Join(err, load.Wait())
+	}()
+	for i := range t.flags.Clients {
+		load.Go(func() error { return t.workload.RunClient(loading, i+1, t.flags.Seed) })
+	}
+	for i := range t.flags.Lists {
+		load.Go(func() error {
+			return workload.NewSeveralKeys(t.workload, firstSeveralKeys+i, t.flags.Seed).Run(loading)
+		})
+	}
+	load.Go(func() error { t.watchRecovery(loading); return nil })
+	load.Go(func() error { t.starved = t.watchStarvation(loading); return nil })
+	if !t.only.isLong {
+		return t.repeat(ctx, t.flags.Duration, t.injectNext)
+	}
+	wait.Sleep(ctx, time.Second) // the clients write before the fault too
+	if err := t.only.inject(t.nemesis, ctx, t.only.name); err != nil {
+		return err
+	}
+	wait.Sleep(ctx, 15*time.Second-time.Since(t.start)) // a shorter history may be inconclusive
+	return errors.Join(t.waitForRecovery(), t.cluster.UnexpectedExit())
+}
+
+// injectNext injects a fault of processes, of links, or of both at the same time. Faults of disks come alone.
+func (t *faultsTest) injectNext(ctx context.Context) error {
+	inject := func(needs need, mayWipe bool) error {
+		return t.injectAny(ctx, func(k *kind) int {
+			if k.needs != needs || k.wipes && !mayWipe {
+				return 0
+			}
+			return k.weight
+		})
+	}
+	switch p := t.random.IntN(100); {
+	case !t.linger(ctx, 500*time.Millisecond, 2500*time.Millisecond):
+		return nil
+	case t.only != anyKind:
+		return t.only.inject(t.nemesis, ctx, t.only.name)
+	case t.disks != nil && t.random.IntN(2) == 0:
+		return inject(failingDisks, false)
+	case t.network != nil && p < 35:
+		return inject(cuttableLinks, false)
+	case t.network != nil && p < 50:
+		var both errgroup.Group
+		both.Go(func() error { return inject(onlyProcesses, false) })
+		both.Go(func() error { return inject(cuttableLinks, false) })
+		return both.Wait()
+	}
+	return inject(onlyProcesses, t.flags.Wipes)
+}
+
+// checkService checks that the recovered cluster serves all keys, and that the watches follow again.
+func (t *faultsTest) checkService(ctx context.Context, watching *workload.Watching) error {
+	if err := t.workload.ReadKeys(ctx, t.flags.Clients+1, t.history.Keys()); err != nil {
+		return err
+	}
+	if err := t.workload.ListKeys(t.flags.Clients + 2); err != nil {
+		return err
+	}
+	return watching.Await(ctx, "chaos-", t.flags.Partitions, t.workload.WriteLast(finalClient))
+}
+
+// checkEnough returns an error if too little happened: fewer than 1000 acknowledged writes, or
+// fewer than five faults a minute, or hardly any lists, transactions or watches. A long kind is one fault.
+func (t *faultsTest) checkEnough(acknowledged int, f *workload.Findings) error {
+	wantWrites, wantFaults := 1000, max(2, int(t.flags.Duration/(12*time.Second)))
+	if t.only.isLong {
+		wantWrites, wantFaults = 200, 1
+	}
+	const want = 20
+	switch {
+	case acknowledged < wantWrites || len(t.faults) < wantFaults:
+		return inconclusive("%d acknowledged writes and %d faults, want at least %d and %d", acknowledged, len(t.faults), wantWrites, wantFaults)
+	case t.flags.Lists > 0 && min(f.Pages, f.GroupReads, f.Transactions, f.BatchOperations) < want:
+		return inconclusive("%d pages of lists, %d reads of keys that are written together, %d transactions and %d operations in batches, want at least %d of each",
+			f.Pages, f.GroupReads, f.Transactions, f.BatchOperations, want)
+	case f.Watches.Resumed < t.flags.Watches:
+		return inconclusive("%d continued watches, want at least %d", f.Watches.Resumed, t.flags.Watches)
+	}
+	return nil
+}

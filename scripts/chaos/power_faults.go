@@ -1,0 +1,168 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"github.com/holdfast-io/holdfast/scripts/internal/cli"
+	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+	"github.com/holdfast-io/holdfast/scripts/internal/powerfs"
+)
+
+// powerLosses has the totals of a trial's power losses, and the backup of its coordinators.
+type powerLosses struct {
+	restoreEvery        int // number of losses from one restore of the coordinators to the next
+	hasBackup           bool
+	count, restored     int
+	coordinators, nodes powerfs.Loss
+}
+
+// neverRestore is the restoreEvery of trials without a backup.
+const neverRestore = 0
+
+// add counts a power loss, and describes what was lost.
+func (p *powerLosses) add(lost map[string]powerfs.Loss, members []*cluster.Member) string {
+	p.count++
+	var words []string
+	for _, m := range members {
+		total, loss := &p.coordinators, lost[m.Name]
+		if m.Node {
+			total = &p.nodes
+		}
+		total.Bytes += loss.Bytes
+		total.Names += loss.Names
+		if loss != (powerfs.Loss{}) {
+			words = append(words, fmt.Sprintf("%s lost %d bytes, %d names", m.Name, loss.Bytes, loss.Names))
+		}
+	}
+	return cmp.Or(strings.Join(words, "; "), "everything was synced")
+}
+
+// cutPower cuts the power at a random moment. One time in three a process is killed first, so that the
+// partition map is changing. One time in five the power fails again while the processes start.
+func (n *nemesis) cutPower(ctx context.Context, kind string) error {
+	n.linger(ctx, 300*time.Millisecond, 2*time.Second)
+	defer n.record(kind, "the power is about to fail")()
+	choose := []victims{oneNode, oneCoordinator, noMember, noMember, noMember, noMember}[n.random.IntN(6)]
+	for _, m := range choose(n) {
+		n.log("kill -9 %s", m.Name)
+		if err := m.Kill(); err != nil {
+			return err
+		}
+		n.linger(ctx, 0, 1500*time.Millisecond)
+	}
+	for {
+		if err := n.loseUnsynced(ctx); err != nil {
+			return err
+		}
+		if err := n.startAfterLoss(ctx); err != nil {
+			return err
+		}
+		if n.random.IntN(5) > 0 || !n.linger(ctx, 0, 2*time.Second) {
+			return nil
+		}
+	}
+}
+
+// loseUnsynced kills all processes, and drops some or all of what they have not synced.
+func (n *nemesis) loseUnsynced(ctx context.Context) error {
+	defer n.disks.Restore()
+	for _, m := range n.cluster.Members() {
+		if n.random.IntN(3) > 0 { // a disk that stalls first has more unsynced data to lose
+			defer n.disks.Faults(m.Name).Hold(powerfs.Sync)()
+		}
+	}
+	n.linger(ctx, 0, 100*time.Millisecond)
+	n.disks.Cut()
+	awaitEnd := n.cluster.Kill()
+	survivors := []float64{0, 0, 0, 0.1, 0.5, 0.9}[n.random.IntN(6)] // the disks have this share of the unsynced data
+	lost, err := n.disks.Lose(func() bool { return n.random.Float64() < survivors })
+	awaitEnd()
+	if err != nil {
+		return inconclusive("lose unsynced data: %w", err)
+	}
+	description := n.power.add(lost, n.cluster.Members())
+	n.log("power loss %d: %s", n.power.count, description)
+	return n.cluster.UnexpectedExit()
+}
+
+// startAfterLoss starts all processes. After some losses it first copies the coordinators' directories to a
+// backup, and after others it restores the backup. The nodes have the current partition map too, so no
+// acknowledged write may be lost.
+func (n *nemesis) startAfterLoss(ctx context.Context) error {
+	p := &n.power
+	switch {
+	case p.restoreEvery == neverRestore:
+	case p.hasBackup && p.count%p.restoreEvery == 0:
+		n.log("the coordinators' directories are restored from an earlier backup")
+		p.restored++
+		if err := errors.Join(forEach(n.cluster.Coordinators, n.restore), n.cluster.Start()); err != nil {
+			return inconclusive("restore the coordinators: %w", err)
+		}
+		return n.recoverMap(ctx)
+	case !p.hasBackup || p.count%p.restoreEvery == p.restoreEvery/2:
+		p.hasBackup = true
+		if err := forEach(n.cluster.Coordinators, n.backUp); err != nil {
+			return inconclusive("back up the coordinators: %w", err)
+		}
+	}
+	return cli.Inconclusively(n.cluster.Start())
+}
+
+func (n *nemesis) backupOf(m *cluster.Member) string { return filepath.Join(n.dir, "backup", m.Name) }
+
+func (n *nemesis) backUp(m *cluster.Member) error {
+	return errors.Join(os.RemoveAll(n.backupOf(m)), os.CopyFS(n.backupOf(m), os.DirFS(m.Data)))
+}
+
+func (n *nemesis) restore(m *cluster.Member) error {
+	if err := errors.Join(m.Wipe(), os.CopyFS(m.Data, os.DirFS(n.backupOf(m))), syncAll(m.Data), syncPath(filepath.Dir(m.Data))); err != nil {
+		return err
+	}
+	if out, err := exec.Command(n.cluster.Options.Binary, "coordinators", "mark-restored", "--data-dir", m.Data).CombinedOutput(); err != nil {
+		return fmt.Errorf("mark %s as restored: %w: %s", m.Name, err, out)
+	}
+	return nil
+}
+
+// recoverMap makes restored coordinators continue from the map that the nodes have. The
+// command works once all nodes have reported.
+func (n *nemesis) recoverMap(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, recoveryTimeout)
+	defer cancel()
+	args := []string{"recover-map", "--yes"}
+	for _, m := range n.cluster.Coordinators {
+		args = append(args, "--server", m.HTTP)
+	}
+	var last error
+	return n.cluster.Wait(ctx, "the map is recovered", func(ctx context.Context) error {
+		out, err := exec.CommandContext(ctx, n.cluster.Options.Binary, args...).CombinedOutput()
+		if err == nil {
+			return nil
+		}
+		if ctx.Err() == nil || last == nil { // otherwise the earlier error says more
+			last = fmt.Errorf("recover-map: %w: %s", err, out)
+		}
+		return last
+	})
+}
+
+func syncAll(dir string) error {
+	return filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error { return errors.Join(err, syncPath(path)) })
+}
+
+func syncPath(path string) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Sync(), f.Close())
+}

@@ -1,0 +1,207 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/scripts/internal/cli"
+	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+	"github.com/holdfast-io/holdfast/scripts/internal/history"
+	"github.com/holdfast-io/holdfast/scripts/internal/powerfs"
+	"github.com/holdfast-io/holdfast/scripts/internal/wait"
+	"github.com/holdfast-io/holdfast/scripts/internal/workload"
+)
+
+type powerLossCommand struct {
+	commonFlags
+	Losses     int           `default:"20" help:"Number of power losses. A run that proves nothing gets up to twice as many."`
+	Nodes      int           `default:"5" help:"Data nodes."`
+	Partitions int           `default:"16" help:"Partitions."`
+	Sync       time.Duration `default:"2ms" help:"Delay of each fsync."`
+	Restore    int           `default:"10" help:"Number of power losses from one restore of the coordinators' directories to the next. The directories come from an earlier backup. 0: never."`
+}
+
+// Run runs one trial, or one for each defect.
+func (c *powerLossCommand) Run(ctx context.Context) error {
+	if c.Sabotage == "" {
+		return c.runTrials(ctx, []trial{c.newTrial(c.Restore)})
+	}
+	return c.runDefects(ctx, powerDefects, func(d *defect) trial { return c.newTrial(d.restoreEvery) })
+}
+
+func (c *powerLossCommand) newTrial(restoreEvery int) trial {
+	return trial{name: "power losses", needs: failingDisks, prepare: func(n *nemesis, o *cluster.Options) (func(context.Context) error, error) {
+		o.Nodes, o.Partitions, n.power.restoreEvery = c.Nodes, c.Partitions, restoreEvery
+		// With small limits, the nodes flush memtables and remove files of the log all the time.
+		o.NodeFlags = []string{"--hash-check-interval", "500ms", "--memtable-size", "1MiB", "--log-retention", "4MiB", "--shutdown-timeout", "1s"}
+		return (&powerLossTest{flags: c, nemesis: n}).run, nil
+	}}
+}
+
+// powerLossTest cuts the power in rounds, and checks the cluster after each round.
+type powerLossTest struct {
+	flags *powerLossCommand
+	*nemesis
+	workloads []*workload.Workload
+	clients   int // number of the newest client
+	checked   int // number of the history's operations that are checked
+	stores    map[partition.NodeID]partition.StoreID
+}
+
+func (t *powerLossTest) run(ctx context.Context) (err error) {
+	for _, m := range t.cluster.Members() {
+		t.disks.Faults(m.Name).Delay(powerfs.Sync, t.flags.Sync)
+	}
+	if t.stores, err = t.readStores(ctx); err != nil {
+		return err
+	}
+	t.workloads = []*workload.Workload{
+		{Nodes: t.cluster.Nodes, Start: t.start, History: t.history, Prefix: "small", Keys: 24, Pause: 10 * time.Millisecond},
+		{Nodes: t.cluster.Nodes, Start: t.start, History: t.history, Prefix: "large", Keys: 16, Pause: 20 * time.Millisecond, ValueSize: 64 << 10},
+	}
+	err = t.runRounds(ctx)
+	p, acknowledged := &t.power, countAcknowledged(t.history.Operations())
+	fmt.Printf("\n%d power losses in %.0f s, %d of them with coordinators from an earlier backup; %d acknowledged writes\n",
+		p.count, time.Since(t.start).Seconds(), p.restored, acknowledged)
+	fmt.Printf("Unsynced data that was lost: %d bytes and %d names of coordinators, %d bytes and %d names of nodes\n",
+		p.coordinators.Bytes, p.coordinators.Names, p.nodes.Bytes, p.nodes.Names)
+	switch {
+	case err == nil:
+		return p.checkEnough(acknowledged)
+	case p.count == 0, ctx.Err() != nil, errors.Is(err, errViolation), errors.As(err, new(cli.Inconclusive)):
+		return err
+	}
+	return fmt.Errorf("%w: %w", errViolation, err) // a cluster must also start and recover after a power loss
+}
+
+// checkEnough returns an error if the power losses prove nothing.
+func (p *powerLosses) checkEnough(acknowledged int) error {
+	switch {
+	case p.coordinators.Bytes == 0:
+		return inconclusive("no coordinator lost a byte")
+	case p.nodes.Bytes == 0:
+		return inconclusive("no node lost a byte")
+	case acknowledged < 100*p.count:
+		return inconclusive("%d acknowledged writes, want at least %d", acknowledged, 100*p.count)
+	}
+	return nil
+}
+
+func (t *powerLossTest) runRounds(ctx context.Context) error {
+	for p := &t.power; p.count < t.flags.Losses || p.count < 2*t.flags.Losses && p.checkEnough(countAcknowledged(t.history.Operations())) != nil; {
+		if err := errors.Join(t.cutPowerUnderLoad(ctx), ctx.Err()); err != nil {
+			return err
+		}
+		if err := t.check(ctx, t.keysOfRound()); err != nil {
+			return err
+		}
+	}
+	return t.check(ctx, t.history.Keys())
+}
+
+// cutPowerUnderLoad returns when the cluster has recovered, and all clients have ended.
+func (t *powerLossTest) cutPowerUnderLoad(ctx context.Context) error {
+	loading, stop := context.WithCancel(ctx)
+	var load errgroup.Group
+	for _, w := range t.workloads {
+		for range 10 {
+			t.clients++
+			number := t.clients
+			load.Go(func() error { return w.RunClient(loading, number, t.flags.Seed) })
+		}
+	}
+	admin := rand.New(rand.NewPCG(t.random.Uint64(), 0))
+	load.Go(func() error { t.sendAdminCommands(loading, admin); return nil })
+	err := t.cutPower(ctx, powerLoss)
+	if err == nil {
+		err = t.waitForRecovery()
+		t.linger(ctx, 100*time.Millisecond, 500*time.Millisecond)
+	}
+	stop()
+	return errors.Join(err, load.Wait())
+}
+
+// sendAdminCommands gives the coordinators something to write: it changes the throttle, and
+// drains and undrains nodes. It leaves no node drained unless the coordinators are down.
+func (t *powerLossTest) sendAdminCommands(ctx context.Context, random *rand.Rand) {
+	drained := ""
+	undrain := func() {
+		if drained != "" && t.cluster.Send(context.WithoutCancel(ctx), &cluster.AdminCommand{Path: "/v1/nodes/" + drained + "/undrain"}) == nil {
+			drained = ""
+		}
+	}
+	for wait.Sleep(ctx, 40*time.Millisecond) {
+		switch {
+		case random.IntN(25) > 0:
+			throttle := &cluster.AdminCommand{Path: "/v1/rebalance", Body: fmt.Sprintf(`{"throttle":%d}`, (8+random.IntN(8))<<20)}
+			_ = t.cluster.Send(ctx, throttle) // the power may be off
+		case drained != "":
+			undrain()
+		default:
+			drained = t.cluster.Nodes[random.IntN(len(t.cluster.Nodes))].Name
+			_ = t.cluster.Send(ctx, &cluster.AdminCommand{Path: "/v1/nodes/" + drained + "/drain"}) // a command that fails may be applied all the same
+		}
+	}
+	undrain()
+}
+
+// keysOfRound returns the keys that were used since the last check, and the keys of 50 earlier operations.
+func (t *powerLossTest) keysOfRound() (keys []string) {
+	operations := t.history.Operations()
+	for i := range operations[t.checked:] {
+		keys = append(keys, operations[t.checked+i].Key)
+	}
+	for range min(50, t.checked) {
+		keys = append(keys, operations[t.random.IntN(t.checked)].Key)
+	}
+	slices.Sort(keys)
+	return slices.Compact(keys)
+}
+
+// check reads keys, which are sorted. Their histories must be linearizable, all replicas must be equal, and
+// no node may have lost its store.
+func (t *powerLossTest) check(ctx context.Context, keys []string) error {
+	t.clients++
+	if err := t.workloads[0].ReadKeys(ctx, t.clients, keys); err != nil {
+		return err
+	}
+	operations := t.history.Operations()
+	t.checked = len(operations)
+	operations = slices.DeleteFunc(operations, func(o history.Operation) bool {
+		_, found := slices.BinarySearch(keys, o.Key)
+		return !found
+	})
+	verdict := history.Check(operations, t.flags.CheckTimeout, filepath.Join(t.dir, pictureFile))
+	if err := checkVerdict(&verdict); err != nil {
+		return err
+	}
+	if err := workload.WaitForHashChecks(ctx, t.cluster, t.flags.Partitions); err != nil {
+		return err
+	}
+	stores, err := t.readStores(ctx)
+	if err == nil && !maps.Equal(stores, t.stores) {
+		return violation("a node has lost its store: the stores were %v, and are %v", t.stores, stores)
+	}
+	return err
+}
+
+// readStores returns the store of each node, as the coordinators know it.
+func (t *powerLossTest) readStores(ctx context.Context) (map[partition.NodeID]partition.StoreID, error) {
+	var nodes mapjson.Nodes
+	err := t.cluster.Get(ctx, "/v1/nodes", &nodes) // coordinators are asked first
+	stores := map[partition.NodeID]partition.StoreID{}
+	for _, n := range nodes.Nodes {
+		stores[n.ID] = n.Store
+	}
+	return stores, err
+}

@@ -1,0 +1,136 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+	"github.com/holdfast-io/holdfast/scripts/internal/history"
+	"github.com/holdfast-io/holdfast/scripts/internal/network"
+	"github.com/holdfast-io/holdfast/scripts/internal/overlay"
+	"github.com/holdfast-io/holdfast/scripts/internal/powerfs"
+	"github.com/holdfast-io/holdfast/scripts/internal/workload"
+)
+
+// The files of a trial, in its directory.
+const (
+	historyFile = "history.jsonl"
+	watchesFile = "watches.jsonl"
+	pictureFile = "not-linearizable.html"
+	serverFile  = "server" // the binary of an example
+)
+
+// trial is one cluster, and the test that injects faults into it.
+type trial struct {
+	name    string
+	needs   need
+	example string  // the program that runs in place of the data nodes; "": none
+	defect  *defect // nil: the test must pass
+	// prepare describes the cluster in o, and returns the test. The test runs when the cluster is ready.
+	prepare func(n *nemesis, o *cluster.Options) (test func(context.Context) error, err error)
+}
+
+// judge returns the result of the trial from the result of its test. With a defect, the test must fail.
+func (t *trial) judge(ctx context.Context, err error) error {
+	if t.defect == nil {
+		return err
+	}
+	if ctx.Err() != nil || !errors.Is(err, errViolation) {
+		return errors.Join(errors.New("the planted defect was NOT NOTICED"), err)
+	}
+	fmt.Printf("the planted defect %q was noticed: %.400s\n", t.name, err)
+	return nil
+}
+
+// run creates the links, disks and names that the trial needs, and runs the cluster on them.
+func (t *trial) run(ctx context.Context, f *commonFlags, dir string) (err error) {
+	o := cluster.Options{Dir: dir, CoordinatorFlags: []string{"--replace-after", "3s"}} // some faults last longer
+	if o.Binary, err = t.build(ctx, f, dir); err != nil {
+		return err
+	}
+	n := &nemesis{dir: dir, longestPause: 5 * time.Second, random: rand.New(&lockedSource{Source: rand.NewPCG(f.Seed, 0)})}
+	if t.needs&cuttableLinks != 0 {
+		if n.network, err = network.New(); err != nil {
+			return err
+		}
+		o.Place = n.network.Place
+		defer func() { err = errors.Join(err, n.network.Close()) }()
+	}
+	if t.needs&failingDisks != 0 {
+		if n.disks, err = powerfs.Mount(dir); err != nil {
+			return err
+		}
+		o.Data = n.disks.Dir()
+		defer func() {
+			if err != nil && t.defect == nil || f.Keep { // the files are gone with the file system
+				err = errors.Join(err, os.CopyFS(filepath.Join(dir, "data"), os.DirFS(n.disks.Dir())))
+			}
+			err = errors.Join(err, n.disks.Close())
+		}()
+	}
+	if t.needs&hostNames != 0 {
+		if n.names, err = startNameServer(dir); err != nil {
+			return err
+		}
+		o.Domain, o.Place = "holdfast.test", n.names.place
+		defer n.names.close()
+	}
+	if n.history, err = history.NewRecorder(filepath.Join(dir, historyFile)); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, n.history.Close()) }()
+	return t.runCluster(ctx, n, &o)
+}
+
+// runCluster starts the cluster, tests it, and ends it.
+func (t *trial) runCluster(ctx context.Context, n *nemesis, o *cluster.Options) error {
+	n.awaitRecovery = func(ctx context.Context) error { return n.cluster.WaitFullyReplicated(ctx) }
+	test, err := t.prepare(n, o)
+	if err != nil {
+		return err
+	}
+	if n.cluster, err = cluster.New(*o); err != nil {
+		return err
+	}
+	defer n.cluster.Close()
+	if t.example != "" {
+		defer func() { n.cluster.Kill()() }() // after SIGTERM, the servers would wait for each other
+	}
+	if o.Secure {
+		workload.UseCertificates(n.cluster.Client)
+	}
+	if err := n.cluster.Start(); err != nil {
+		return err
+	}
+	if err := n.waitForRecovery(); err != nil {
+		return err
+	}
+	if t.defect != nil && t.defect.lie != nil {
+		n.disks.Lie(t.defect.lie)
+	}
+	n.start = time.Now()
+	return test(ctx)
+}
+
+// build builds the programs that differ from the flag -binary, and returns the path of holdfast. In a trial
+// of an example, only the example gets the defect.
+func (t *trial) build(ctx context.Context, f *commonFlags, dir string) (binary string, err error) {
+	var edits []overlay.Edit
+	if t.defect != nil {
+		edits = t.defect.edits
+	}
+	if t.example != "" {
+		return f.Binary, overlay.Build(ctx, dir, slices.Concat(edits, recordOwners), "./"+exampleSources+t.example, filepath.Join(dir, serverFile))
+	}
+	if len(edits) == 0 {
+		return f.Binary, nil
+	}
+	binary = filepath.Join(dir, "holdfast")
+	return binary, overlay.Build(ctx, dir, edits, "./cmd/holdfast", binary)
+}
