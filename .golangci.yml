@@ -503,6 +503,21 @@ linters:
             - github.com/holdfast-io/holdfast/coordinator/internal/lifecycle$
             - github.com/holdfast-io/holdfast/coordinator/internal/fsm$
             - github.com/holdfast-io/holdfast/coordinator/internal/metrics$
+        coordinator-loops:
+          list-mode: lax
+          files: ["**/coordinator/internal/loops/*.go", "!$test"]
+          deny: *project
+          allow:
+            - github.com/holdfast-io/holdfast/partition$
+            - github.com/holdfast-io/holdfast/coordinator/state$
+            - github.com/holdfast-io/holdfast/coordinator/protocol$
+            - github.com/holdfast-io/holdfast/coordinator/liveness$
+            - github.com/holdfast-io/holdfast/coordinator/rebalance$
+            - github.com/holdfast-io/holdfast/coordinator/ownership$
+            - github.com/holdfast-io/holdfast/coordinator/internal/lifecycle$
+            - github.com/holdfast-io/holdfast/coordinator/internal/fsm$
+            - github.com/holdfast-io/holdfast/coordinator/internal/metrics$
+            - github.com/holdfast-io/holdfast/coordinator/internal/raftgroup$
         coordinator:
           list-mode: lax
           files: ["**/coordinator/*.go", "!$test"]

@@ -130,11 +130,11 @@ func (c *Coordinator) planDiskRemoval(m *partition.Map, n *partition.Node, o *pr
 		return nil, fmt.Errorf("%w: the node was restarted: it has incarnation %d, and the preview had %d", state.ErrStale, n.IncarnationNumber, o.IncarnationNumber)
 	}
 	preview.MayLose, preview.Incarnation = lossWithoutNode(m, n.ID), n.IncarnationNumber
-	if c.health(m)[n.ID].State == liveness.Live {
+	if c.detector.Health(m)[n.ID].State == liveness.Live {
 		preview.MayLose += "; the node is live: without --lost its replicas move away first"
 	}
 	return state.RemoveNode{
-		Node: n.ID, Store: n.Store, IncarnationNumber: n.IncarnationNumber, Membership: n.Membership, DiskLost: true, LiveNodes: c.liveNodes(),
+		Node: n.ID, Store: n.Store, IncarnationNumber: n.IncarnationNumber, Membership: n.Membership, DiskLost: true, LiveNodes: c.detector.LiveNodes(),
 	}, nil
 }
 

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"sync"
 
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/state"
@@ -29,26 +28,6 @@ func cancelMoves(m *partition.Map, partitions []partition.ID) (state.Command, er
 	return end, nil
 }
 
-// cancelledTargets holds the targets of cancelled moves until the rebalancer's goroutine takes them.
-type cancelledTargets struct {
-	mu    sync.Mutex
-	nodes []partition.NodeID
-}
-
-func (u *cancelledTargets) add(id partition.NodeID) {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	u.nodes = append(u.nodes, id)
-}
-
-func (u *cancelledTargets) take() []partition.NodeID {
-	u.mu.Lock()
-	defer u.mu.Unlock()
-	nodes := u.nodes
-	u.nodes = nil
-	return nodes
-}
-
 // avoidCancelledTargets keeps the rebalancer from beginning the same moves again. It must run before
 // the command is committed, so that no plan is made in between.
 func (c *Coordinator) avoidCancelledTargets(m *partition.Map, command state.Command) {
@@ -58,7 +37,7 @@ func (c *Coordinator) avoidCancelledTargets(m *partition.Map, command state.Comm
 	}
 	for _, e := range end.Moves {
 		if v, moving := m.Move(e.Partition); moving && v.To != "" {
-			c.rebalancing.cancelledTargets.add(v.To)
+			c.loops.Avoid(v.To)
 		}
 	}
 }

@@ -10,7 +10,7 @@ func (c *Coordinator) addGauges() {
 	m.Gauge("followers", "Nodes and followers that receive the map from this coordinator.", func() float64 { return float64(c.stream.count()) })
 	m.Gauge("nodes", "Nodes in the map.", func() float64 { return float64(len(c.fsm.Map().Nodes)) })
 	m.Gauge("suspected_nodes", "Nodes in the map that this coordinator suspects.",
-		func() float64 { return float64(len(c.suspectedNodes(c.fsm.Map()))) })
+		func() float64 { return float64(len(c.detector.SuspectedNodes(c.fsm.Map()))) })
 	m.Gauge("corrupt_replicas", "Corrupt replicas in the nodes' last heartbeats.", func() float64 { return float64(c.countCorruptReplicas()) })
 	m.Gauge("partitions_without_primary", "Partitions without a primary.", func() float64 {
 		n := 0
@@ -30,4 +30,13 @@ func boolValue(b bool) float64 {
 		return 1
 	}
 	return 0
+}
+
+// countCorruptReplicas counts the corrupt replicas of all nodes.
+func (c *Coordinator) countCorruptReplicas() (count int) {
+	m := c.fsm.Map()
+	for i := range m.Nodes {
+		count += len(c.detector.Report(&m.Nodes[i]).CorruptReplicas)
+	}
+	return count
 }

@@ -58,7 +58,7 @@ func (h peerHandler) Message(conn transport.Conn, body []byte) {
 			_ = conn.Close()
 			return
 		}
-		h.c.handleHeartbeat(sender, m.Report)
+		h.c.loops.HandleHeartbeat(sender, m.Report)
 		h.c.stream.addKeepaliveOnly(conn)
 	case protocol.CopyHints:
 		if sender.Role != protocol.RoleNode {

@@ -6,7 +6,6 @@ import (
 	"time"
 	"weak"
 
-	"github.com/holdfast-io/holdfast/coordinator/liveness"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
@@ -30,14 +29,14 @@ func (c *Coordinator) getPlan(w http.ResponseWriter, _ *http.Request) {
 	m := c.fsm.Map()
 	key := planKey{weak.Make(m), int64(c.scope.Now() / time.Second)}
 	writeJSON(w, json.RawMessage(c.responses.plan.Get(key, func() []byte {
-		return mustMarshal(mapjson.PlanOf(m, partition.Plan(m, c.rebalancing.outlook.Load().Options)))
+		return mustMarshal(mapjson.PlanOf(m, partition.Plan(m, c.loops.Outlook().Options)))
 	})))
 }
 
 // getMoves returns the moves under way, with their progress.
 func (c *Coordinator) getMoves(w http.ResponseWriter, _ *http.Request) {
 	moves := mapjson.MovesOf(c.fsm.Map(), c.learnerProgress)
-	outlook := c.rebalancing.outlook.Load()
+	outlook := c.loops.Outlook()
 	moves.NoRoom, moves.NotReplaced = outlook.NoRoom, outlook.NotReplaced
 	for i := range moves.Moves {
 		moves.Moves[i].StuckReason = outlook.StuckMoves[moves.Moves[i].Partition]
@@ -51,9 +50,7 @@ func (c *Coordinator) learnerProgress(id partition.ID, node partition.NodeID) ma
 	if !known {
 		return mapjson.Progress{}
 	}
-	c.liveness.Lock()
-	defer c.liveness.Unlock()
-	report, _ := c.liveness.detector.Report(liveness.IncarnationOf(n))
+	report := c.detector.Report(n)
 	var p mapjson.Progress
 	for _, l := range report.Learners {
 		if l.Partition == id {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/internal/fsm"
 	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
+	"github.com/holdfast-io/holdfast/coordinator/internal/loops"
 )
 
 // A plan is expensive for a large map, so each one is used for a second.
@@ -18,7 +19,7 @@ func TestPlanIsCached(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := &Coordinator{scope: lifecycle.New(nil, nil), fsm: fsm.New(nil, nil)}
-		c.rebalancing.init(Timings{})
+		c.loops = loops.New(loops.Config{Scope: c.scope})
 		c.responses.plan.Get(planKey{forMap: weak.Make(c.fsm.Map())}, func() []byte { return []byte(`"first"`) })
 		isFirst := func() bool {
 			w := httptest.NewRecorder()

@@ -44,7 +44,7 @@ func (c *Coordinator) getPartition(w http.ResponseWriter, r *http.Request) {
 
 func (c *Coordinator) getNodes(w http.ResponseWriter, _ *http.Request) {
 	m := c.fsm.Map()
-	health := c.health(m)
+	health := c.detector.Health(m)
 	nodes := mapjson.NodesOf(m, func(id partition.NodeID) string {
 		if h := health[id]; h.State != liveness.Live {
 			return h.State.String() + ": " + h.Reason
@@ -54,7 +54,8 @@ func (c *Coordinator) getNodes(w http.ResponseWriter, _ *http.Request) {
 	for i := range nodes.Nodes {
 		n := &nodes.Nodes[i]
 		h := health[n.ID]
-		n.CorruptReplicas, n.DiskFree, n.DiskFull = c.corruptReplicasOf(&m.Nodes[i]), h.FreeBytes, h.DiskFull
+		report := c.detector.Report(&m.Nodes[i])
+		n.CorruptReplicas, n.DiskFree, n.DiskFull = report.CorruptPartitions(), h.FreeBytes, h.DiskFull
 		n.UnreachableFrom, n.ReportedSlowBy = h.UnreachableFrom, h.ReportedSlowBy
 	}
 	writeJSON(w, nodes)
@@ -90,7 +91,7 @@ func (c *Coordinator) placementStatus(m *partition.Map) string {
 	if m.ClusterID == "" {
 		return "the cluster is not created yet"
 	}
-	return "the first placement " + m.PlacementStatus(c.suspectedNodes(m))
+	return "the first placement " + m.PlacementStatus(c.detector.SuspectedNodes(m))
 }
 
 // getOpenAPI returns the description of the HTTP interface.

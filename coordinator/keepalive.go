@@ -9,7 +9,7 @@ import (
 // keepalive returns the message that tells followers that the map stream works. It names the leader
 // only if this coordinator is ready. Otherwise followers look for another coordinator.
 func (c *Coordinator) keepalive(m *partition.Map) protocol.Keepalive {
-	b := protocol.Keepalive{Version: m.Version, SuspectedNodes: c.suspectedNodes(m), FrozenSince: c.fsm.FrozenMap().Since}
+	b := protocol.Keepalive{Version: m.Version, SuspectedNodes: c.detector.SuspectedNodes(m), FrozenSince: c.fsm.FrozenMap().Since}
 	if c.member.Ready() == nil {
 		b.Leader = c.member.Leader()
 	}

@@ -97,7 +97,7 @@ func (c *Coordinator) planPartitionRecovery(current *partition.Map, m *protocol.
 		return nil, preview, fmt.Errorf("%w: the cluster is ephemeral: the partition starts empty by itself, some 4 s after its last server has ended", state.ErrInvalid)
 	}
 	preview.Epoch = config.Epoch
-	health := c.health(current)
+	health := c.detector.Health(current)
 	if config.Primary != "" && health[config.Primary].State == liveness.Live && config.Primary != m.Node {
 		return nil, preview, errNothingToRecover
 	}

@@ -68,9 +68,7 @@ func (c *Coordinator) learnerEntries(config *partition.Configuration, node parti
 	if !ok {
 		return 0, 0, false
 	}
-	c.liveness.Lock()
-	defer c.liveness.Unlock()
-	report, _ := c.liveness.detector.Report(liveness.IncarnationOf(n))
+	report := c.detector.Report(n)
 	for _, l := range report.Learners {
 		if l.Partition == config.ID && l.Epoch == config.Epoch {
 			return l.DurableSequence, l.CommittedSequence, true

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
+	"github.com/holdfast-io/holdfast/coordinator/liveness"
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/state"
 	"github.com/holdfast-io/holdfast/partition"
@@ -38,7 +39,7 @@ func (c *Coordinator) register(ctx context.Context, m protocol.Register) protoco
 		}
 	}
 	command := state.RegisterNode{
-		Node: m.Node, Replicas: m.Replicas, LiveNodes: c.readyToLead(&m.Node),
+		Node: m.Node, Replicas: m.Replicas, LiveNodes: c.detector.ReadyToLead(&m.Node),
 		AcceptedIncarnation: m.AcceptedIncarnation, AcceptedMapVersion: m.AcceptedMapVersion, LaterIncarnations: m.LaterIncarnations,
 		SilentIncarnation: silent, Stateless: m.Stateless, MapStamp: m.MapStamp, Settings: m.Settings, StartsEmpty: m.StartsEmpty,
 	}
@@ -66,7 +67,7 @@ func (c *Coordinator) register(ctx context.Context, m protocol.Register) protoco
 			c.log.Warn("replica of a registered node not accepted", "node", m.Node.ID, "partition", v.Partition.String(), "err", v.Err)
 		}
 	}
-	if !c.owners.registered(c.scope.Now(), c.fsm.Map(), &m.Node) {
+	if !c.leases.Registered(c.fsm.Map(), &m.Node) {
 		return protocol.Reply{Code: protocol.Retry, Text: fmt.Sprintf("%s: its lease has run out; the coordinators are removing it", operation)}
 	}
 	c.log.Info("node registered", "node", m.Node.ID, "store", m.Node.Store.String(), "incarnation", m.Node.Incarnation().String(), "addr", m.Node.PeerAddr)
@@ -153,42 +154,23 @@ func (c *Coordinator) setMetadata(ctx context.Context, m protocol.SetMetadataReq
 	return protocol.Reply{Code: protocol.OK, Version: c.fsm.Map().Version}
 }
 
-// propose commits the changes that a node proposes, as the leader. The node sees the result in the
-// map.
-func (c *Coordinator) propose(ctx context.Context, m protocol.ProposeChanges) protocol.Reply {
-	for _, change := range m.Changes {
-		if change.Proposer == "" {
-			return protocol.Reply{Code: protocol.Invalid, Text: fmt.Sprintf("change %v: the proposer is missing", change.Partition)}
-		}
+// checkPreviousIncarnation decides whether a registering incarnation may replace the one in the map.
+// It returns a reply if not. Otherwise it returns the incarnation in the map if that was found
+// silent, and may still run.
+func (c *Coordinator) checkPreviousIncarnation(node *partition.Node) (silent partition.Incarnation, refusal *protocol.Reply) {
+	frozen := c.fsm.FrozenMap()
+	m := frozen.WithReported(c.fsm.Map(), node)
+	previous, found := m.Node(node.ID)
+	connected := found && c.hints.isConnected(previous)
+	verdict, silent := c.detector.JudgeClaim(m, node, connected)
+	switch verdict {
+	case liveness.ClaimPending:
+		return silent, &protocol.Reply{Code: protocol.Retry, Text: fmt.Sprintf(
+			"register node %s: waiting until its incarnation %v at %s is silent; it may still run", node.ID, previous.Incarnation(), previous.Address())}
+	case liveness.ClaimRejected:
+		return silent, &protocol.Reply{Code: protocol.Refused, Text: fmt.Sprintf(
+			"register node %s: its incarnation %v runs at %s, or on a copy of the data directory: stop one of the two processes", node.ID, previous.Incarnation(), previous.Address())}
+	case liveness.ClaimGranted:
 	}
-	if err := c.proposals.commit(ctx, m.Changes); err != nil {
-		return raftgroup.ErrorReply("propose", err)
-	}
-	return protocol.Reply{Code: protocol.OK, Version: c.fsm.Map().Version}
-}
-
-// logChangeResults logs and counts the results of committed changes. Stale changes are frequent and
-// harmless, so they are only counted.
-func (c *Coordinator) logChangeResults(changes []partition.Change, result state.Result) {
-	for i, v := range result.Partitions {
-		switch {
-		case v.Err == nil && i < len(changes):
-			c.metrics.Changes.WithLabelValues("accepted").Inc()
-			c.log.Info("partition changed", "partition", v.Partition.String(), "epoch", epochOf(v.Current),
-				"primary", changes[i].Primary, "replicas", partition.NodeIDs(changes[i].Replicas),
-				"node", changes[i].Proposer, "reason", changes[i].Reason)
-		case errors.Is(v.Err, state.ErrStale):
-			c.metrics.Changes.WithLabelValues("stale").Inc()
-		case v.Err != nil:
-			c.metrics.Changes.WithLabelValues("refused").Inc()
-			c.log.Warn("change of a partition refused", "partition", v.Partition.String(), "epoch", epochOf(v.Current), "err", v.Err)
-		}
-	}
-}
-
-func epochOf(c *partition.Configuration) partition.Epoch {
-	if c == nil {
-		return 0
-	}
-	return c.Epoch
+	return silent, nil
 }

@@ -101,7 +101,7 @@ func (c *Coordinator) handleAsLeader(ctx context.Context, m protocol.Message) pr
 	case protocol.SetMetadataRequest:
 		return c.setMetadata(ctx, m)
 	case protocol.ProposeChanges:
-		return c.propose(ctx, m)
+		return c.loops.Propose(ctx, m)
 	case protocol.RecoverPartitionRequest:
 		return c.recoverPartition(ctx, m)
 	case protocol.AdminRequest:
@@ -113,7 +113,7 @@ func (c *Coordinator) handleAsLeader(ctx context.Context, m protocol.Message) pr
 	case protocol.ReportRestoreRequest:
 		return c.member.RecordRestore(ctx, m)
 	case protocol.RenewOwnership:
-		return c.renewOwnership(ctx, &m.Renewal)
+		return c.loops.RenewOwnership(ctx, &m.Renewal)
 	}
 	return protocol.Reply{Code: protocol.Invalid, Text: fmt.Sprintf("the leader does not accept %T", m)}
 }

@@ -74,3 +74,12 @@ type Load struct {
 	// HeadroomBytes is the part of FreeBytes that copies of replicas must leave free. Zero means no limit.
 	HeadroomBytes uint64 `json:"headroom_bytes"`
 }
+
+// CorruptPartitions returns the partitions of CorruptReplicas.
+func (r *Report) CorruptPartitions() []partition.ID {
+	var out []partition.ID
+	for _, one := range r.CorruptReplicas {
+		out = append(out, one.Partition)
+	}
+	return out
+}

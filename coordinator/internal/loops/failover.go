@@ -1,0 +1,133 @@
+package loops
+
+import (
+	"slices"
+
+	"github.com/holdfast-io/holdfast/coordinator/liveness"
+	"github.com/holdfast-io/holdfast/coordinator/protocol"
+	"github.com/holdfast-io/holdfast/coordinator/state"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// HandleHeartbeat feeds the detector with a node's heartbeat. Every coordinator gets all heartbeats,
+// so a new leader knows which nodes are alive.
+func (l *Loops) HandleHeartbeat(sender protocol.Handshake, report protocol.Report) {
+	l.metrics.Heartbeats.Inc()
+	process := liveness.NodeIncarnation{Node: partition.NodeID(sender.Name), Store: sender.Store, Incarnation: sender.Incarnation}
+	nodeMap := partition.Stamp{Version: report.MapVersion, History: report.MapHistory}
+	known := l.fsm.CompareStamp(nodeMap) == state.KnownStamp
+	if !known {
+		l.member.CheckRollback(nodeMap) // the node may follow another coordinator's map stream
+	}
+	previous := l.detector.heartbeat(process, report, known)
+	l.logCorruptReplicas(process.Node, &previous, &report)
+}
+
+// logCorruptReplicas logs a change of a node's corrupt replicas, on the leader.
+func (l *Loops) logCorruptReplicas(node partition.NodeID, previous, current *protocol.Report) {
+	if !l.member.Leading() || slices.Equal(previous.CorruptReplicas, current.CorruptReplicas) {
+		return
+	}
+	if len(current.CorruptReplicas) == 0 {
+		l.log.Info("node has no more corrupt replicas", "node", node)
+		return
+	}
+	l.log.Error("node has corrupt replicas; each is rebuilt when enough others are in sync", "node", node, "corrupt", current.CorruptPartitions())
+}
+
+// livenessLoop ticks the detector. Only the leader's commands are committed, by detectorCommitLoop.
+// This loop never waits for Raft, because a late tick restarts all periods of the detector.
+func (l *Loops) livenessLoop() {
+	for range l.scope.Ticks(l.tickInterval) {
+		m := l.fsm.Map()
+		commands := l.detector.tick(m)
+		if !l.mayChangeMap() {
+			continue
+		}
+		if placement := l.initialPlacement(m); placement != nil {
+			commands = append(commands, placement)
+		}
+		if len(commands) == 0 {
+			continue
+		}
+		select {
+		case l.detectorCommands <- commands:
+		default: // the last ones are being committed; the next tick returns these again if necessary
+		}
+	}
+}
+
+// detectorCommitLoop commits the leader's commands, one tick's at a time.
+func (l *Loops) detectorCommitLoop() {
+	for {
+		var commands []state.Command
+		select {
+		case <-l.scope.Context().Done():
+			return
+		case commands = <-l.detectorCommands:
+		}
+		for _, command := range commands {
+			l.commitDetectorCommand(command)
+		}
+	}
+}
+
+func (l *Loops) commitDetectorCommand(command state.Command) {
+	result, err := l.member.CommitInternal(command)
+	switch v := command.(type) {
+	case state.FailNode:
+		if err != nil {
+			l.log.Warn("failed node not removed from its partitions; retrying", "node", v.Node, "err", err)
+			return
+		}
+		l.metrics.Failovers.Inc()
+		l.log.Warn("failed node removed from its partitions", "node", v.Node, "incarnation_number", v.IncarnationNumber, "partitions", len(v.Changes), "reason", v.Changes[0].Reason)
+		l.logChangeResults(v.Changes, result)
+	case state.ChangePartitions:
+		if err == nil {
+			l.logChangeResults(v.Changes, result)
+		}
+	case state.PlacePartitions:
+		if err != nil {
+			l.log.Warn("first placement not committed; retrying", "err", err)
+			return
+		}
+		l.log.Info("partitions placed for the first time", "partitions", len(v.Configurations))
+	default:
+		if err != nil {
+			l.log.Warn("command of the failure detector not committed; retrying", "err", err)
+		}
+	}
+}
+
+// initialPlacement returns the command that places all partitions, once enough nodes are live.
+func (l *Loops) initialPlacement(m *partition.Map) state.Command {
+	if m.ClusterID == "" || m.Placed() || len(m.Nodes) < m.Settings.ExpectNodes {
+		return nil
+	}
+	suspected := make(map[partition.NodeID]bool)
+	for _, id := range l.detector.SuspectedNodes(m) {
+		suspected[id] = true
+	}
+	var nodes []partition.Node
+	for _, n := range m.Nodes {
+		if !suspected[n.ID] {
+			nodes = append(nodes, n)
+		}
+	}
+	if len(nodes) < m.Settings.ExpectNodes {
+		return nil
+	}
+	// Full nodes get replicas only if there are too few others.
+	health := l.detector.Health(m)
+	withSpace := slices.DeleteFunc(slices.Clone(nodes), func(n partition.Node) bool { return health[n.ID].DiskFull })
+	if len(withSpace) >= m.Settings.ReplicationFactor {
+		nodes = withSpace
+	}
+	configurations, err := partition.Place(nodes, m.Settings, randomLineage)
+	if err != nil {
+		l.log.Error("first placement failed; retrying", "err", err)
+		return nil
+	}
+	return state.PlacePartitions{Configurations: configurations}
+}

@@ -1,0 +1,114 @@
+package loops
+
+import (
+	"context"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
+	"github.com/holdfast-io/holdfast/coordinator/ownership"
+	"github.com/holdfast-io/holdfast/coordinator/protocol"
+	"github.com/holdfast-io/holdfast/coordinator/state"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// ownersInterval is the time between two searches for owners whose leases have run out.
+const ownersInterval = 100 * time.Millisecond
+
+// Leases is an ownership.Lessor with the coordinator's clock. It is safe for concurrent use.
+type Leases struct {
+	scope *lifecycle.Scope
+
+	mu     sync.Mutex
+	lessor *ownership.Lessor
+}
+
+// NewLeases returns leases that need Init.
+func NewLeases(scope *lifecycle.Scope) *Leases { return &Leases{scope: scope} }
+
+// Init is called before Raft starts. isNew means that no earlier leader can have given a lease.
+func (o *Leases) Init(isNew bool) {
+	grantsFrom := ownership.Expiry
+	if isNew {
+		grantsFrom = 0
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.lessor = ownership.NewLessor(grantsFrom)
+}
+
+// BecameLeader forgets the leases of earlier terms.
+func (o *Leases) BecameLeader(term uint64) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.lessor.BecameLeader(o.scope.Now(), term)
+}
+
+// changes returns the command for what a renewal asks for, and the term in which it arrived.
+func (o *Leases) changes(r *ownership.Renewal) (state.ChangeOwners, uint64) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.lessor.Changes(o.scope.Now(), r, uint64(time.Now().UnixMicro())), o.lessor.Term()
+}
+
+// Registered reports whether a registered node may act in an ephemeral cluster.
+func (o *Leases) Registered(m *partition.Map, n *partition.Node) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.lessor.Registered(o.scope.Now(), m, n)
+}
+
+// RenewOwnership answers a node's renewal, as the leader.
+func (l *Loops) RenewOwnership(ctx context.Context, r *ownership.Renewal) protocol.Reply {
+	changes, term := l.leases.changes(r)
+	var failed error
+	if needed, any := l.fsm.NeededOwnerChanges(changes); any {
+		_, failed = l.member.Commit(ctx, needed)
+	}
+	if !l.member.ConfirmTerm(ctx, term) {
+		return l.member.NotLeaderReply()
+	}
+	l.leases.mu.Lock()
+	defer l.leases.mu.Unlock()
+	if l.leases.lessor.Term() != term {
+		return l.member.NotLeaderReply()
+	}
+	reply := protocol.Reply{Code: protocol.OK, Ownership: l.leases.lessor.Answer(l.scope.Now(), l.fsm.Map(), l.fsm.Owners(), r)}
+	if reply.Ownership.Changed = failed == nil; failed != nil {
+		reply.Text = fmt.Sprintf("change owners: %v", failed)
+	}
+	return reply
+}
+
+// ownersLoop ends the ownerships whose leases have run out, as the leader.
+func (l *Loops) ownersLoop() {
+	for range l.scope.Ticks(ownersInterval) {
+		if m := l.fsm.Map(); l.fsm.Owners() == nil && !m.Settings.Ephemeral || !l.mayChangeMap() {
+			continue
+		}
+		for _, command := range l.expiredLeases() {
+			if _, err := l.member.CommitInternal(command); err != nil {
+				l.log.Warn("leases that ran out are not removed; retrying", "command", fmt.Sprintf("%T", command), "err", err)
+			}
+		}
+	}
+}
+
+// expiredLeases returns the commands for owners and nodes whose leases have run out, and for the
+// partitions that were lost with them.
+func (l *Loops) expiredLeases() (commands []state.Command) {
+	live := l.detector.LiveNodes()
+	l.leases.mu.Lock()
+	defer l.leases.mu.Unlock()
+	lessor, now, m := l.leases.lessor, l.scope.Now(), l.fsm.Map()
+	if command, any := lessor.Expired(now, l.fsm.Owners()); any {
+		l.log.Info("leases of owners have run out", "partitions", len(command.Tokens))
+		commands = append(commands, command)
+	}
+	for _, command := range lessor.ExpiredNodes(now, m, live) {
+		l.log.Info("lease of a node has run out; removing it", "node", command.Node, "incarnation", command.Incarnation.String())
+		commands = append(commands, command)
+	}
+	return append(commands, lessor.LostPartitions(now, m, live, randomLineage)...)
+}

@@ -1,0 +1,140 @@
+package loops
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+
+	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
+	"github.com/holdfast-io/holdfast/coordinator/protocol"
+	"github.com/holdfast-io/holdfast/coordinator/state"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// Propose commits the changes that a node proposes, as the leader. The node sees the result in the
+// map.
+func (l *Loops) Propose(ctx context.Context, m protocol.ProposeChanges) protocol.Reply {
+	for _, change := range m.Changes {
+		if change.Proposer == "" {
+			return protocol.Reply{Code: protocol.Invalid, Text: fmt.Sprintf("change %v: the proposer is missing", change.Partition)}
+		}
+	}
+	if err := l.proposals.commit(ctx, m.Changes); err != nil {
+		return raftgroup.ErrorReply("propose", err)
+	}
+	return protocol.Reply{Code: protocol.OK, Version: l.fsm.Map().Version}
+}
+
+// commitChanges commits changes that nodes propose as one entry. The detector first applies rule C4
+// to each.
+func (l *Loops) commitChanges(changes []partition.Change) error {
+	judged := l.detector.judgeChanges(changes)
+	if len(judged) == 0 {
+		return nil
+	}
+	result, err := l.member.CommitInternal(state.ChangePartitions{Changes: judged})
+	if err != nil {
+		return err
+	}
+	l.logChangeResults(judged, result)
+	return nil
+}
+
+// logChangeResults logs and counts the results of committed changes. Stale changes are frequent and
+// harmless, so they are only counted.
+func (l *Loops) logChangeResults(changes []partition.Change, result state.Result) {
+	for i, v := range result.Partitions {
+		switch {
+		case v.Err == nil && i < len(changes):
+			l.metrics.Changes.WithLabelValues("accepted").Inc()
+			l.log.Info("partition changed", "partition", v.Partition.String(), "epoch", epochOf(v.Current),
+				"primary", changes[i].Primary, "replicas", partition.NodeIDs(changes[i].Replicas),
+				"node", changes[i].Proposer, "reason", changes[i].Reason)
+		case errors.Is(v.Err, state.ErrStale):
+			l.metrics.Changes.WithLabelValues("stale").Inc()
+		case v.Err != nil:
+			l.metrics.Changes.WithLabelValues("refused").Inc()
+			l.log.Warn("change of a partition refused", "partition", v.Partition.String(), "epoch", epochOf(v.Current), "err", v.Err)
+		}
+	}
+}
+
+func epochOf(c *partition.Configuration) partition.Epoch {
+	if c == nil {
+		return 0
+	}
+	return c.Epoch
+}
+
+// proposals collects the changes that nodes propose while an entry is being committed, and commits
+// them together as the next entry. When a node fails, many primaries propose at the same time.
+type proposals struct {
+	apply func([]partition.Change) error
+	wake  chan struct{}
+
+	mu struct {
+		sync.Mutex
+		batch *batch
+	}
+}
+
+// batch is the changes of one future Raft entry.
+type batch struct {
+	changes []partition.Change
+	encoded map[string]struct{} // to recognise repeated changes
+	done    chan struct{}
+	err     error // valid when done is closed
+}
+
+func newProposals(apply func([]partition.Change) error) *proposals {
+	return &proposals{apply: apply, wake: make(chan struct{}, 1)}
+}
+
+// commit adds changes to the next batch. It returns when the batch is committed, or ctx ends.
+func (p *proposals) commit(ctx context.Context, changes []partition.Change) error {
+	p.mu.Lock()
+	b := p.mu.batch
+	if b == nil {
+		b = &batch{encoded: make(map[string]struct{}), done: make(chan struct{})}
+		p.mu.batch = b
+	}
+	for _, c := range changes {
+		key := string(protocol.Encode(protocol.ProposeChanges{Changes: []partition.Change{c}}))
+		if _, duplicate := b.encoded[key]; !duplicate {
+			b.encoded[key] = struct{}{}
+			b.changes = append(b.changes, c)
+		}
+	}
+	p.mu.Unlock()
+	select {
+	case p.wake <- struct{}{}:
+	default:
+	}
+	select {
+	case <-b.done:
+		return b.err
+	case <-ctx.Done():
+		return fmt.Errorf("%w: %w", raftgroup.ErrOutcomeUnknown, ctx.Err())
+	}
+}
+
+// run commits one batch after the other until ctx ends.
+func (p *proposals) run(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-p.wake:
+		}
+		p.mu.Lock()
+		b := p.mu.batch
+		p.mu.batch = nil
+		p.mu.Unlock()
+		if b == nil {
+			continue
+		}
+		b.err = p.apply(b.changes)
+		close(b.done)
+	}
+}

@@ -1,0 +1,139 @@
+package loops
+
+import (
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/rebalance"
+	"github.com/holdfast-io/holdfast/coordinator/state"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// rebalanceInterval is the time between two ticks of the rebalancer.
+const rebalanceInterval = 50 * time.Millisecond
+
+// rebalancing is the rebalancer, and what other goroutines exchange with its loop.
+type rebalancing struct {
+	rebalancer       *rebalance.Rebalancer // for rebalanceLoop only
+	cancelledTargets cancelledTargets
+	outlook          atomic.Pointer[rebalance.Outlook] // of the last tick
+}
+
+// cancelledTargets holds the targets of cancelled moves until the rebalancer's goroutine takes them.
+type cancelledTargets struct {
+	mu    sync.Mutex
+	nodes []partition.NodeID
+}
+
+func (u *cancelledTargets) add(id partition.NodeID) {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	u.nodes = append(u.nodes, id)
+}
+
+func (u *cancelledTargets) take() []partition.NodeID {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	nodes := u.nodes
+	u.nodes = nil
+	return nodes
+}
+
+// Avoid keeps the next moves away from a node, because an operator cancels a move to that node.
+func (l *Loops) Avoid(id partition.NodeID) { l.rebalancing.cancelledTargets.add(id) }
+
+// Outlook returns what the rebalancer planned with at its last tick.
+func (l *Loops) Outlook() *rebalance.Outlook { return l.rebalancing.outlook.Load() }
+
+// rebalanceLoop ticks the rebalancer, and commits its commands on the leader. The other coordinators
+// only watch, so that each knows for how long nodes have been away.
+func (l *Loops) rebalanceLoop() {
+	rebalancer := l.rebalancing.rebalancer
+	previous := l.fsm.Map()
+	for range l.scope.Ticks(rebalanceInterval) {
+		m := l.fsm.Map()
+		if l.member.Leading() {
+			l.logMoves(previous, m)
+		}
+		previous = m
+		if !l.mayChangeMap() {
+			health := l.detector.Health(m)
+			rebalancer.Watch(l.scope.Now(), m, health)
+			l.rebalancing.outlook.Store(new(rebalancer.Outlook(l.scope.Now(), m, health)))
+			continue
+		}
+		for _, id := range l.rebalancing.cancelledTargets.take() {
+			rebalancer.Avoid(l.scope.Now(), id)
+		}
+		health := l.detector.Health(m)
+		commands := rebalancer.Tick(l.scope.Now(), m, health)
+		l.rebalancing.outlook.Store(new(rebalancer.Outlook(l.scope.Now(), m, health)))
+		for _, command := range commands {
+			result, err := l.member.CommitInternal(command)
+			l.logRebalanceCommand(m, command, result, err)
+		}
+	}
+}
+
+// logMoves logs the moves that began or ended between two maps. Most moves end with the change that
+// removes the outgoing replica, not with a command of the rebalancer.
+func (l *Loops) logMoves(before, after *partition.Map) {
+	if len(before.Moves)+len(after.Moves) == 0 || before == after {
+		return
+	}
+	for _, d := range partition.Diff(&partition.Map{Moves: before.Moves}, &partition.Map{Moves: after.Moves}).Moves {
+		if d.Old != nil {
+			l.metrics.Moves.WithLabelValues("ended", moveKind(d.Old)).Inc()
+			l.log.Info("move ended", "move", d.Old.String())
+		}
+		if d.New != nil {
+			l.metrics.Moves.WithLabelValues("begun", moveKind(d.New)).Inc()
+			l.log.Info("move began", "move", d.New.String(), "reason", d.New.Reason)
+		}
+	}
+}
+
+// moveKind returns the value of the metrics' label kind.
+func moveKind(v *partition.Move) string {
+	if v.Primary != "" {
+		return "primary"
+	}
+	return "replica"
+}
+
+// logRebalanceCommand logs the outcome of a rebalancer's command.
+func (l *Loops) logRebalanceCommand(m *partition.Map, command state.Command, result state.Result, err error) {
+	if errors.Is(err, state.ErrStale) {
+		l.log.Debug("rebalancing: the map has changed since the plan; planning again", "err", err)
+		return
+	}
+	if err != nil {
+		l.log.Warn("rebalancing: command not committed; retrying", "err", err)
+		return
+	}
+	for _, v := range result.Partitions {
+		if v.Err != nil {
+			l.log.Warn("rebalancing: change of a move refused; planning again", "partition", v.Partition.String(), "err", v.Err)
+		}
+	}
+	switch v := command.(type) {
+	case state.SetMembership:
+		if v.Membership == partition.Replaced {
+			l.log.Warn("node has been away for too long: other nodes get its replicas", "node", v.Node, "incarnation_number", v.IncarnationNumber)
+		} else {
+			l.log.Info("replaced node is live again: it gets its share", "node", v.Node, "incarnation_number", v.IncarnationNumber)
+		}
+	case state.RemoveNode:
+		l.log.Info("node removed from the map: it has no replicas left", "node", v.Node)
+	case state.EndMoves:
+		for i, e := range v.Moves {
+			known, ok := m.Move(e.Partition)
+			if ok && e.Cancel && result.Partitions[i].Err == nil {
+				l.metrics.Moves.WithLabelValues("cancelled", moveKind(known)).Inc()
+				l.log.Info("move cancelled", "move", known.String(), "reason", e.Reason)
+			}
+		}
+	}
+}
