@@ -518,6 +518,21 @@ linters:
             - github.com/holdfast-io/holdfast/coordinator/internal/fsm$
             - github.com/holdfast-io/holdfast/coordinator/internal/metrics$
             - github.com/holdfast-io/holdfast/coordinator/internal/raftgroup$
+        coordinator-streams:
+          list-mode: lax
+          files: ["**/coordinator/internal/streams/*.go", "!$test"]
+          deny: *project
+          allow:
+            - github.com/holdfast-io/holdfast/partition$
+            - github.com/holdfast-io/holdfast/partition/mapjson$
+            - github.com/holdfast-io/holdfast/transport$
+            - github.com/holdfast-io/holdfast/transport/access$
+            - github.com/holdfast-io/holdfast/transport/httpaccess$
+            - github.com/holdfast-io/holdfast/coordinator/state$
+            - github.com/holdfast-io/holdfast/coordinator/protocol$
+            - github.com/holdfast-io/holdfast/coordinator/internal/lifecycle$
+            - github.com/holdfast-io/holdfast/coordinator/internal/fsm$
+            - github.com/holdfast-io/holdfast/coordinator/internal/raftgroup$
         coordinator:
           list-mode: lax
           files: ["**/coordinator/*.go", "!$test"]

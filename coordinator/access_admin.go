@@ -53,28 +53,24 @@ func (c *Coordinator) changeAccess(ctx context.Context, m protocol.ChangeAccessR
 	ctx, cancel := context.WithTimeout(ctx, min(storeAccessTimeout, left-min(left/5, 500*time.Millisecond))) // the rest is for the reply
 	defer cancel()
 	result := AccessResult{Version: c.fsm.Access().Version, Warnings: accessWarnings(m.Change), Operation: op.id}
-	result.MissingNodes = c.access.waitStored(ctx, result.Version, c.judges)
+	result.MissingNodes = c.streams.WaitAccessStored(ctx, result.Version, c.judges)
 	c.log.Info("admin command applied", "command", op.name, "operation", op.id)
 	return okReply(recorded.Version, result)
 }
-
-// accessReportTime is how soon a data node says which access table it has. A node that has said nothing by then does
-// not judge requests.
-const accessReportTime = time.Second
 
 // checkNodesReported returns an error unless half of the nodes have said which access table they have. If the
 // coordinators were restored from a backup, they must first take over what was changed since. Otherwise a change
 // could bring back a revoked token for good. Nodes whose certificates are revoked do not count: they cannot connect
 // before a change accepts them again.
 func (c *Coordinator) checkNodesReported(current *access.Table) error {
-	m, reported, silent := c.fsm.Map(), c.access.reported(), c.nodeConns.connectedFor(accessReportTime)
+	m, reported := c.fsm.Map(), c.streams.ReportedNodes()
 	n, all := 0, 0
 	for i := range m.Nodes {
 		id := string(m.Nodes[i].ID)
 		if current.IsRevoked(access.NodeSubject(id), "") {
 			continue
 		}
-		if all++; reported[id] || silent[id] {
+		if all++; reported[id] {
 			n++
 		}
 	}
@@ -94,7 +90,7 @@ func (c *Coordinator) judges() (names []string) {
 	}
 	if m := c.fsm.Map(); m.Application == DefaultApplication {
 		for i := range m.Nodes {
-			if !c.hints.isConnected(&m.Nodes[i]) {
+			if !c.streams.IsConnected(&m.Nodes[i]) {
 				names = append(names, string(m.Nodes[i].ID))
 			}
 		}
@@ -117,7 +113,7 @@ func (c *Coordinator) applyAccessChange(ctx context.Context, op *operation, m *p
 	if err := c.checkNodesReported(current); err != nil {
 		return state.OperationRecord{}, err
 	}
-	if node := c.access.newerThan(current.Version); node != "" {
+	if node := c.streams.NodeWithNewerAccess(current.Version); node != "" {
 		return state.OperationRecord{}, fmt.Errorf("%w: node %s has a newer access table, which the coordinators take over first", raftgroup.ErrNotApplied, node)
 	}
 	change := withTimes(m.Change, now, m.TTL)

@@ -7,7 +7,7 @@ func (c *Coordinator) addGauges() {
 	m.Gauge("map_behind", "1 while the map is frozen, because nodes have a newer one or the coordinators were restored.",
 		func() float64 { return boolValue(c.fsm.IsFrozen()) })
 	m.Gauge("map_version", "Version of the newest map applied here.", func() float64 { return float64(c.fsm.Map().Version) })
-	m.Gauge("followers", "Nodes and followers that receive the map from this coordinator.", func() float64 { return float64(c.stream.count()) })
+	m.Gauge("followers", "Nodes and followers that receive the map from this coordinator.", func() float64 { return float64(c.streams.Followers()) })
 	m.Gauge("nodes", "Nodes in the map.", func() float64 { return float64(len(c.fsm.Map().Nodes)) })
 	m.Gauge("suspected_nodes", "Nodes in the map that this coordinator suspects.",
 		func() float64 { return float64(len(c.detector.SuspectedNodes(c.fsm.Map()))) })

@@ -17,17 +17,13 @@ type peerHandler struct{ c *Coordinator }
 // Up implements transport.Handler.
 func (h peerHandler) Up(conn transport.Conn) {
 	defer h.c.scope.StopOnPanic()
-	h.c.hints.addConn(conn)
-	h.c.nodeConns.add(conn)
+	h.c.streams.Add(conn)
 }
 
 // Down implements transport.Handler.
 func (h peerHandler) Down(conn transport.Conn, _ error) {
 	defer h.c.scope.StopOnPanic()
-	h.c.hints.removeConn(conn)
-	h.c.nodeConns.remove(conn)
-	h.c.stream.unfollow(conn)
-	h.c.access.remove(conn)
+	h.c.streams.Remove(conn)
 }
 
 // Message implements transport.Handler.
@@ -59,31 +55,25 @@ func (h peerHandler) Message(conn transport.Conn, body []byte) {
 			return
 		}
 		h.c.loops.HandleHeartbeat(sender, m.Report)
-		h.c.stream.addKeepaliveOnly(conn)
+		h.c.streams.SendKeepalives(conn)
 	case protocol.CopyHints:
 		if sender.Role != protocol.RoleNode {
 			h.closeMalformed(conn, fmt.Errorf("%w: copy hints from a %s, want a node", protocol.ErrMalformed, sender.Role))
 			return
 		}
-		h.c.hints.forward(sender, m)
+		h.c.streams.ForwardHints(sender, m)
 	case protocol.AccessVersion, protocol.AccessTable:
 		if _, isVersion := m.(protocol.AccessVersion); sender.Role != protocol.RoleNode && !(isVersion && h.c.member.Discovery().IsMember(sender)) {
 			h.closeMalformed(conn, fmt.Errorf("%w: %T from a %s, want a node", protocol.ErrMalformed, m, sender.Role))
 			return
 		}
-		if !h.c.isRemovedSender(sender) {
-			h.c.handleAccess(conn, sender, m)
-		}
+		h.c.streams.HandleAccess(conn, sender, m)
 	case protocol.Follow:
-		if m.Stop {
-			h.c.stream.unfollow(conn)
-			return
-		}
-		if m.ClusterID != "" { // it may have learned its cluster after the handshake
+		if !m.Stop && m.ClusterID != "" { // it may have learned its cluster after the handshake
 			sender.ClusterID = m.ClusterID
 			h.c.member.Discovery().NoteCaller(sender)
 		}
-		h.c.stream.follow(conn, m)
+		h.c.streams.Follow(conn, m)
 	default:
 		h.closeMalformed(conn, fmt.Errorf("%w: coordinators do not accept %T", protocol.ErrMalformed, m))
 	}

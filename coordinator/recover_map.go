@@ -72,7 +72,7 @@ func (c *Coordinator) previewMapRecovery(lost []partition.NodeID) MapRecovery {
 			out.Waiting = append(out.Waiting, n.ID)
 		}
 	}
-	_, out.AccessFrom = c.chooseAccess(out.Reported, lost)
+	_, out.AccessFrom = c.streams.ChooseAccess(out.Reported, lost)
 	plan, err := c.fsm.PlanRecovery(lost)
 	if err != nil {
 		out.Problem = err.Error()
@@ -101,7 +101,7 @@ func (c *Coordinator) previewMapRecovery(lost []partition.NodeID) MapRecovery {
 func (c *Coordinator) recoverMap(ctx context.Context, m protocol.RecoverMapRequest) protocol.Reply {
 	op := operation{name: "recover-map", id: m.Operation, fingerprint: fingerprintOf(protocol.RecoverMapRequest{LostNodes: m.LostNodes})}
 	recorded, found, err := c.lookUpOperation(&op)
-	c.waitForOffers(ctx)
+	c.streams.WaitForOffers(ctx)
 	done := c.previewMapRecovery(m.LostNodes)
 	answer := func(recorded state.OperationRecord) any {
 		done.Done, done.Behind, done.Version, done.Operation = true, false, recorded.Version, recorded.ID
@@ -146,7 +146,7 @@ func (c *Coordinator) planMapRecovery(m *protocol.RecoverMapRequest, preview *Ma
 		return nil, fmt.Errorf("%w: %s; if its earlier process is stopped for good, and this is its data directory and not a copy, run holdfast accept-start; otherwise start the node at its known address, or name it with --lost",
 			state.ErrOnlyReplica, joinIDs(preview.UnapprovedNodes))
 	}
-	table, _ := c.chooseAccess(preview.Reported, m.LostNodes)
+	table, _ := c.streams.ChooseAccess(preview.Reported, m.LostNodes)
 	return state.RecoverMap{ReportsRevision: preview.ReportsRevision, LostNodes: m.LostNodes, Access: table}, nil
 }
 

@@ -161,7 +161,7 @@ func (c *Coordinator) checkPreviousIncarnation(node *partition.Node) (silent par
 	frozen := c.fsm.FrozenMap()
 	m := frozen.WithReported(c.fsm.Map(), node)
 	previous, found := m.Node(node.ID)
-	connected := found && c.hints.isConnected(previous)
+	connected := found && c.streams.IsConnected(previous)
 	verdict, silent := c.detector.JudgeClaim(m, node, connected)
 	switch verdict {
 	case liveness.ClaimPending:

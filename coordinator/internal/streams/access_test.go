@@ -1,4 +1,4 @@
-package coordinator
+package streams
 
 import (
 	"context"
@@ -51,7 +51,7 @@ func TestRecoverMapWaitsForAccessTables(t *testing.T) {
 		"an honest node": {500 * time.Millisecond, 500 * time.Millisecond}, "a stolen key": {time.Hour, 2 * accessRetryInterval},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			c := &Coordinator{fsm: fsm.New(func(err error) { t.Error(err) }, func(*access.Table) {})}
+			c := &Streams{fsm: fsm.New(func(err error) { t.Error(err) }, func(*access.Table) {})}
 			settings := partition.Settings{Partitions: 1, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 1}
 			entry, err := state.Encode(state.CreateCluster{ClusterID: "c", Application: "holdfast", Settings: settings, Recreated: true})
 			if err != nil {
@@ -63,7 +63,7 @@ func TestRecoverMapWaitsForAccessTables(t *testing.T) {
 			sent := time.AfterFunc(test.sentAfter, func() { c.accessOffers.add("n1", &access.Table{Version: 7}) })
 			defer sent.Stop()
 			began := time.Now()
-			c.waitForOffers(context.Background())
+			c.WaitForOffers(context.Background())
 			if took := time.Since(began); took < test.want || took > test.want+2*raftgroup.RetryInterval {
 				t.Errorf("%s: got a wait of %v, want %v", name, took, test.want)
 			}

@@ -1,4 +1,4 @@
-package coordinator
+package streams
 
 import (
 	"sync/atomic"

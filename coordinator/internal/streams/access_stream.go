@@ -1,4 +1,4 @@
-package coordinator
+package streams
 
 import (
 	"context"
@@ -8,8 +8,6 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
-	"github.com/holdfast-io/holdfast/coordinator/state"
-	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/access"
 )
@@ -225,58 +223,5 @@ func (s *accessStream) waitStored(ctx context.Context, version uint64, judges fu
 		}
 		slices.Sort(missing)
 		return slices.Compact(missing)
-	}
-}
-
-// confirmAccess tells the other coordinators which access table this one judges by, so that a change is
-// complete when all know it. It also confirms the table while the coordinators have a leader.
-func (c *Coordinator) confirmAccess() {
-	ticks := time.NewTicker(accessRetryInterval)
-	defer ticks.Stop()
-	for {
-		if c.member.Ready() == nil {
-			c.authorizer.ConfirmTable(time.Now())
-		}
-		if t := c.fsm.Access(); t != nil {
-			c.member.SendToPeers(protocol.AccessVersion{Version: t.Version}) // the message is repeated every second
-		}
-		select {
-		case <-c.scope.Context().Done():
-			return
-		case <-c.access.published:
-		case <-ticks.C:
-		}
-	}
-}
-
-// handleAccess handles the messages of a data node about the access table.
-func (c *Coordinator) handleAccess(conn transport.Conn, sender protocol.Handshake, m protocol.Message) {
-	switch m := m.(type) {
-	case protocol.AccessVersion:
-		c.access.setStored(conn, sender, m.Version)
-	case protocol.AccessTable:
-		c.adoptAccess(sender.Name, m.Table)
-	}
-}
-
-// adoptAccess takes a newer table back from a node, as the leader.
-func (c *Coordinator) adoptAccess(node string, t *access.Table) {
-	if c.member.Leading() && c.fsm.HasLostAccess() {
-		c.accessOffers.add(partition.NodeID(node), t) // recover-map decides
-		return
-	}
-	if !c.member.Leading() || c.fsm.CheckAdoptAccess(t) != nil || !c.adoptingAccess.CompareAndSwap(false, true) {
-		return
-	}
-	started := c.scope.Go(func() {
-		defer c.adoptingAccess.Store(false)
-		if _, err := c.member.CommitInternal(state.AdoptAccess{Table: t}); err != nil {
-			c.log.Warn("newer access table of a node not adopted; retrying", "node", node, "err", err)
-			return
-		}
-		c.log.Warn("users, tokens and roles taken back from a node: the coordinators had an older table", "node", node, "version", t.Version)
-	})
-	if !started {
-		c.adoptingAccess.Store(false)
 	}
 }

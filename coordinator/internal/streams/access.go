@@ -1,0 +1,179 @@
+package streams
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
+	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
+	"github.com/holdfast-io/holdfast/coordinator/protocol"
+	"github.com/holdfast-io/holdfast/coordinator/state"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport"
+	"github.com/holdfast-io/holdfast/transport/access"
+)
+
+// HandleAccess handles the messages of a data node about the access table. It ignores those of a
+// removed node.
+func (s *Streams) HandleAccess(conn transport.Conn, sender protocol.Handshake, m protocol.Message) {
+	if s.isRemovedSender(sender) {
+		return
+	}
+	switch m := m.(type) {
+	case protocol.AccessVersion:
+		s.access.setStored(conn, sender, m.Version)
+	case protocol.AccessTable:
+		s.adoptAccess(sender.Name, m.Table)
+	}
+}
+
+// adoptAccess takes a newer table back from a node, as the leader.
+func (s *Streams) adoptAccess(node string, t *access.Table) {
+	if s.member.Leading() && s.fsm.HasLostAccess() {
+		s.accessOffers.add(partition.NodeID(node), t) // recover-map decides
+		return
+	}
+	if !s.member.Leading() || s.fsm.CheckAdoptAccess(t) != nil || !s.adoptingAccess.CompareAndSwap(false, true) {
+		return
+	}
+	started := s.scope.Go(func() {
+		defer s.adoptingAccess.Store(false)
+		if _, err := s.member.CommitInternal(state.AdoptAccess{Table: t}); err != nil {
+			s.log.Warn("newer access table of a node not adopted; retrying", "node", node, "err", err)
+			return
+		}
+		s.log.Warn("users, tokens and roles taken back from a node: the coordinators had an older table", "node", node, "version", t.Version)
+	})
+	if !started {
+		s.adoptingAccess.Store(false)
+	}
+}
+
+// confirmAccess tells the other coordinators which access table this one judges by, so that a change is
+// complete when all know it. It also confirms the table while the coordinators have a leader.
+func (s *Streams) confirmAccess() {
+	ticks := time.NewTicker(accessRetryInterval)
+	defer ticks.Stop()
+	for {
+		if s.member.Ready() == nil {
+			s.authorizer.ConfirmTable(time.Now())
+		}
+		if t := s.fsm.Access(); t != nil {
+			s.member.SendToPeers(protocol.AccessVersion{Version: t.Version}) // the message is repeated every second
+		}
+		select {
+		case <-s.scope.Context().Done():
+			return
+		case <-s.access.published:
+		case <-ticks.C:
+		}
+	}
+}
+
+// accessReportTime is how soon a data node says which access table it has. A node that has said nothing by then does
+// not judge requests.
+const accessReportTime = time.Second
+
+// ReportedNodes returns the connected nodes that have said which access table they have, or that have
+// had accessReportTime to do so.
+func (s *Streams) ReportedNodes() map[string]bool {
+	nodes := s.access.reported()
+	maps.Copy(nodes, s.conns.connectedFor(accessReportTime))
+	return nodes
+}
+
+// NodeWithNewerAccess returns a node whose access table is newer than a version and may still be adopted,
+// or "".
+func (s *Streams) NodeWithNewerAccess(version uint64) string { return s.access.newerThan(version) }
+
+// WaitAccessStored waits until all connected servers have stored a version of the access table, or ctx
+// ends. It returns the servers that have not, and those of judges that are not connected.
+func (s *Streams) WaitAccessStored(ctx context.Context, version uint64, judges func() []string) (missing []string) {
+	return s.access.waitStored(ctx, version, judges)
+}
+
+// accessOffers has the access tables of the nodes while the coordinators have lost theirs: see
+// state.Machine.HasLostAccess. Only the leader gets them.
+type accessOffers struct {
+	mu     sync.Mutex
+	tables map[partition.NodeID]*access.Table
+}
+
+// maxOfferedVersion limits the versions of these tables. recover-map continues above the version that it brings back.
+// Close to the highest valid one, it would write a snapshot that no coordinator can read.
+const maxOfferedVersion = 1 << 61
+
+// add notes the table that a node has, unless its version cannot be real.
+func (o *accessOffers) add(node partition.NodeID, t *access.Table) {
+	if t.Version > maxOfferedVersion {
+		return
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.tables == nil || len(o.tables) >= maxClaims {
+		o.tables = map[partition.NodeID]*access.Table{}
+	}
+	o.tables[node] = t
+}
+
+// choose returns the table that most of these nodes have, and their names. If several tables have as many, it
+// returns the newest. One node with a stolen key does not win against two others.
+func (o *accessOffers) choose(nodes []partition.NodeID) (t *access.Table, from []partition.NodeID) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	owners, tables := map[string][]partition.NodeID{}, map[string]*access.Table{}
+	for _, id := range slices.Sorted(maps.Keys(o.tables)) {
+		encoded, err := o.tables[id].Encode()
+		if err == nil && slices.Contains(nodes, id) {
+			owners[string(encoded)] = append(owners[string(encoded)], id)
+			tables[string(encoded)] = o.tables[id]
+		}
+	}
+	if len(tables) == 0 {
+		return nil, nil
+	}
+	best := slices.MaxFunc(slices.Sorted(maps.Keys(tables)), func(a, b string) int {
+		return cmp.Or(cmp.Compare(len(owners[a]), len(owners[b])), cmp.Compare(tables[a].Version, tables[b].Version))
+	})
+	return tables[best], owners[best]
+}
+
+// lacks reports whether one of these nodes has not sent its table.
+func (o *accessOffers) lacks(nodes []string) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return slices.ContainsFunc(nodes, func(id string) bool { return o.tables[partition.NodeID(id)] == nil })
+}
+
+// WaitForOffers waits until the nodes with a newer access table have sent it. A coordinator that has just become
+// leader has none yet, and without one, recover-map would end all users and tokens. The wait is short, because a
+// node with a stolen key may never send its table.
+func (s *Streams) WaitForOffers(ctx context.Context) {
+	if !s.fsm.HasLostAccess() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, min(2*accessRetryInterval, lifecycle.TimeLeft(ctx, protocol.MaxRequestTimeout)/2))
+	defer cancel()
+	ticks := time.NewTicker(raftgroup.RetryInterval)
+	defer ticks.Stop()
+	for s.accessOffers.lacks(s.access.nodesWithNewer()) {
+		select {
+		case <-ticks.C:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// ChooseAccess returns the access table that recover-map brings back, and the nodes that have it. It is nil if the
+// coordinators have not lost theirs.
+func (s *Streams) ChooseAccess(reported, lost []partition.NodeID) (*access.Table, []partition.NodeID) {
+	if !s.fsm.HasLostAccess() {
+		return nil, nil
+	}
+	return s.accessOffers.choose(slices.DeleteFunc(slices.Clone(reported), func(id partition.NodeID) bool { return slices.Contains(lost, id) }))
+}

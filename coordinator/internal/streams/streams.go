@@ -1,0 +1,146 @@
+// Package streams sends the partition map, the access table, keepalives and copy hints to the nodes.
+// Every coordinator sends what it has applied, whether it leads or not. Package coordinator passes the
+// connections of the peer port to a Streams. No send waits for a slow receiver.
+package streams
+
+import (
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/internal/fsm"
+	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
+	"github.com/holdfast-io/holdfast/coordinator/protocol"
+	"github.com/holdfast-io/holdfast/coordinator/state"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/transport"
+	"github.com/holdfast-io/holdfast/transport/httpaccess"
+)
+
+// Member is this coordinator as a member of the Raft group: see raftgroup.Member.
+type Member interface {
+	Ready() error
+	Leader() string
+	Leading() bool
+	Coordinators() []mapjson.Coordinator
+	MapMayBeStale() bool
+	CheckRollback(seen partition.Stamp)
+	CommitInternal(state.Command) (state.Result, error)
+	SendToPeers(protocol.Message)
+}
+
+// Detector knows which nodes are not live.
+type Detector interface {
+	SuspectedNodes(*partition.Map) []partition.NodeID
+}
+
+// Config has what the streams need.
+type Config struct {
+	KeepaliveInterval time.Duration
+
+	Scope      *lifecycle.Scope
+	FSM        *fsm.FSM
+	Member     Member
+	Detector   Detector
+	Authorizer *httpaccess.Authorizer // is nil if authorization is off
+}
+
+// Streams sends to the nodes and followers that are connected to this coordinator. Its methods are safe
+// for concurrent use.
+type Streams struct {
+	log               *slog.Logger
+	scope             *lifecycle.Scope
+	fsm               *fsm.FSM
+	member            Member
+	detector          Detector
+	authorizer        *httpaccess.Authorizer
+	keepaliveInterval time.Duration
+
+	maps           *mapStream
+	access         *accessStream
+	accessOffers   accessOffers
+	adoptingAccess atomic.Bool // adoptAccess is running
+	hints          *hintRelay
+	conns          nodeConns
+}
+
+// New returns streams without connections.
+func New(c Config) *Streams {
+	s := &Streams{
+		log: c.Scope.Logger(), scope: c.Scope, fsm: c.FSM, member: c.Member, detector: c.Detector, authorizer: c.Authorizer,
+		keepaliveInterval: c.KeepaliveInterval, access: newAccessStream(c.FSM.Access, c.Member.Leading), hints: newHintRelay(),
+	}
+	s.maps = newMapStream(mapSource{
+		current: c.FSM.Map, compareStamp: c.FSM.CompareStamp, keepalive: s.keepalive, onUnknownMap: s.checkFollowerMap, mayBeStale: c.Member.MapMayBeStale,
+	})
+	return s
+}
+
+// Start starts the goroutines that send. They run until the coordinator stops.
+func (s *Streams) Start() {
+	s.scope.Go(func() { s.maps.run(s.scope.Context(), s.fsm.MapChanged(), s.keepaliveInterval) })
+	s.scope.Go(func() { s.access.run(s.scope.Context(), s.fsm.AccessChanged()) })
+	s.scope.Go(s.removedNodesLoop)
+	if s.authorizer != nil {
+		s.scope.Go(s.confirmAccess)
+	}
+}
+
+// Add notes a new connection of the peer port.
+func (s *Streams) Add(conn transport.Conn) {
+	s.hints.addConn(conn)
+	s.conns.add(conn)
+}
+
+// Remove forgets a connection that has ended.
+func (s *Streams) Remove(conn transport.Conn) {
+	s.hints.removeConn(conn)
+	s.conns.remove(conn)
+	s.maps.unfollow(conn)
+	s.access.remove(conn)
+}
+
+// Follow starts, restarts or stops the map stream of a connection.
+func (s *Streams) Follow(conn transport.Conn, m protocol.Follow) {
+	if m.Stop {
+		s.maps.unfollow(conn)
+		return
+	}
+	s.maps.follow(conn, m)
+}
+
+// SendKeepalives starts to send keepalives to a node, unless the node gets them already.
+func (s *Streams) SendKeepalives(conn transport.Conn) { s.maps.addKeepaliveOnly(conn) }
+
+// ForwardHints passes copy hints on to the node that they are for.
+func (s *Streams) ForwardHints(sender protocol.Handshake, m protocol.CopyHints) {
+	s.hints.forward(sender, m)
+}
+
+// IsConnected reports whether a node's incarnation is connected to this coordinator.
+func (s *Streams) IsConnected(n *partition.Node) bool { return s.hints.isConnected(n) }
+
+// Followers returns the number of connections that get the map.
+func (s *Streams) Followers() int { return s.maps.count() }
+
+// keepalive returns the message that tells followers that the map stream works. It names the leader
+// only if this coordinator is ready. Otherwise followers look for another coordinator.
+func (s *Streams) keepalive(m *partition.Map) protocol.Keepalive {
+	b := protocol.Keepalive{Version: m.Version, SuspectedNodes: s.detector.SuspectedNodes(m), FrozenSince: s.fsm.FrozenMap().Since}
+	if s.member.Ready() == nil {
+		b.Leader = s.member.Leader()
+	}
+	for _, v := range s.member.Coordinators() {
+		b.Coordinators = append(b.Coordinators, protocol.CoordinatorAddrs{ID: v.ID, PeerAddr: v.PeerAddr, HTTPAddr: v.HTTPAddr})
+	}
+	return b
+}
+
+// checkFollowerMap calls checkRollback for the map of a node. Programs that only follow the map may change
+// nothing, so they must not be able to freeze it.
+func (s *Streams) checkFollowerMap(from transport.Conn, have partition.Stamp) {
+	if sender, _ := from.Identity().(protocol.Handshake); sender.Role == protocol.RoleNode && protocol.IsPlausible(have.Version, s.fsm.Map().Version) {
+		s.member.CheckRollback(have)
+	}
+}
