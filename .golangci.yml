@@ -533,6 +533,19 @@ linters:
             - github.com/holdfast-io/holdfast/coordinator/internal/lifecycle$
             - github.com/holdfast-io/holdfast/coordinator/internal/fsm$
             - github.com/holdfast-io/holdfast/coordinator/internal/raftgroup$
+        coordinator-registration:
+          list-mode: lax
+          files: ["**/coordinator/internal/registration/*.go", "!$test"]
+          deny: *project
+          allow:
+            - github.com/holdfast-io/holdfast/partition$
+            - github.com/holdfast-io/holdfast/transport$
+            - github.com/holdfast-io/holdfast/transport/certs$
+            - github.com/holdfast-io/holdfast/transport/resolver$
+            - github.com/holdfast-io/holdfast/coordinator/state$
+            - github.com/holdfast-io/holdfast/coordinator/protocol$
+            - github.com/holdfast-io/holdfast/coordinator/liveness$
+            - github.com/holdfast-io/holdfast/coordinator/internal/raftgroup$
         coordinator:
           list-mode: lax
           files: ["**/coordinator/*.go", "!$test"]

@@ -97,9 +97,9 @@ func (c *Coordinator) handleAsLeader(ctx context.Context, m protocol.Message) pr
 	}
 	switch m := m.(type) {
 	case protocol.Register:
-		return c.register(ctx, m)
+		return c.registrar.Register(ctx, m)
 	case protocol.SetMetadataRequest:
-		return c.setMetadata(ctx, m)
+		return c.registrar.SetMetadata(ctx, m)
 	case protocol.ProposeChanges:
 		return c.loops.Propose(ctx, m)
 	case protocol.RecoverPartitionRequest:

@@ -1,4 +1,4 @@
-package coordinator
+package registration
 
 import (
 	"fmt"
@@ -9,6 +9,14 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/state"
 	"github.com/holdfast-io/holdfast/partition"
 )
+
+// fixedMap is a State that has only a map.
+type fixedMap struct {
+	State
+	m *partition.Map
+}
+
+func (s fixedMap) Map() *partition.Map { return s.m }
 
 // A superseded incarnation does not replace its successor. Otherwise two processes could replace each
 // other in turn.
@@ -39,7 +47,8 @@ func TestSupersededIncarnationIsRefused(t *testing.T) {
 		if !test.want {
 			continue
 		}
-		if reply := checkIdentity(m, &request, "register"); reply == nil || reply.Code != protocol.Refused {
+		r := New(Config{State: fixedMap{m: m}}) // the registrar refuses without Raft
+		if reply := r.Register(t.Context(), request); reply.Code != protocol.Refused {
 			t.Errorf("%s: got reply %+v, want Refused", name, reply)
 		}
 	}

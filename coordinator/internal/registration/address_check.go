@@ -1,4 +1,4 @@
-package coordinator
+package registration
 
 import (
 	"bytes"
@@ -33,7 +33,7 @@ var errWrongProcess = errors.New("another process answers there")
 //
 // Clients may reach an HTTP address that coordinators cannot, for example that of a load balancer. So
 // a wrong HTTP address is an error only if another node has it too.
-func (c *Coordinator) checkAddresses(ctx context.Context, current *partition.Map, m *protocol.Register) error {
+func (r *Registrar) checkAddresses(ctx context.Context, current *partition.Map, m *protocol.Register) error {
 	known, _ := current.Node(m.Node.ID)
 	if !m.AnswersAddressChecks {
 		return nil
@@ -42,14 +42,14 @@ func (c *Coordinator) checkAddresses(ctx context.Context, current *partition.Map
 	defer cancel()
 	n := &m.Node
 	if known == nil || known.PeerAddr != n.PeerAddr {
-		if err := c.checkPeerAddr(ctx, n); err != nil {
+		if err := r.checkPeerAddr(ctx, n); err != nil {
 			return fmt.Errorf("its peer address %s does not lead to it: %w. Correct --advertise-peer-addr, or the network", n.PeerAddr, err)
 		}
 	}
 	if known == nil || known.HTTPAddr != n.HTTPAddr {
-		err := checkHTTPAddr(ctx, n, c.config.Certificates)
+		err := checkHTTPAddr(ctx, n, r.certificates)
 		if err != nil && !sharesHTTPAddr(current, n) {
-			c.log.Warn("coordinator cannot reach the HTTP address of a registering node; accepting it, because clients may", "node", n.ID, "addr", n.HTTPAddr, "err", err)
+			r.log.Warn("coordinator cannot reach the HTTP address of a registering node; accepting it, because clients may", "node", n.ID, "addr", n.HTTPAddr, "err", err)
 		} else if err != nil {
 			return fmt.Errorf("its HTTP address %s does not lead to it: %w. Correct --advertise-http-addr, or the network", n.HTTPAddr, err)
 		}
@@ -68,8 +68,8 @@ func sharesHTTPAddr(m *partition.Map, n *partition.Node) bool {
 }
 
 // checkPeerAddr returns an error if another process, or none, listens at the node's peer address.
-func (c *Coordinator) checkPeerAddr(ctx context.Context, n *partition.Node) error {
-	conn, err := c.config.Network.DialStream(ctx, n.PeerAddr, protocol.AddressCheckStream, c.config.Certificates,
+func (r *Registrar) checkPeerAddr(ctx context.Context, n *partition.Node) error {
+	conn, err := r.network.DialStream(ctx, n.PeerAddr, protocol.AddressCheckStream, r.certificates,
 		func(p *certs.Peer) error { return p.Check(certs.Node, string(n.ID)) })
 	if err != nil {
 		return dialCause(err)

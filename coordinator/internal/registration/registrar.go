@@ -1,0 +1,293 @@
+// Package registration decides, on the leader, whether a new incarnation of a node may enter the map. It
+// makes the checks that need a clock or the network. The state machine makes the others when it applies
+// the command. The package starts no goroutine.
+package registration
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
+	"github.com/holdfast-io/holdfast/coordinator/liveness"
+	"github.com/holdfast-io/holdfast/coordinator/protocol"
+	"github.com/holdfast-io/holdfast/coordinator/state"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport"
+	"github.com/holdfast-io/holdfast/transport/certs"
+)
+
+// State is what this coordinator has applied: see fsm.FSM.
+type State interface {
+	Map() *partition.Map
+	IsFrozen() bool
+	FrozenMap() state.FrozenMap
+	Unsettled() []state.UnsettledIncarnation
+	IsRemoved(partition.NodeID, partition.StoreID) bool
+	CheckLease(*state.RegisterNode) error
+}
+
+// Committer commits commands through Raft: see raftgroup.Member.
+type Committer interface {
+	Commit(context.Context, state.Command) (state.Result, error)
+}
+
+// Detector knows which incarnations still run: see loops.Detector.
+type Detector interface {
+	JudgeClaim(m *partition.Map, claimant *partition.Node, connected bool) (liveness.ClaimResult, partition.Incarnation)
+	ReadyToLead(registering *partition.Node) []partition.NodeID
+}
+
+// Leases gives a registered node of an ephemeral cluster its lease: see loops.Leases.
+type Leases interface {
+	Registered(*partition.Map, *partition.Node) bool
+}
+
+// Connections knows which incarnations are connected: see streams.Streams.
+type Connections interface {
+	IsConnected(*partition.Node) bool
+}
+
+// Config has what a Registrar needs.
+type Config struct {
+	Network      transport.Network
+	Certificates *certs.Store
+	Logger       *slog.Logger
+
+	State       State
+	Committer   Committer
+	Detector    Detector
+	Leases      Leases
+	Connections Connections
+}
+
+// Registrar answers registrations on the leader. Its methods are safe for concurrent use.
+type Registrar struct {
+	network      transport.Network
+	certificates *certs.Store
+	log          *slog.Logger
+	fsm          State
+	member       Committer
+	detector     Detector
+	leases       Leases
+	conns        Connections
+
+	slowAddressChecks slowAddressChecks
+	refusals          refusals
+}
+
+// New returns a registrar that remembers no registration.
+func New(c Config) *Registrar {
+	return &Registrar{
+		network: c.Network, certificates: c.Certificates, log: c.Logger,
+		fsm: c.State, member: c.Committer, detector: c.Detector, leases: c.Leases, conns: c.Connections,
+	}
+}
+
+// Register adds a node's incarnation to the map, as the leader.
+func (r *Registrar) Register(ctx context.Context, m protocol.Register) protocol.Reply {
+	operation := fmt.Sprintf("register node %s", m.Node.ID)
+	if err := partition.ValidateMetadata(m.Node.Metadata); err != nil {
+		return protocol.Reply{Code: protocol.Invalid, Text: fmt.Sprintf("%s: %v", operation, err)}
+	}
+	current := r.fsm.Map()
+	if err := checkReported(current, &m); err != nil {
+		return protocol.Reply{Code: protocol.Invalid, Text: fmt.Sprintf("%s: %v", operation, err)}
+	}
+	if refusal := checkIdentity(current, &m, operation); refusal != nil {
+		return *refusal
+	}
+	silent, refusal := r.checkPreviousIncarnation(&m.Node)
+	if refusal != nil {
+		return *refusal
+	}
+	// A removed node learns that it was removed, also if its certificate is already revoked, and no check reaches it.
+	if !r.fsm.IsFrozen() && !r.fsm.IsRemoved(m.Node.ID, m.Node.Store) {
+		if err := r.checkAddresses(ctx, current, &m); err != nil {
+			return protocol.Reply{Code: r.slowAddressChecks.replyCode(m.Node.Incarnation(), err), Text: fmt.Sprintf("%s: %v", operation, err)}
+		}
+		if silent, refusal = r.checkPreviousIncarnation(&m.Node); refusal != nil { // it may have sent a heartbeat meanwhile
+			return *refusal
+		}
+	}
+	command := state.RegisterNode{
+		Node: m.Node, Replicas: m.Replicas, LiveNodes: r.detector.ReadyToLead(&m.Node),
+		AcceptedIncarnation: m.AcceptedIncarnation, AcceptedMapVersion: m.AcceptedMapVersion, LaterIncarnations: m.LaterIncarnations,
+		SilentIncarnation: silent, Stateless: m.Stateless, MapStamp: m.MapStamp, Settings: m.Settings, StartsEmpty: m.StartsEmpty,
+	}
+	if err := r.fsm.CheckLease(&command); err != nil {
+		return protocol.Reply{Code: registrationCode(err), Text: fmt.Sprintf("%s: %v", operation, err)}
+	}
+	situation := r.situationOf(command)
+	if reply, isRepeated := r.refusals.get(m.Node.Store, situation); isRepeated {
+		return reply
+	}
+	result, err := r.member.Commit(ctx, command)
+	if errors.Is(err, state.ErrMapFrozen) {
+		r.log.Warn("node has reported its replicas, and waits for holdfast recover-map",
+			"node", m.Node.ID, "store", m.Node.Store.String(), "incarnation", m.Node.Incarnation().String(), "err", err)
+	}
+	if err != nil {
+		reply := protocol.Reply{Code: registrationCode(err), Text: fmt.Sprintf("%s: %v", operation, err), HighestIncarnation: result.HighestIncarnation}
+		if reply.Code == protocol.Wait && r.situationOf(command) == situation {
+			r.refusals.set(m.Node.Store, situation, reply)
+		}
+		return reply
+	}
+	for _, v := range result.Partitions {
+		if v.Err != nil {
+			r.log.Warn("replica of a registered node not accepted", "node", m.Node.ID, "partition", v.Partition.String(), "err", v.Err)
+		}
+	}
+	if !r.leases.Registered(r.fsm.Map(), &m.Node) {
+		return protocol.Reply{Code: protocol.Retry, Text: fmt.Sprintf("%s: its lease has run out; the coordinators are removing it", operation)}
+	}
+	r.log.Info("node registered", "node", m.Node.ID, "store", m.Node.Store.String(), "incarnation", m.Node.Incarnation().String(), "addr", m.Node.PeerAddr)
+	return protocol.Reply{Code: protocol.OK, Version: r.fsm.Map().Version}
+}
+
+// checkPreviousIncarnation decides whether a registering incarnation may replace the one in the map.
+// It returns a reply if not. Otherwise it returns the incarnation in the map if that was found
+// silent, and may still run.
+func (r *Registrar) checkPreviousIncarnation(node *partition.Node) (silent partition.Incarnation, refusal *protocol.Reply) {
+	frozen := r.fsm.FrozenMap()
+	m := frozen.WithReported(r.fsm.Map(), node)
+	previous, found := m.Node(node.ID)
+	connected := found && r.conns.IsConnected(previous)
+	verdict, silent := r.detector.JudgeClaim(m, node, connected)
+	switch verdict {
+	case liveness.ClaimPending:
+		return silent, &protocol.Reply{Code: protocol.Retry, Text: fmt.Sprintf(
+			"register node %s: waiting until its incarnation %v at %s is silent; it may still run", node.ID, previous.Incarnation(), previous.Address())}
+	case liveness.ClaimRejected:
+		return silent, &protocol.Reply{Code: protocol.Refused, Text: fmt.Sprintf(
+			"register node %s: its incarnation %v runs at %s, or on a copy of the data directory: stop one of the two processes", node.ID, previous.Incarnation(), previous.Address())}
+	case liveness.ClaimGranted:
+	}
+	return silent, nil
+}
+
+// checkReported returns an error if a map version or an epoch cannot be real.
+func checkReported(current *partition.Map, m *protocol.Register) error {
+	if version := max(m.MapStamp.Version, m.AcceptedMapVersion); !protocol.IsPlausible(version, current.Version) {
+		return fmt.Errorf("%w: map version %d", protocol.ErrMalformed, version)
+	}
+	for i := range m.Replicas {
+		reported, own := &m.Replicas[i], partition.Epoch(0)
+		if c, placed := current.Partition(reported.Partition); placed {
+			own = c.Epoch
+		}
+		epoch := reported.Epoch
+		if reported.Configuration != nil {
+			epoch = max(epoch, reported.Configuration.Epoch)
+		}
+		if !protocol.IsPlausible(uint64(epoch), uint64(own)) {
+			return fmt.Errorf("%w: epoch %d of %v", protocol.ErrMalformed, epoch, reported.Partition)
+		}
+	}
+	return nil
+}
+
+// checkIdentity returns a refusal if the node belongs to another application or cluster, or if another
+// incarnation has replaced it.
+func checkIdentity(current *partition.Map, m *protocol.Register, operation string) *protocol.Reply {
+	if m.Application != "" && m.Application != current.Application {
+		return &protocol.Reply{Code: protocol.Refused, Text: fmt.Sprintf(
+			"%s: it is for application %q, but the cluster serves %q", operation, m.Application, current.Application)}
+	}
+	if m.ClusterID != "" && m.ClusterID != current.ClusterID {
+		code := protocol.Refused
+		if m.MapStamp.Version > 0 {
+			code = protocol.Retry // it already runs in its cluster, and continues
+		}
+		return &protocol.Reply{Code: code, Text: fmt.Sprintf(
+			"%s: its data directory belongs to cluster %s, but these coordinators belong to another one", operation, m.ClusterID)}
+	}
+	if other, superseded := supersededBy(current, m); superseded {
+		return &protocol.Reply{Code: protocol.Refused, Text: fmt.Sprintf(
+			"%s: another incarnation of the node has replaced it: %v on store %v at %s; stop one of the two processes", operation, other.Incarnation(), other.Store, other.Address())}
+	}
+	return nil
+}
+
+// supersededBy returns the incarnation that has replaced the sender's, if the sender asks for that. An
+// older map than the one that the sender saw proves nothing: the coordinators were restored since.
+func supersededBy(current *partition.Map, m *protocol.Register) (*partition.Node, bool) {
+	n, known := current.Node(m.Node.ID)
+	if m.SupersededMapVersion == 0 || current.Version < m.SupersededMapVersion || !known {
+		return nil, false
+	}
+	return n, n.Store != m.Node.Store || m.Node.Incarnation().SupersededBy(n.Incarnation())
+}
+
+// registrationCode returns the reply code for a failed registration. DESIGN.md says what the node does
+// for each code.
+func registrationCode(err error) protocol.Code {
+	switch {
+	case errors.Is(err, state.ErrMapFrozen), // until an operator recovers the map
+		errors.Is(err, state.ErrOnlyReplica),  // until an operator accepts the data directory
+		errors.Is(err, state.ErrAddressTaken): // until the other node is no longer live
+		return protocol.Wait
+	case errors.Is(err, state.ErrInvalid):
+		return protocol.Invalid
+	}
+	return raftgroup.ErrorReply("", err).Code
+}
+
+// SetMetadata changes the metadata of the sending node, as the leader.
+func (r *Registrar) SetMetadata(ctx context.Context, m protocol.SetMetadataRequest) protocol.Reply {
+	operation := fmt.Sprintf("set the metadata of node %s", m.Sender.Node)
+	if err := partition.ValidateMetadata(m.Metadata); err != nil {
+		return protocol.Reply{Code: protocol.Invalid, Text: fmt.Sprintf("%s: %v", operation, err)}
+	}
+	command := state.SetMetadata{Node: m.Sender.Node, Store: m.Sender.Store, Incarnation: m.Sender.Incarnation, Metadata: m.Metadata, Revision: m.Revision}
+	if _, err := r.member.Commit(ctx, command); err != nil {
+		return protocol.Reply{Code: registrationCode(err), Text: fmt.Sprintf("%s: %v", operation, err)}
+	}
+	return protocol.Reply{Code: protocol.OK, Version: r.fsm.Map().Version}
+}
+
+// refusals remembers the last registration of each store that must wait for an operator. The node repeats it
+// each second, with up to 1.2 MB. While nothing has changed, it is answered from here, without an entry in
+// Raft's log.
+type refusals struct {
+	mu   sync.Mutex
+	last map[partition.StoreID]refusedRegistration
+}
+
+type refusedRegistration struct {
+	situation uint64
+	reply     protocol.Reply
+}
+
+// maxRefusals limits the remembered registrations. Beyond it, all are forgotten.
+const maxRefusals = 4096
+
+// situationOf returns a hash of a registration, and of all that its refusal depends on.
+func (r *Registrar) situationOf(command state.RegisterNode) uint64 {
+	raw, _ := state.Encode(command) // commit returns the error
+	h := xxhash.New()
+	_, _ = h.Write(raw)
+	fmt.Fprint(h, r.fsm.Map().Stamp(), r.fsm.FrozenMap().Since, r.fsm.Unsettled())
+	return h.Sum64()
+}
+
+func (r *refusals) get(store partition.StoreID, situation uint64) (protocol.Reply, bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	last, known := r.last[store]
+	return last.reply, known && last.situation == situation
+}
+
+func (r *refusals) set(store partition.StoreID, situation uint64, reply protocol.Reply) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.last == nil || len(r.last) >= maxRefusals {
+		r.last = map[partition.StoreID]refusedRegistration{}
+	}
+	r.last[store] = refusedRegistration{situation, reply}
+}
