@@ -546,21 +546,48 @@ linters:
             - github.com/holdfast-io/holdfast/coordinator/protocol$
             - github.com/holdfast-io/holdfast/coordinator/liveness$
             - github.com/holdfast-io/holdfast/coordinator/internal/raftgroup$
+        coordinator-admin:
+          list-mode: lax
+          files: ["**/coordinator/internal/admin/*.go", "!$test"]
+          deny: *project
+          allow:
+            - github.com/holdfast-io/holdfast/docs$
+            - github.com/holdfast-io/holdfast/partition$
+            - github.com/holdfast-io/holdfast/partition/mapjson$
+            - github.com/holdfast-io/holdfast/transport$
+            - github.com/holdfast-io/holdfast/transport/access$
+            - github.com/holdfast-io/holdfast/transport/certs$
+            - github.com/holdfast-io/holdfast/transport/httpaccess$
+            - github.com/holdfast-io/holdfast/transport/httpguard$
+            - github.com/holdfast-io/holdfast/transport/httpprofile$
+            - github.com/holdfast-io/holdfast/coordinator/state$
+            - github.com/holdfast-io/holdfast/coordinator/protocol$
+            - github.com/holdfast-io/holdfast/coordinator/liveness$
+            - github.com/holdfast-io/holdfast/coordinator/rebalance$
+            - github.com/holdfast-io/holdfast/coordinator/internal/lifecycle$
+            - github.com/holdfast-io/holdfast/coordinator/internal/fsm$
+            - github.com/holdfast-io/holdfast/coordinator/internal/metrics$
+            - github.com/holdfast-io/holdfast/coordinator/internal/raftgroup$
         coordinator:
           list-mode: lax
           files: ["**/coordinator/*.go", "!$test"]
           deny: *project
           allow:
-            - github.com/holdfast-io/holdfast/docs$
-            - github.com/holdfast-io/holdfast/transport/certs$
-            - github.com/holdfast-io/holdfast/partition
-            - github.com/holdfast-io/holdfast/transport/access$
+            - github.com/holdfast-io/holdfast/partition$
             - github.com/holdfast-io/holdfast/transport$
-            - github.com/holdfast-io/holdfast/transport/httpguard$
+            - github.com/holdfast-io/holdfast/transport/certs$
             - github.com/holdfast-io/holdfast/transport/httpaccess$
-            - github.com/holdfast-io/holdfast/transport/httpprofile$
-            - github.com/holdfast-io/holdfast/transport/resolver$
-            - github.com/holdfast-io/holdfast/coordinator
+            - github.com/holdfast-io/holdfast/transport/httpguard$
+            - github.com/holdfast-io/holdfast/coordinator/state$
+            - github.com/holdfast-io/holdfast/coordinator/protocol$
+            - github.com/holdfast-io/holdfast/coordinator/internal/lifecycle$
+            - github.com/holdfast-io/holdfast/coordinator/internal/fsm$
+            - github.com/holdfast-io/holdfast/coordinator/internal/metrics$
+            - github.com/holdfast-io/holdfast/coordinator/internal/raftgroup$
+            - github.com/holdfast-io/holdfast/coordinator/internal/loops$
+            - github.com/holdfast-io/holdfast/coordinator/internal/streams$
+            - github.com/holdfast-io/holdfast/coordinator/internal/registration$
+            - github.com/holdfast-io/holdfast/coordinator/internal/admin$
         # The protocol has no I/O: whatever these know of the world, they are told.
         pure:
           files:

@@ -59,3 +59,6 @@ type ForwardedRequest struct {
 
 // MaxRequestTimeout is the longest timeout that a request may have.
 const MaxRequestTimeout = time.Minute
+
+// DefaultTimeout stands for the timeout of a request that names none: coordinator.Timings.RequestTimeout.
+const DefaultTimeout time.Duration = 0

@@ -16,6 +16,9 @@ type Owner struct {
 	Revoked bool
 }
 
+// IsZero reports whether no node owns the partition.
+func (o Owner) IsZero() bool { return o.Token == 0 }
+
 // ChangeOwners changes which partitions a session owns. Each part that no longer fits the map
 // or the owners is skipped, so the command may be repeated.
 type ChangeOwners struct {

@@ -18,7 +18,7 @@ type leadership struct {
 	ready            atomic.Bool   // it leads, and has applied everything committed before its election
 	diskStalled      atomic.Bool   // a write of Raft's log takes too long, so it must not lead
 	diskResumed      chan struct{} // has an element when the disk answers again
-	checkingRollback atomic.Bool   // checkRollback is running
+	checkingRollback atomic.Bool   // CheckRollback is running
 	followerLag      followerLag
 }
 

@@ -269,7 +269,7 @@ const maxRefusals = 4096
 
 // situationOf returns a hash of a registration, and of all that its refusal depends on.
 func (r *Registrar) situationOf(command state.RegisterNode) uint64 {
-	raw, _ := state.Encode(command) // commit returns the error
+	raw, _ := state.Encode(command) // Commit returns the error
 	h := xxhash.New()
 	_, _ = h.Write(raw)
 	fmt.Fprint(h, r.fsm.Map().Stamp(), r.fsm.FrozenMap().Since, r.fsm.Unsettled())

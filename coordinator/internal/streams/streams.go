@@ -137,7 +137,7 @@ func (s *Streams) keepalive(m *partition.Map) protocol.Keepalive {
 	return b
 }
 
-// checkFollowerMap calls checkRollback for the map of a node. Programs that only follow the map may change
+// checkFollowerMap calls Member.CheckRollback for the map of a node. Programs that only follow the map may change
 // nothing, so they must not be able to freeze it.
 func (s *Streams) checkFollowerMap(from transport.Conn, have partition.Stamp) {
 	if sender, _ := from.Identity().(protocol.Handshake); sender.Role == protocol.RoleNode && protocol.IsPlausible(have.Version, s.fsm.Map().Version) {

@@ -1,7 +1,8 @@
-package coordinator
+package admin
 
 import (
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 
@@ -58,11 +59,38 @@ func TestLossWithoutLastEligibleReplica(t *testing.T) {
 func TestEphemeralClusterNeedsNoUnsafeCommands(t *testing.T) {
 	t.Parallel()
 	m := &partition.Map{Settings: partition.Settings{Ephemeral: true}, Nodes: []partition.Node{{ID: "n1", Store: 1}}, Partitions: make([]partition.Configuration, 1)}
-	c := &Coordinator{}
-	if _, err := c.planDiskRemoval(m, &m.Nodes[0], &protocol.AdminRequest{DiskLost: true}, &AdminResult{}); !errors.Is(err, state.ErrInvalid) {
+	c := &Commands{}
+	if _, err := c.planDiskRemoval(m, &m.Nodes[0], &protocol.AdminRequest{DiskLost: true}, &Result{}); !errors.Is(err, state.ErrInvalid) {
 		t.Errorf("remove --lost: got %v, want a refusal", err)
 	}
 	if _, _, err := c.planPartitionRecovery(m, &protocol.RecoverPartitionRequest{AllowDataLoss: true}); !errors.Is(err, state.ErrInvalid) {
 		t.Errorf("unsafe-recover: got %v, want a refusal", err)
+	}
+}
+
+func TestCancelMoves(t *testing.T) {
+	t.Parallel()
+	m := &partition.Map{Moves: []partition.Move{{Partition: 3, To: "n4", StartVersion: 7}, {Partition: 5, To: "n4", StartVersion: 8}}}
+	for _, test := range []struct{ partitions, want []partition.ID }{
+		{nil, []partition.ID{3, 5}},
+		{[]partition.ID{5, 6}, []partition.ID{5}},
+		{[]partition.ID{6}, nil},
+	} {
+		command, err := cancelMoves(m, test.partitions)
+		if wantErr := test.want == nil; errors.Is(err, errNoMoves) != wantErr || (err != nil) != wantErr {
+			t.Errorf("cancel %v: got error %v, want errNoMoves: %v", test.partitions, err, wantErr)
+		}
+		var got []partition.ID
+		if end, is := command.(state.EndMoves); is {
+			for _, e := range end.Moves {
+				if v, _ := m.Move(e.Partition); !e.Cancel || e.StartVersion != v.StartVersion {
+					t.Errorf("got %+v, want a cancellation of %+v", e, v)
+				}
+				got = append(got, e.Partition)
+			}
+		}
+		if !slices.Equal(got, test.want) {
+			t.Errorf("cancel %v: got %v, want %v", test.partitions, got, test.want)
+		}
 	}
 }

@@ -1,6 +1,8 @@
-package coordinator
+package admin
 
-import "testing"
+import (
+	"testing"
+)
 
 // The best replica is not known while a node has not reported how much its replica has.
 func TestUnreportedCandidates(t *testing.T) {

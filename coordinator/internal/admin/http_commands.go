@@ -1,4 +1,4 @@
-package coordinator
+package admin
 
 import (
 	"crypto/rand"
@@ -15,14 +15,12 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// OperationHeader carries the operation ID of an admin command. A command that is repeated with the
-// same ID is applied once, and returns the first result. It is optional in requests. All responses
-// except 400 have it.
+// OperationHeader carries the operation ID of an admin command: see coordinator.OperationHeader.
 const OperationHeader = "Holdfast-Operation-Id"
 
 // serveAdminCommand sends an admin command to the leader, and responds with its result. It waits at
 // most as long as the request's ?timeout says.
-func (c *Coordinator) serveAdminCommand(w http.ResponseWriter, r *http.Request, command func(operation string) protocol.Message) {
+func (s *Server) serveAdminCommand(w http.ResponseWriter, r *http.Request, command func(operation string) protocol.Message) {
 	operation, timeout, err := adminParameters(r)
 	if err != nil {
 		problem(w, http.StatusBadRequest, "bad-request", err.Error())
@@ -30,11 +28,9 @@ func (c *Coordinator) serveAdminCommand(w http.ResponseWriter, r *http.Request, 
 	}
 	w.Header().Set(OperationHeader, operation)
 	_ = http.NewResponseController(w).SetReadDeadline(time.Time{}) // the deadline was for the body, which is read
-	ctx, cancel := c.requestContext(r.Context(), timeout)
-	defer cancel()
-	caller, m := c.authorizer.Session(r), command(operation)
+	caller, m := s.authorizer.Session(r), command(operation)
 	caller.SetCommand(commandName(m))
-	reply, err := c.routeFor(ctx, m, caller.CheckAgain)
+	reply, err := s.router.RouteCommand(r.Context(), timeout, m, caller.CheckAgain)
 	if err != nil {
 		caller.Refuse(w, err)
 		return
@@ -63,7 +59,7 @@ func commandName(m protocol.Message) string {
 }
 
 // adminParameters returns an admin command's operation ID, by default a random one, and its timeout,
-// 0 if there is none.
+// protocol.DefaultTimeout if there is none.
 func adminParameters(r *http.Request) (operation string, timeout time.Duration, err error) {
 	if operation = r.Header.Get(OperationHeader); operation == "" {
 		operation = rand.Text()
@@ -107,7 +103,7 @@ func writeAdminReply(w http.ResponseWriter, reply protocol.Reply) {
 }
 
 // postAdminCommand runs an admin command about a node or a coordinator.
-func (c *Coordinator) postAdminCommand(action protocol.AdminAction) http.HandlerFunc {
+func (s *Server) postAdminCommand(action protocol.AdminAction) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var body struct {
 			Lost        bool              `json:"lost"`
@@ -122,7 +118,7 @@ func (c *Coordinator) postAdminCommand(action protocol.AdminAction) http.Handler
 				return
 			}
 		}
-		c.serveAdminCommand(w, r, func(operation string) protocol.Message {
+		s.serveAdminCommand(w, r, func(operation string) protocol.Message {
 			return protocol.AdminRequest{
 				Operation: operation, Action: action, Node: partition.NodeID(chi.URLParam(r, "id")), DiskLost: body.Lost, Confirmed: body.Confirm, Weight: body.Weight,
 				IncarnationNumber: body.Incarnation, Store: body.Store,
@@ -132,19 +128,19 @@ func (c *Coordinator) postAdminCommand(action protocol.AdminAction) http.Handler
 }
 
 // postRebalance changes the rebalancing settings.
-func (c *Coordinator) postRebalance(w http.ResponseWriter, r *http.Request) {
+func (s *Server) postRebalance(w http.ResponseWriter, r *http.Request) {
 	var change partition.RebalanceChange
 	if err := decodeBody(w, r, &change); err != nil {
 		problem(w, http.StatusBadRequest, "bad-request", err.Error())
 		return
 	}
-	c.serveAdminCommand(w, r, func(operation string) protocol.Message {
+	s.serveAdminCommand(w, r, func(operation string) protocol.Message {
 		return protocol.AdminRequest{Operation: operation, Action: protocol.ActionRebalance, Rebalance: change}
 	})
 }
 
 // postRecover recovers a partition.
-func (c *Coordinator) postRecover(unsafe bool) http.HandlerFunc {
+func (s *Server) postRecover(unsafe bool) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var body struct {
 			Partition *partition.ID    `json:"partition"`
@@ -160,10 +156,44 @@ func (c *Coordinator) postRecover(unsafe bool) http.HandlerFunc {
 			problem(w, http.StatusBadRequest, "bad-request", `partition is missing: want for example {"partition": 5}`)
 			return
 		}
-		c.serveAdminCommand(w, r, func(operation string) protocol.Message {
+		s.serveAdminCommand(w, r, func(operation string) protocol.Message {
 			return protocol.RecoverPartitionRequest{
 				Operation: operation, Partition: *body.Partition, Node: body.Node, AllowDataLoss: unsafe, Confirmed: body.Confirm, Epoch: body.Epoch,
 			}
 		})
 	}
+}
+
+// postCancelMoves cancels the moves of the partitions in the body, or all moves without a body.
+func (s *Server) postCancelMoves(w http.ResponseWriter, r *http.Request) {
+	var body struct {
+		Partitions []partition.ID `json:"partitions"`
+	}
+	if r.ContentLength != 0 {
+		if err := decodeBody(w, r, &body); err != nil {
+			problem(w, http.StatusBadRequest, "bad-request", err.Error())
+			return
+		}
+	}
+	s.serveAdminCommand(w, r, func(operation string) protocol.Message {
+		return protocol.AdminRequest{Operation: operation, Action: protocol.ActionCancelMoves, Moves: body.Partitions}
+	})
+}
+
+// postRecoverMap recovers the map, or previews that.
+func (s *Server) postRecoverMap(w http.ResponseWriter, r *http.Request) {
+	var body struct {
+		ReportsRevision uint64             `json:"reports_revision"` // of the preview
+		Lost            []partition.NodeID `json:"lost"`
+		Confirm         bool               `json:"confirm"`
+	}
+	if r.ContentLength != 0 {
+		if err := decodeBody(w, r, &body); err != nil {
+			problem(w, http.StatusBadRequest, "bad-request", err.Error())
+			return
+		}
+	}
+	s.serveAdminCommand(w, r, func(operation string) protocol.Message {
+		return protocol.RecoverMapRequest{Operation: operation, ReportsRevision: body.ReportsRevision, LostNodes: body.Lost, Confirmed: body.Confirm}
+	})
 }

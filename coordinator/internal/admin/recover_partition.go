@@ -1,4 +1,4 @@
-package coordinator
+package admin
 
 import (
 	"context"
@@ -34,7 +34,7 @@ var (
 )
 
 // recoverPartition applies or previews recover and unsafe-recover, as the leader.
-func (c *Coordinator) recoverPartition(ctx context.Context, m protocol.RecoverPartitionRequest) protocol.Reply {
+func (c *Commands) recoverPartition(ctx context.Context, m protocol.RecoverPartitionRequest) protocol.Reply {
 	op := recoverOperation(&m)
 	answer := func(recorded state.OperationRecord) any { return newPartitionRecovery(&op, recorded) }
 	recorded, found, err := c.lookUpOperation(&op)
@@ -82,7 +82,7 @@ func newPartitionRecovery(op *operation, recorded state.OperationRecord) Partiti
 }
 
 // planPartitionRecovery returns the state machine's command for a recovery, and its preview.
-func (c *Coordinator) planPartitionRecovery(current *partition.Map, m *protocol.RecoverPartitionRequest) (state.Command, PartitionRecovery, error) {
+func (c *Commands) planPartitionRecovery(current *partition.Map, m *protocol.RecoverPartitionRequest) (state.Command, PartitionRecovery, error) {
 	preview := PartitionRecovery{Partition: m.Partition, Node: m.Node, MayLose: "nothing"}
 	config, ok := current.Partition(m.Partition)
 	switch {
@@ -124,7 +124,7 @@ func planSafeRecovery(config *partition.Configuration, health map[partition.Node
 }
 
 // planUnsafeRecovery chooses the best replica, or checks the one that the operator chose.
-func (c *Coordinator) planUnsafeRecovery(config *partition.Configuration, health map[partition.NodeID]liveness.Health, preview PartitionRecovery) (state.Command, PartitionRecovery, error) {
+func (c *Commands) planUnsafeRecovery(config *partition.Configuration, health map[partition.NodeID]liveness.Health, preview PartitionRecovery) (state.Command, PartitionRecovery, error) {
 	candidates := c.recoveryCandidates(config, health)
 	if preview.Node == "" && len(candidates) > 0 {
 		if unreported := unreportedCandidates(candidates); len(unreported) > 0 {
@@ -152,7 +152,9 @@ func firstLiveEligible(config *partition.Configuration, health map[partition.Nod
 // newLineage returns a random lineage other than the old one.
 func newLineage(old uint32) uint32 {
 	for {
-		if v := uint32(randomUint64()); v != 0 && v != old {
+		var b [4]byte
+		_, _ = rand.Read(b[:]) // rand.Read never fails
+		if v := binary.LittleEndian.Uint32(b[:]); v != 0 && v != old {
 			return v
 		}
 	}
@@ -168,8 +170,88 @@ func joinIDs(ids []partition.NodeID) string {
 	return strings.Join(out, ", ")
 }
 
-func randomUint64() uint64 {
-	var b [8]byte
-	_, _ = rand.Read(b[:]) // rand.Read never fails
-	return binary.LittleEndian.Uint64(b[:])
+// candidate is a replica that an unsafe recovery could promote.
+type candidate struct {
+	node                  partition.NodeID
+	live                  bool
+	inSync                bool
+	eligible              bool
+	hasReported           bool   // its node has reported the replica's progress in this epoch
+	entries, knownEntries uint64 // log entries that it has, and that it knows to be committed
+}
+
+// String returns the node's name.
+func (a candidate) String() string { return string(a.node) }
+
+// recoveryCandidates returns the replicas that an unsafe recovery could promote, best first: live
+// ones, then those in sync, then eligible ones, then those with the most entries.
+func (c *Commands) recoveryCandidates(config *partition.Configuration, health map[partition.NodeID]liveness.Health) []candidate {
+	var out []candidate
+	for _, r := range append(slices.Clone(config.Replicas), config.Learners...) {
+		v := candidate{node: r.Node, live: health[r.Node].State == liveness.Live, inSync: config.InSync(r.Node)}
+		_, v.eligible = partition.FindReplica(config.Eligible, r.Node)
+		v.entries, v.knownEntries, v.hasReported = c.learnerEntries(config, r.Node)
+		out = append(out, v)
+	}
+	prefer := func(a, b bool) int {
+		switch {
+		case a == b:
+			return 0
+		case a:
+			return -1
+		}
+		return 1
+	}
+	slices.SortStableFunc(out, func(a, b candidate) int {
+		for _, v := range []int{prefer(a.live, b.live), prefer(a.inSync, b.inSync), prefer(a.eligible, b.eligible), prefer(a.entries > b.entries, b.entries > a.entries)} {
+			if v != 0 {
+				return v
+			}
+		}
+		return 0
+	})
+	return out
+}
+
+// unreportedCandidates returns the candidates that are not live, or have not reported their progress.
+// While there are any, the best one is not known. It is known if there is only one candidate, or if the
+// first is in sync or eligible.
+func unreportedCandidates(candidates []candidate) []candidate {
+	if best := candidates[0]; len(candidates) == 1 || best.inSync || best.eligible {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(candidates), func(v candidate) bool { return v.live && v.hasReported })
+}
+
+// learnerEntries returns how many log entries a node's learner has, and knows to be committed, in the
+// partition's present epoch.
+func (c *Commands) learnerEntries(config *partition.Configuration, node partition.NodeID) (have, want uint64, reported bool) {
+	n, ok := c.fsm.Map().Node(node)
+	if !ok {
+		return 0, 0, false
+	}
+	report := c.detector.Report(n)
+	for _, l := range report.Learners {
+		if l.Partition == config.ID && l.Epoch == config.Epoch {
+			return l.DurableSequence, l.CommittedSequence, true
+		}
+	}
+	return 0, 0, false
+}
+
+// possibleLoss describes what may be lost if this replica is promoted.
+func (a candidate) possibleLoss() string {
+	text := "every write acknowledged since this replica was last in sync"
+	switch {
+	case a.inSync:
+		text = "no acknowledged write, because the replica is in sync"
+	case a.eligible:
+		text = "no acknowledged write, because the replica is eligible; recover is enough"
+	case a.knownEntries > a.entries:
+		text += fmt.Sprintf(" (it has %d of %d log entries that it knows of)", a.entries, a.knownEntries)
+	}
+	if !a.live {
+		text += fmt.Sprintf("; node %s is not live, so the partition waits for it", a.node)
+	}
+	return text + ". All other replicas are rebuilt from this one"
 }

@@ -1,10 +1,59 @@
-package coordinator
+package admin
 
 import (
+	"log/slog"
+	"net/http"
+
+	"github.com/go-chi/chi/v5"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"github.com/holdfast-io/holdfast/coordinator/internal/metrics"
+	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/transport/access"
+	"github.com/holdfast-io/holdfast/transport/certs"
 	"github.com/holdfast-io/holdfast/transport/httpaccess"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
 	"github.com/holdfast-io/holdfast/transport/httpprofile"
 )
+
+// addRoutes adds the routes that docs/http-api.md describes.
+func (s *Server) addRoutes(r chi.Router) {
+	r.Get("/v1/partitions", s.getPartitions)
+	r.Get("/v1/partitions/{id}", s.getPartition)
+	r.Get("/v1/nodes", s.getNodes)
+	r.Get("/v1/cluster", s.getCluster)
+	r.Get("/v1/locate/*", s.getLocation)
+	r.Get("/v1/overrides", s.getOverrides)
+	r.Get("/v1/owners", s.getOwners)
+	r.Get("/v1/plan", s.getPlan)
+	r.Get("/v1/moves", s.getMoves)
+	r.Get("/v1/recover-map", s.getRecoverMap)
+	r.Get("/v1/openapi.yaml", getOpenAPI)
+	r.Get(httpprofile.Route, httpprofile.Handler(s.authorizer == nil, writeRefusal))
+
+	r.Post("/v1/nodes/{id}/drain", s.postAdminCommand(protocol.ActionDrain))
+	r.Post("/v1/nodes/{id}/undrain", s.postAdminCommand(protocol.ActionUndrain))
+	r.Post("/v1/nodes/{id}/remove", s.postAdminCommand(protocol.ActionRemove))
+	r.Post("/v1/nodes/{id}/weight", s.postAdminCommand(protocol.ActionWeight))
+	r.Post("/v1/nodes/{id}/accept-start", s.postAdminCommand(protocol.ActionAcceptStart))
+	r.Post("/v1/rebalance", s.postRebalance)
+	r.Post("/v1/moves/cancel", s.postCancelMoves)
+	r.Post("/v1/coordinators/{id}/add", s.postAdminCommand(protocol.ActionAddCoordinator))
+	r.Post("/v1/coordinators/{id}/remove", s.postAdminCommand(protocol.ActionRemoveCoordinator))
+	r.Post("/v1/new-lineage", s.postAdminCommand(protocol.ActionNewLineage))
+	r.Post("/v1/recover-map", s.postRecoverMap)
+	r.Post("/v1/recover", s.postRecover(false))
+	r.Post("/v1/unsafe-recover", s.postRecover(true))
+
+	s.addAccessRoutes(r)
+
+	r.Get("/livez", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, map[string]string{"status": "live"}) })
+	// A started coordinator has opened its data directory, and has waited up to a second for the
+	// others. The next process may then start.
+	r.Get("/startupz", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, map[string]string{"status": "started"}) })
+	r.Get("/readyz", s.getReady)
+	r.Method(http.MethodGet, "/metrics", promhttp.HandlerFor(s.config.Gatherer, promhttp.HandlerOpts{MaxRequestsInFlight: httpguard.MaxConcurrentScrapes}))
+}
 
 var (
 	canView    = httpaccess.Capability(access.View)
@@ -65,10 +114,10 @@ var routeRights = map[httpaccess.Route]httpaccess.Right{
 	{Method: "POST", Pattern: "/v1/certificates/accept"}: canAdmin,
 }
 
-// newAuthorizer returns nil if authorization is off.
-func (c *Coordinator) newAuthorizer() (*httpaccess.Authorizer, error) {
-	return httpaccess.New(c.config.Authorization, httpaccess.Server{
-		Rights: routeRights, Certificates: c.config.Certificates, Logger: c.log, OnRefused: func(code string) { c.metrics.Refused.WithLabelValues(code).Inc() },
-		Refuse: writeRefusal, OnAuditError: c.metrics.AuditErrors.WithLabelValues().Inc,
+// NewAuthorizer returns the judge of these rights, or nil if authorization is off.
+func NewAuthorizer(settings httpaccess.Settings, certificates *certs.Store, log *slog.Logger, m *metrics.Set) (*httpaccess.Authorizer, error) {
+	return httpaccess.New(settings, httpaccess.Server{
+		Rights: routeRights, Certificates: certificates, Logger: log, OnRefused: func(code string) { m.Refused.WithLabelValues(code).Inc() },
+		Refuse: writeRefusal, OnAuditError: m.AuditErrors.WithLabelValues().Inc,
 	})
 }

@@ -1,8 +1,10 @@
-package coordinator
+package admin
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
 	"github.com/holdfast-io/holdfast/coordinator/liveness"
@@ -11,9 +13,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// AdminResult is the result of an admin command about a node, a coordinator or rebalancing. A
+// Result is the result of an admin command about a node, a coordinator or rebalancing. A
 // repeated command with the same operation ID returns the first result.
-type AdminResult struct {
+type Result struct {
 	Version     uint64                      `json:"version"` // of the map after the command
 	Node        partition.NodeID            `json:"node,omitempty"`
 	Membership  partition.Membership        `json:"membership"`
@@ -26,7 +28,7 @@ type AdminResult struct {
 }
 
 // runAdminCommand applies or previews an admin command, as the leader.
-func (c *Coordinator) runAdminCommand(ctx context.Context, o protocol.AdminRequest) protocol.Reply {
+func (c *Commands) runAdminCommand(ctx context.Context, o protocol.AdminRequest) protocol.Reply {
 	op := adminOperation(&o)
 	answer := func(recorded state.OperationRecord) any { return newAdminResult(&op, recorded) }
 	recorded, found, err := c.lookUpOperation(&op)
@@ -44,7 +46,7 @@ func (c *Coordinator) runAdminCommand(ctx context.Context, o protocol.AdminReque
 	if c.fsm.IsFrozen() && o.Action != protocol.ActionAcceptStart {
 		return raftgroup.ErrorReply(op.name, state.ErrMapFrozen)
 	}
-	preview := AdminResult{Node: o.Node, Operation: o.Operation, Version: m.Version, Rebalance: m.Rebalance}
+	preview := Result{Node: o.Node, Operation: o.Operation, Version: m.Version, Rebalance: m.Rebalance}
 	command, err := c.planAdminCommand(m, &o, &preview)
 	switch previewOnly := o.Action == protocol.ActionRemove && o.DiskLost && !o.Confirmed; {
 	case previewOnly && err != nil:
@@ -78,8 +80,8 @@ func adminOperation(o *protocol.AdminRequest) operation {
 }
 
 // newAdminResult returns the result of an applied command.
-func newAdminResult(op *operation, recorded state.OperationRecord) AdminResult {
-	return AdminResult{
+func newAdminResult(op *operation, recorded state.OperationRecord) Result {
+	return Result{
 		Version: recorded.Version, Node: op.node, Membership: recorded.Membership, Weight: recorded.Weight, Rebalance: recorded.Rebalance,
 		Done: true, MayLose: recorded.Note, Operation: recorded.ID,
 	}
@@ -87,7 +89,7 @@ func newAdminResult(op *operation, recorded state.OperationRecord) AdminResult {
 
 // planAdminCommand returns the state machine's command for an admin command, and completes the
 // preview.
-func (c *Coordinator) planAdminCommand(m *partition.Map, o *protocol.AdminRequest, preview *AdminResult) (state.Command, error) {
+func (c *Commands) planAdminCommand(m *partition.Map, o *protocol.AdminRequest, preview *Result) (state.Command, error) {
 	switch o.Action {
 	case protocol.ActionRebalance:
 		return state.SetRebalance{Change: o.Rebalance}, validateRebalance(m, &o.Rebalance)
@@ -122,7 +124,7 @@ func (c *Coordinator) planAdminCommand(m *partition.Map, o *protocol.AdminReques
 }
 
 // planDiskRemoval returns the command that removes a node whose disk is given up.
-func (c *Coordinator) planDiskRemoval(m *partition.Map, n *partition.Node, o *protocol.AdminRequest, preview *AdminResult) (state.Command, error) {
+func (c *Commands) planDiskRemoval(m *partition.Map, n *partition.Node, o *protocol.AdminRequest, preview *Result) (state.Command, error) {
 	if m.Settings.Ephemeral { // it may act until its lease has run out
 		return nil, fmt.Errorf("%w: the cluster is ephemeral: stop the program, and its node is removed within 4 s", state.ErrInvalid)
 	}
@@ -177,7 +179,7 @@ func validateRebalance(m *partition.Map, change *partition.RebalanceChange) erro
 // chooseIncarnation returns the command that accepts an incarnation which waits for the operator.
 // Either its data directory has another history than the map, or it has the only replica of a
 // partition and runs at a new address.
-func (c *Coordinator) chooseIncarnation(o *protocol.AdminRequest) (state.Command, error) {
+func (c *Commands) chooseIncarnation(o *protocol.AdminRequest) (state.Command, error) {
 	var command *state.AcceptIncarnation
 	for _, u := range c.fsm.Unsettled() {
 		if !u.Conflicting && !u.AddressChanged || u.Node != o.Node || o.Store != 0 && u.Store != o.Store {
@@ -199,4 +201,35 @@ func nodeIDs(m *partition.Map) (ids []partition.NodeID) {
 		ids = append(ids, m.Nodes[i].ID)
 	}
 	return ids
+}
+
+var errNoMoves = errors.New("no such move is under way")
+
+// cancelMoves returns the command that cancels the moves of some partitions, or all moves if no
+// partition is named.
+func cancelMoves(m *partition.Map, partitions []partition.ID) (state.Command, error) {
+	var end state.EndMoves
+	for _, v := range m.Moves {
+		if len(partitions) == 0 || slices.Contains(partitions, v.Partition) {
+			end.Moves = append(end.Moves, state.MoveEnd{Partition: v.Partition, StartVersion: v.StartVersion, Cancel: true, Reason: "cancelled by the operator"})
+		}
+	}
+	if len(end.Moves) == 0 {
+		return nil, fmt.Errorf("%w; the map has %d moves", errNoMoves, len(m.Moves))
+	}
+	return end, nil
+}
+
+// avoidCancelledTargets keeps the rebalancer from beginning the same moves again. It must run before
+// the command is committed, so that no plan is made in between.
+func (c *Commands) avoidCancelledTargets(m *partition.Map, command state.Command) {
+	end, ok := command.(state.EndMoves)
+	if !ok {
+		return
+	}
+	for _, e := range end.Moves {
+		if v, moving := m.Move(e.Partition); moving && v.To != "" {
+			c.rebalancer.Avoid(v.To)
+		}
+	}
 }

@@ -1,4 +1,4 @@
-package coordinator
+package admin
 
 import (
 	"errors"
@@ -17,30 +17,30 @@ import (
 const maxTokenTTL = 10 * 365 * 24 * time.Hour
 
 // addAccessRoutes adds the routes for users, tokens, roles and revoked certificates.
-func (c *Coordinator) addAccessRoutes(r chi.Router) {
-	r.Get("/v1/users", c.getAccess(func(t *access.Table) any { return map[string]any{"users": append([]access.User{}, t.Users...)} }))
-	r.Get("/v1/tokens", c.getAccess(func(t *access.Table) any { return map[string]any{"tokens": tokensJSON(t.Tokens)} }))
-	r.Get("/v1/roles", c.getAccess(func(t *access.Table) any {
+func (s *Server) addAccessRoutes(r chi.Router) {
+	r.Get("/v1/users", s.getAccess(func(t *access.Table) any { return map[string]any{"users": append([]access.User{}, t.Users...)} }))
+	r.Get("/v1/tokens", s.getAccess(func(t *access.Table) any { return map[string]any{"tokens": tokensJSON(t.Tokens)} }))
+	r.Get("/v1/roles", s.getAccess(func(t *access.Table) any {
 		return map[string]any{"roles": slices.Concat(access.BuiltInRoles(), t.Roles)}
 	}))
-	r.Get("/v1/certificates", c.getAccess(func(t *access.Table) any {
+	r.Get("/v1/certificates", s.getAccess(func(t *access.Table) any {
 		return map[string]any{"revoked": revocationsOf(t)}
 	}))
-	r.Post("/v1/users/{id}", postAccess(c, func(id string, body struct {
+	r.Post("/v1/users/{id}", postAccess(s, func(id string, body struct {
 		Role string `json:"role"`
 	}) access.Change {
 		return access.SetUser{User: access.User{Name: id, Role: body.Role}}
 	}))
-	r.Post("/v1/users/{id}/delete", postAccess(c, func(id string, _ struct{}) access.Change { return access.DeleteUser{Name: id} }))
-	r.Post("/v1/tokens", c.postToken)
-	r.Post("/v1/tokens/{id}/revoke", postAccess(c, func(id string, _ struct{}) access.Change { return access.RevokeToken{ID: access.TokenID(id)} }))
-	r.Post("/v1/roles/{id}", postAccess(c, func(id string, body struct {
+	r.Post("/v1/users/{id}/delete", postAccess(s, func(id string, _ struct{}) access.Change { return access.DeleteUser{Name: id} }))
+	r.Post("/v1/tokens", s.postToken)
+	r.Post("/v1/tokens/{id}/revoke", postAccess(s, func(id string, _ struct{}) access.Change { return access.RevokeToken{ID: access.TokenID(id)} }))
+	r.Post("/v1/roles/{id}", postAccess(s, func(id string, body struct {
 		Capability access.Capability `json:"capability"`
 		Grants     []access.Grant    `json:"grants"`
 	}) access.Change {
 		return access.SetRole{Role: access.Role{Name: id, Capability: body.Capability, Grants: body.Grants}}
 	}))
-	r.Post("/v1/roles/{id}/delete", postAccess(c, func(id string, body struct {
+	r.Post("/v1/roles/{id}/delete", postAccess(s, func(id string, body struct {
 		Force bool `json:"force"`
 	}) access.Change {
 		return access.DeleteRole{Name: id, Force: body.Force}
@@ -48,10 +48,10 @@ func (c *Coordinator) addAccessRoutes(r chi.Router) {
 	type certificate struct {
 		Subject access.CertificateSubject `json:"subject"`
 	}
-	r.Post("/v1/certificates/revoke", postAccess(c, func(_ string, body certificate) access.Change {
+	r.Post("/v1/certificates/revoke", postAccess(s, func(_ string, body certificate) access.Change {
 		return access.RevokeCertificate{Revocation: access.Revocation{Subject: string(body.Subject)}}
 	}))
-	r.Post("/v1/certificates/accept", postAccess(c, func(_ string, body certificate) access.Change {
+	r.Post("/v1/certificates/accept", postAccess(s, func(_ string, body certificate) access.Change {
 		return access.AcceptCertificate{Subject: string(body.Subject)}
 	}))
 }
@@ -87,9 +87,9 @@ func tokensJSON(tokens []access.Token) []tokenJSON {
 }
 
 // getAccess responds with a part of the access table.
-func (c *Coordinator) getAccess(part func(*access.Table) any) http.HandlerFunc {
+func (s *Server) getAccess(part func(*access.Table) any) http.HandlerFunc {
 	return func(w http.ResponseWriter, _ *http.Request) {
-		t := c.fsm.Access()
+		t := s.fsm.Access()
 		if t == nil {
 			problem(w, http.StatusServiceUnavailable, "unavailable", "the cluster is not created yet")
 			return
@@ -99,7 +99,7 @@ func (c *Coordinator) getAccess(part func(*access.Table) any) http.HandlerFunc {
 }
 
 // postAccess runs a change of the access table. The path may name its subject.
-func postAccess[Body any](c *Coordinator, change func(id string, body Body) access.Change) http.HandlerFunc {
+func postAccess[Body any](s *Server, change func(id string, body Body) access.Change) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var body Body
 		if r.ContentLength != 0 {
@@ -108,26 +108,26 @@ func postAccess[Body any](c *Coordinator, change func(id string, body Body) acce
 				return
 			}
 		}
-		c.serveAccessChange(w, r, protocol.ChangeAccessRequest{Change: change(chi.URLParam(r, "id"), body)})
+		s.serveAccessChange(w, r, protocol.ChangeAccessRequest{Change: change(chi.URLParam(r, "id"), body)})
 	}
 }
 
 // serveAccessChange refuses changes while authorization is off. The leader checks that too, but this
 // coordinator may have another setting.
-func (c *Coordinator) serveAccessChange(w http.ResponseWriter, r *http.Request, m protocol.ChangeAccessRequest) {
-	if c.authorizer == nil {
+func (s *Server) serveAccessChange(w http.ResponseWriter, r *http.Request, m protocol.ChangeAccessRequest) {
+	if s.authorizer == nil {
 		w.Header()[OperationHeader] = r.Header[OperationHeader] // so that the client knows it as the result
 		problem(w, http.StatusConflict, "refused", errAuthorizationOff.Error())
 		return
 	}
-	c.serveAdminCommand(w, r, func(operation string) protocol.Message {
+	s.serveAdminCommand(w, r, func(operation string) protocol.Message {
 		m.Operation = operation
 		return m
 	})
 }
 
 // postToken adds a token. The caller has made its secret, and sends only the hash.
-func (c *Coordinator) postToken(w http.ResponseWriter, r *http.Request) {
+func (s *Server) postToken(w http.ResponseWriter, r *http.Request) {
 	var body struct {
 		ID     string      `json:"id"`
 		Secret access.Hash `json:"secret_sha256"`
@@ -148,7 +148,7 @@ func (c *Coordinator) postToken(w http.ResponseWriter, r *http.Request) {
 		problem(w, http.StatusBadRequest, "bad-request", err.Error())
 		return
 	}
-	c.serveAccessChange(w, r, protocol.ChangeAccessRequest{
+	s.serveAccessChange(w, r, protocol.ChangeAccessRequest{
 		Change: access.CreateToken{Token: access.Token{ID: body.ID, Role: body.Role, Secret: body.Secret}}, TTL: ttl,
 	})
 }

@@ -9,7 +9,7 @@ import (
 // Many requests of nodes do not keep out the commands of operators.
 func TestSlotsForOperators(t *testing.T) {
 	t.Parallel()
-	c := &Coordinator{requestSlots: make(chan struct{}, maxConcurrentRequests)}
+	c := &peerPort{requestSlots: make(chan struct{}, maxConcurrentRequests)}
 	taken := 0
 	for c.takeSlot(protocol.Register{}) {
 		taken++

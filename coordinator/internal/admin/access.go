@@ -1,4 +1,4 @@
-package coordinator
+package admin
 
 import (
 	"context"
@@ -34,7 +34,7 @@ type AccessResult struct {
 
 // changeAccess changes the access table, as the leader. It returns when all connected nodes have stored
 // the change, or after storeAccessTimeout.
-func (c *Coordinator) changeAccess(ctx context.Context, m protocol.ChangeAccessRequest) protocol.Reply {
+func (c *Commands) changeAccess(ctx context.Context, m protocol.ChangeAccessRequest) protocol.Reply {
 	op := operation{name: accessChangeName(m.Change), id: m.Operation}
 	request := m
 	request.Operation = ""
@@ -53,7 +53,7 @@ func (c *Coordinator) changeAccess(ctx context.Context, m protocol.ChangeAccessR
 	ctx, cancel := context.WithTimeout(ctx, min(storeAccessTimeout, left-min(left/5, 500*time.Millisecond))) // the rest is for the reply
 	defer cancel()
 	result := AccessResult{Version: c.fsm.Access().Version, Warnings: accessWarnings(m.Change), Operation: op.id}
-	result.MissingNodes = c.streams.WaitAccessStored(ctx, result.Version, c.judges)
+	result.MissingNodes = c.nodes.WaitAccessStored(ctx, result.Version, c.judges)
 	c.log.Info("admin command applied", "command", op.name, "operation", op.id)
 	return okReply(recorded.Version, result)
 }
@@ -62,8 +62,8 @@ func (c *Coordinator) changeAccess(ctx context.Context, m protocol.ChangeAccessR
 // coordinators were restored from a backup, they must first take over what was changed since. Otherwise a change
 // could bring back a revoked token for good. Nodes whose certificates are revoked do not count: they cannot connect
 // before a change accepts them again.
-func (c *Coordinator) checkNodesReported(current *access.Table) error {
-	m, reported := c.fsm.Map(), c.streams.ReportedNodes()
+func (c *Commands) checkNodesReported(current *access.Table) error {
+	m, reported := c.fsm.Map(), c.nodes.ReportedNodes()
 	n, all := 0, 0
 	for i := range m.Nodes {
 		id := string(m.Nodes[i].ID)
@@ -82,15 +82,15 @@ func (c *Coordinator) checkNodesReported(current *access.Table) error {
 
 // judges returns the other servers that judge requests by the access table and may not be connected. Servers with
 // the library do not judge; this coordinator cannot tell while they are away.
-func (c *Coordinator) judges() (names []string) {
+func (c *Commands) judges() (names []string) {
 	for _, id := range c.memberIDs {
-		if id != c.config.ID && !c.member.Voters().IsVacant(id) {
+		if id != c.id && !c.voters.IsVacant(id) {
 			names = append(names, id)
 		}
 	}
-	if m := c.fsm.Map(); m.Application == DefaultApplication {
+	if m := c.fsm.Map(); m.Application == state.DataNodeApplication {
 		for i := range m.Nodes {
-			if !c.streams.IsConnected(&m.Nodes[i]) {
+			if !c.nodes.IsConnected(&m.Nodes[i]) {
 				names = append(names, string(m.Nodes[i].ID))
 			}
 		}
@@ -100,12 +100,12 @@ func (c *Coordinator) judges() (names []string) {
 
 // applyAccessChange applies a new command, or records why it is refused. The error for an unknown role
 // is not recorded: the role may be created next.
-func (c *Coordinator) applyAccessChange(ctx context.Context, op *operation, m *protocol.ChangeAccessRequest) (state.OperationRecord, error) {
+func (c *Commands) applyAccessChange(ctx context.Context, op *operation, m *protocol.ChangeAccessRequest) (state.OperationRecord, error) {
 	current, now := c.fsm.Access(), access.TimeOf(time.Now())
 	switch {
 	case current == nil:
 		return state.OperationRecord{}, state.ErrNoCluster
-	case !c.config.Authorization.Enabled:
+	case !c.isAuthorizing:
 		return state.OperationRecord{}, errAuthorizationOff
 	case c.fsm.IsFrozen() && !state.IsAccessChangeAllowedWhileFrozen(m.Change):
 		return state.OperationRecord{}, state.ErrMapFrozen
@@ -113,7 +113,7 @@ func (c *Coordinator) applyAccessChange(ctx context.Context, op *operation, m *p
 	if err := c.checkNodesReported(current); err != nil {
 		return state.OperationRecord{}, err
 	}
-	if node := c.streams.NodeWithNewerAccess(current.Version); node != "" {
+	if node := c.nodes.NodeWithNewerAccess(current.Version); node != "" {
 		return state.OperationRecord{}, fmt.Errorf("%w: node %s has a newer access table, which the coordinators take over first", raftgroup.ErrNotApplied, node)
 	}
 	change := withTimes(m.Change, now, m.TTL)
@@ -133,17 +133,17 @@ func (c *Coordinator) applyAccessChange(ctx context.Context, op *operation, m *p
 // checkRevocation refuses to revoke all certificates of a coordinator that votes. Without a majority, the
 // coordinators could never accept them again. The same is true for an intermediate authority that has signed
 // them. It also refuses to revoke an authority of ca.crt, because no process looks for it: each trusts its own file.
-func (c *Coordinator) checkRevocation(change access.Change) error {
+func (c *Commands) checkRevocation(change access.Change) error {
 	revocation, _ := change.(access.RevokeCertificate)
 	subject := revocation.Revocation.Subject
-	if c.config.Certificates != nil && c.config.Certificates.IsAuthority(subject) {
+	if c.certificates != nil && c.certificates.IsAuthority(subject) {
 		return fmt.Errorf("%w: %s is the certificate of an authority: remove it from %s of all processes instead", access.ErrInvalid, subject, certs.AuthoritiesFile)
 	}
-	if c.config.Certificates != nil && c.config.Certificates.HasIssuer(subject) {
-		return fmt.Errorf("%w: %s is the certificate of an authority that has signed that of coordinator %s: first give all coordinators certificates of another one", access.ErrInvalid, subject, c.config.ID)
+	if c.certificates != nil && c.certificates.HasIssuer(subject) {
+		return fmt.Errorf("%w: %s is the certificate of an authority that has signed that of coordinator %s: first give all coordinators certificates of another one", access.ErrInvalid, subject, c.id)
 	}
 	id, isCoordinator := strings.CutPrefix(subject, string(certs.Coordinator)+"/")
-	if !isCoordinator || !slices.Contains(c.memberIDs, id) || c.member.Voters().IsVacant(id) {
+	if !isCoordinator || !slices.Contains(c.memberIDs, id) || c.voters.IsVacant(id) {
 		return nil
 	}
 	return fmt.Errorf("%w: coordinator %s votes: revoke the serial number of its certificate, or first run holdfast coordinators remove %s", access.ErrInvalid, id, id)

@@ -1,10 +1,9 @@
-package coordinator
+package admin
 
 import (
 	"context"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
@@ -51,7 +50,7 @@ type MapRecoveryPartition struct {
 }
 
 // previewMapRecovery returns what recover-map would do if these nodes are lost.
-func (c *Coordinator) previewMapRecovery(lost []partition.NodeID) MapRecovery {
+func (c *Commands) previewMapRecovery(lost []partition.NodeID) MapRecovery {
 	m, frozen := c.fsm.Map(), c.fsm.FrozenMap()
 	out := MapRecovery{
 		Behind: frozen.Since != 0, Version: m.Version,
@@ -72,7 +71,7 @@ func (c *Coordinator) previewMapRecovery(lost []partition.NodeID) MapRecovery {
 			out.Waiting = append(out.Waiting, n.ID)
 		}
 	}
-	_, out.AccessFrom = c.streams.ChooseAccess(out.Reported, lost)
+	_, out.AccessFrom = c.nodes.ChooseAccess(out.Reported, lost)
 	plan, err := c.fsm.PlanRecovery(lost)
 	if err != nil {
 		out.Problem = err.Error()
@@ -98,10 +97,10 @@ func (c *Coordinator) previewMapRecovery(lost []partition.NodeID) MapRecovery {
 }
 
 // recoverMap applies or previews recover-map, as the leader.
-func (c *Coordinator) recoverMap(ctx context.Context, m protocol.RecoverMapRequest) protocol.Reply {
+func (c *Commands) recoverMap(ctx context.Context, m protocol.RecoverMapRequest) protocol.Reply {
 	op := operation{name: "recover-map", id: m.Operation, fingerprint: fingerprintOf(protocol.RecoverMapRequest{LostNodes: m.LostNodes})}
 	recorded, found, err := c.lookUpOperation(&op)
-	c.streams.WaitForOffers(ctx)
+	c.nodes.WaitForOffers(ctx)
 	done := c.previewMapRecovery(m.LostNodes)
 	answer := func(recorded state.OperationRecord) any {
 		done.Done, done.Behind, done.Version, done.Operation = true, false, recorded.Version, recorded.ID
@@ -130,7 +129,7 @@ func (c *Coordinator) recoverMap(ctx context.Context, m protocol.RecoverMapReque
 }
 
 // planMapRecovery returns the state machine's command for a recovery.
-func (c *Coordinator) planMapRecovery(m *protocol.RecoverMapRequest, preview *MapRecovery) (state.Command, error) {
+func (c *Commands) planMapRecovery(m *protocol.RecoverMapRequest, preview *MapRecovery) (state.Command, error) {
 	switch unknownNodes := c.unknownNodes(m.LostNodes); {
 	case !preview.Behind:
 		return nil, state.ErrMapNotFrozen
@@ -146,12 +145,12 @@ func (c *Coordinator) planMapRecovery(m *protocol.RecoverMapRequest, preview *Ma
 		return nil, fmt.Errorf("%w: %s; if its earlier process is stopped for good, and this is its data directory and not a copy, run holdfast accept-start; otherwise start the node at its known address, or name it with --lost",
 			state.ErrOnlyReplica, joinIDs(preview.UnapprovedNodes))
 	}
-	table, _ := c.streams.ChooseAccess(preview.Reported, m.LostNodes)
+	table, _ := c.nodes.ChooseAccess(preview.Reported, m.LostNodes)
 	return state.RecoverMap{ReportsRevision: preview.ReportsRevision, LostNodes: m.LostNodes, Access: table}, nil
 }
 
 // unknownNodes returns the nodes that neither the map nor a report names.
-func (c *Coordinator) unknownNodes(lost []partition.NodeID) []partition.NodeID {
+func (c *Commands) unknownNodes(lost []partition.NodeID) []partition.NodeID {
 	all := c.previewMapRecovery(nil)
 	if all.Problem != "" {
 		return nil // the backup is older than the first placement, so it names no nodes with replicas
@@ -159,28 +158,5 @@ func (c *Coordinator) unknownNodes(lost []partition.NodeID) []partition.NodeID {
 	return slices.DeleteFunc(slices.Clone(lost), func(id partition.NodeID) bool {
 		_, known := c.fsm.Map().Node(id)
 		return known || slices.Contains(all.Reported, id) || slices.Contains(all.Missing, id)
-	})
-}
-
-// getRecoverMap returns whether the map is frozen, and previews its recovery.
-func (c *Coordinator) getRecoverMap(w http.ResponseWriter, _ *http.Request) {
-	writeJSON(w, c.previewMapRecovery(nil))
-}
-
-// postRecoverMap recovers the map, or previews that.
-func (c *Coordinator) postRecoverMap(w http.ResponseWriter, r *http.Request) {
-	var body struct {
-		ReportsRevision uint64             `json:"reports_revision"` // of the preview
-		Lost            []partition.NodeID `json:"lost"`
-		Confirm         bool               `json:"confirm"`
-	}
-	if r.ContentLength != 0 {
-		if err := decodeBody(w, r, &body); err != nil {
-			problem(w, http.StatusBadRequest, "bad-request", err.Error())
-			return
-		}
-	}
-	c.serveAdminCommand(w, r, func(operation string) protocol.Message {
-		return protocol.RecoverMapRequest{Operation: operation, ReportsRevision: body.ReportsRevision, LostNodes: body.Lost, Confirmed: body.Confirm}
 	})
 }

@@ -1,4 +1,4 @@
-package coordinator
+package admin
 
 import (
 	"context"
@@ -27,7 +27,7 @@ func refused(format string, args ...any) error { return refusal{fmt.Errorf(forma
 //
 // This takes several steps. The operation is recorded as unfinished before the first, so a repeated
 // command continues where the last attempt stopped. It never removes a later data directory.
-func (c *Coordinator) changeVoters(ctx context.Context, op *operation, command protocol.AdminAction) (state.OperationRecord, error) {
+func (c *Commands) changeVoters(ctx context.Context, op *operation, command protocol.AdminAction) (state.OperationRecord, error) {
 	select {
 	case c.voterChangeSlot <- struct{}{}: // one change at a time
 		defer func() { <-c.voterChangeSlot }()
@@ -55,8 +55,8 @@ func (c *Coordinator) changeVoters(ctx context.Context, op *operation, command p
 
 // removeCoordinator removes a coordinator's data directory from Raft's configuration. Its vote is vacant
 // then.
-func (c *Coordinator) removeCoordinator(ctx context.Context, op *operation, progress state.OperationRecord) (state.OperationRecord, error) {
-	id, voters := string(op.node), c.member.Voters().Stores()
+func (c *Commands) removeCoordinator(ctx context.Context, op *operation, progress state.OperationRecord) (state.OperationRecord, error) {
+	id, voters := string(op.node), c.voters.Stores()
 	if progress.Unfinished && voters[id] != progress.RemovedStore {
 		return c.finishOperation(ctx, op)
 	}
@@ -76,18 +76,18 @@ func (c *Coordinator) removeCoordinator(ctx context.Context, op *operation, prog
 	if err != nil || !progress.Unfinished {
 		return progress, err
 	}
-	if err := c.member.Voters().Remove(ctx, id, progress.RemovedStore); err != nil {
+	if err := c.voters.Remove(ctx, id, progress.RemovedStore); err != nil {
 		return progress, err
 	}
 	return c.finishOperation(ctx, op)
 }
 
 // checkRemoval returns why a coordinator must not be removed. Only one may be out of the group.
-func (c *Coordinator) checkRemoval(voters []string, id string) error {
+func (c *Commands) checkRemoval(voters []string, id string) error {
 	switch {
 	case !slices.Contains(c.memberIDs, id):
 		return refused("there is no coordinator %s; want one of %v", id, c.memberIDs)
-	case id == c.config.ID:
+	case id == c.id:
 		return refused("it leads: stop it first, so that another one leads")
 	case !slices.Contains(voters, id):
 		return refused("it was already removed; %s lets it vote again with a new data directory", raftgroup.AddCoordinatorCommand(id))
@@ -98,14 +98,14 @@ func (c *Coordinator) checkRemoval(voters []string, id string) error {
 }
 
 // checkMajorityWithout returns an error unless a majority of the other voters is reachable.
-func (c *Coordinator) checkMajorityWithout(voters []string, id string) error {
+func (c *Commands) checkMajorityWithout(voters []string, id string) error {
 	remaining, reachable := 0, 0
 	for _, v := range voters {
 		if v == id {
 			continue
 		}
 		remaining++
-		if c.member.Voters().IsReachable(v) {
+		if c.voters.IsReachable(v) {
 			reachable++
 		}
 	}
@@ -116,9 +116,9 @@ func (c *Coordinator) checkMajorityWithout(voters []string, id string) error {
 }
 
 // addCoordinator gives a vacant vote to the data directory of the coordinator that waits for it.
-func (c *Coordinator) addCoordinator(ctx context.Context, op *operation, progress state.OperationRecord) (state.OperationRecord, error) {
+func (c *Commands) addCoordinator(ctx context.Context, op *operation, progress state.OperationRecord) (state.OperationRecord, error) {
 	id := string(op.node)
-	if progress.Unfinished && !c.member.Voters().IsVacant(id) {
+	if progress.Unfinished && !c.voters.IsVacant(id) {
 		return c.finishOperation(ctx, op)
 	}
 	store, err := c.checkAddition(ctx, id)
@@ -128,26 +128,26 @@ func (c *Coordinator) addCoordinator(ctx context.Context, op *operation, progres
 	if progress, err = c.applyOperation(ctx, op, state.AdminCommand{Unfinished: true}); err != nil || !progress.Unfinished {
 		return progress, err
 	}
-	if err := c.member.Voters().Add(ctx, id, store); err != nil {
+	if err := c.voters.Add(ctx, id, store); err != nil {
 		return progress, markPartlyApplied(err)
 	}
 	return c.finishOperation(ctx, op)
 }
 
 // checkAddition returns the data directory of the coordinator that waits for a vacant vote.
-func (c *Coordinator) checkAddition(ctx context.Context, id string) (partition.StoreID, error) {
-	addr, known := c.config.InitialCluster[id]
-	if !known || id == c.config.ID || !c.member.Voters().IsVacant(id) {
-		return 0, refused("it is not a vacant coordinator: %v of %v vote", slices.Sorted(maps.Keys(c.member.Voters().Stores())), c.memberIDs)
+func (c *Commands) checkAddition(ctx context.Context, id string) (partition.StoreID, error) {
+	addr, known := c.addrs[id]
+	if !known || id == c.id || !c.voters.IsVacant(id) {
+		return 0, refused("it is not a vacant coordinator: %v of %v vote", slices.Sorted(maps.Keys(c.voters.Stores())), c.memberIDs)
 	}
 	wait := lifecycle.TimeLeft(ctx, 2*connectTimeout) / 2 // the rest is for the commit
-	for started := c.scope.Now(); !c.member.Voters().IsReachable(id) && c.scope.Now()-started < wait && ctx.Err() == nil; {
+	for started := c.scope.Now(); !c.voters.IsReachable(id) && c.scope.Now()-started < wait && ctx.Err() == nil; {
 		c.scope.Sleep(raftgroup.RetryInterval)
 	}
 	if err := ctx.Err(); err != nil {
 		return 0, fmt.Errorf("%w: %s cannot be reached: %w", raftgroup.ErrNotApplied, id, err)
 	}
-	store, isConnected := c.member.Voters().RunningStore(id)
+	store, isConnected := c.voters.RunningStore(id)
 	if !isConnected {
 		return 0, refused("it cannot be reached at %s: start it there with an empty directory, then repeat the command", addr)
 	}
@@ -155,7 +155,7 @@ func (c *Coordinator) checkAddition(ctx context.Context, id string) (partition.S
 }
 
 // finishOperation applies the last step of an operation.
-func (c *Coordinator) finishOperation(ctx context.Context, op *operation) (state.OperationRecord, error) {
+func (c *Commands) finishOperation(ctx context.Context, op *operation) (state.OperationRecord, error) {
 	known, err := c.applyOperation(ctx, op, state.AdminCommand{})
 	return known, markPartlyApplied(err)
 }

@@ -1,0 +1,210 @@
+// Package admin is what an operator sees of a coordinator. Server is the HTTP interface, on every
+// coordinator: it answers questions itself, and passes commands to a Router. Commands applies them on
+// the leader, once for each operation ID. The package changes the map only through a Committer.
+package admin
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"slices"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/holdfast-io/holdfast/coordinator/internal/fsm"
+	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
+	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
+	"github.com/holdfast-io/holdfast/coordinator/liveness"
+	"github.com/holdfast-io/holdfast/coordinator/protocol"
+	"github.com/holdfast-io/holdfast/coordinator/rebalance"
+	"github.com/holdfast-io/holdfast/coordinator/state"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/access"
+	"github.com/holdfast-io/holdfast/transport/certs"
+)
+
+// Committer commits commands through Raft: see raftgroup.Member.
+type Committer interface {
+	Commit(context.Context, state.Command) (state.Result, error)
+}
+
+// Voters is Raft's configuration: see raftgroup.Voters.
+type Voters interface {
+	Stores() map[string]partition.StoreID
+	IsVacant(id string) bool
+	IsReachable(id string) bool
+	RunningStore(id string) (partition.StoreID, bool)
+	Add(ctx context.Context, id string, store partition.StoreID) error
+	Remove(ctx context.Context, id string, store partition.StoreID) error
+}
+
+// Detector knows the health of the nodes: see loops.Detector.
+type Detector interface {
+	Health(*partition.Map) map[partition.NodeID]liveness.Health
+	LiveNodes() []partition.NodeID
+	SuspectedNodes(*partition.Map) []partition.NodeID
+	Report(*partition.Node) liveness.Report
+}
+
+// Rebalancer plans the moves: see loops.Loops.
+type Rebalancer interface {
+	Avoid(partition.NodeID)
+	Outlook() *rebalance.Outlook
+}
+
+// Nodes are the connected nodes, with their access tables: see streams.Streams.
+type Nodes interface {
+	IsConnected(*partition.Node) bool
+	ReportedNodes() map[string]bool
+	NodeWithNewerAccess(version uint64) string
+	WaitAccessStored(ctx context.Context, version uint64, judges func() []string) (missing []string)
+	WaitForOffers(context.Context)
+	ChooseAccess(reported, lost []partition.NodeID) (*access.Table, []partition.NodeID)
+}
+
+// CommandsConfig has what admin commands need. The fields up to Certificates are those of coordinator.Config.
+type CommandsConfig struct {
+	ID             string
+	InitialCluster map[string]string
+	IsAuthorizing  bool
+	Certificates   *certs.Store
+
+	Scope      *lifecycle.Scope
+	FSM        *fsm.FSM
+	Committer  Committer
+	Voters     Voters
+	Detector   Detector
+	Rebalancer Rebalancer
+	Nodes      Nodes
+}
+
+// Commands applies and previews admin commands, on the leader. Its methods are safe for concurrent use.
+type Commands struct {
+	id            string
+	addrs         map[string]string // the peer address of each member
+	memberIDs     []string          // all members, sorted
+	isAuthorizing bool
+	certificates  *certs.Store
+
+	log        *slog.Logger
+	scope      *lifecycle.Scope
+	fsm        *fsm.FSM
+	member     Committer
+	voters     Voters
+	detector   Detector
+	rebalancer Rebalancer
+	nodes      Nodes
+
+	voterChangeSlot chan struct{} // has an element while a coordinator is added or removed
+}
+
+// NewCommands returns the admin commands of a coordinator.
+func NewCommands(c CommandsConfig) *Commands {
+	return &Commands{
+		id: c.ID, addrs: c.InitialCluster, memberIDs: slices.Sorted(maps.Keys(c.InitialCluster)), isAuthorizing: c.IsAuthorizing, certificates: c.Certificates,
+		log: c.Scope.Logger(), scope: c.Scope, fsm: c.FSM, member: c.Committer, voters: c.Voters, detector: c.Detector, rebalancer: c.Rebalancer, nodes: c.Nodes,
+		voterChangeSlot: make(chan struct{}, 1),
+	}
+}
+
+// IsCommand reports whether a request comes from an operator, not from a node.
+func IsCommand(m protocol.Message) bool {
+	switch m.(type) {
+	case protocol.AdminRequest, protocol.ChangeAccessRequest, protocol.RecoverPartitionRequest, protocol.RecoverMapRequest:
+		return true
+	}
+	return false
+}
+
+// Handle answers a request for which IsCommand is true, as the leader. It refuses all others.
+func (c *Commands) Handle(ctx context.Context, m protocol.Message) protocol.Reply {
+	switch m := m.(type) {
+	case protocol.AdminRequest:
+		return c.runAdminCommand(ctx, m)
+	case protocol.ChangeAccessRequest:
+		return c.changeAccess(ctx, m)
+	case protocol.RecoverPartitionRequest:
+		return c.recoverPartition(ctx, m)
+	case protocol.RecoverMapRequest:
+		return c.recoverMap(ctx, m)
+	}
+	return protocol.Reply{Code: protocol.Invalid, Text: fmt.Sprintf("the leader does not accept %T", m)}
+}
+
+// operation identifies an admin command, so that it can be repeated safely.
+type operation struct {
+	name        string // for errors and the log: "drain n4"
+	id          string
+	fingerprint uint64
+	node        partition.NodeID // that the result is about
+	partition   partition.ID     // that the result is about
+}
+
+// fingerprintOf returns a hash of an admin command. The caller first clears the fields that may
+// differ when the command is repeated.
+func fingerprintOf(m protocol.Message) uint64 { return xxhash.Sum64(protocol.Encode(m)) }
+
+// lookUpOperation returns the recorded operation with the same ID, if there is one. It may be
+// unfinished.
+func (c *Commands) lookUpOperation(op *operation) (recorded state.OperationRecord, found bool, err error) {
+	if err := state.ValidateOperationID(op.id); err != nil {
+		return state.OperationRecord{}, false, err
+	}
+	recorded, found = c.fsm.Operation(op.id)
+	if found && recorded.Fingerprint != op.fingerprint {
+		return state.OperationRecord{}, false, fmt.Errorf("operation ID %q: %w", op.id, state.ErrOperationReused)
+	}
+	return recorded, found, nil
+}
+
+// applyOperation commits a step of the operation. If the operation already has a result, it returns
+// that and changes nothing.
+func (c *Commands) applyOperation(ctx context.Context, op *operation, step state.AdminCommand) (state.OperationRecord, error) {
+	step.ID, step.Fingerprint = op.id, op.fingerprint
+	step.Partition = op.partition
+	if step.Node == "" {
+		step.Node = op.node
+	}
+	result, err := c.member.Commit(ctx, step)
+	if err != nil {
+		return state.OperationRecord{}, err
+	}
+	if result.Operation == nil {
+		return state.OperationRecord{}, fmt.Errorf("%w: the state machine did not record the operation", raftgroup.ErrOutcomeUnknown)
+	}
+	return *result.Operation, nil
+}
+
+// recordRefusal records that the leader refused the operation. A copy of the request that arrives
+// later is then refused too, even if the map has changed.
+func (c *Commands) recordRefusal(ctx context.Context, op *operation, reason error) (state.OperationRecord, error) {
+	recorded, err := c.applyOperation(ctx, op, state.AdminCommand{Refused: reason.Error()})
+	if errors.Is(err, raftgroup.ErrOutcomeUnknown) {
+		// The record may be missing, but this attempt has certainly not applied the command.
+		err = fmt.Errorf("%w: %w; not recorded: %w", raftgroup.ErrNotApplied, reason, err)
+	}
+	return recorded, err
+}
+
+// operationReply returns the reply to an admin command. If it was applied, body returns the result.
+func operationReply(op *operation, recorded state.OperationRecord, err error, body func(state.OperationRecord) any) protocol.Reply {
+	switch {
+	case err != nil:
+		return raftgroup.ErrorReply(op.name, err)
+	case recorded.Refused != "":
+		return protocol.Reply{Code: protocol.Refused, Text: op.name + ": " + recorded.Refused}
+	}
+	return okReply(recorded.Version, body(recorded))
+}
+
+// okReply returns the reply to a successful command or preview.
+func okReply(version uint64, body any) protocol.Reply {
+	raw, err := json.Marshal(body)
+	if err != nil {
+		return protocol.Reply{Code: protocol.OutcomeUnknown, Text: err.Error()}
+	}
+	return protocol.Reply{Code: protocol.OK, Version: version, Body: raw}
+}

@@ -1,0 +1,211 @@
+package admin
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+	"weak"
+
+	"github.com/go-chi/chi/v5"
+
+	"github.com/holdfast-io/holdfast/coordinator/liveness"
+	"github.com/holdfast-io/holdfast/coordinator/state"
+	"github.com/holdfast-io/holdfast/docs"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
+)
+
+// maxKeySize is the longest key in bytes, as on the data nodes.
+const maxKeySize = 1024
+
+func (s *Server) getPartitions(w http.ResponseWriter, _ *http.Request) {
+	m := s.fsm.Map()
+	writeJSON(w, json.RawMessage(s.responses.partitions.Get(weak.Make(m), func() []byte { return mustMarshal(mapjson.PartitionsOf(m)) })))
+}
+
+func (s *Server) getPartition(w http.ResponseWriter, r *http.Request) {
+	id, err := partition.ParseID(chi.URLParam(r, "id"))
+	if err != nil {
+		problem(w, http.StatusBadRequest, "bad-partition", err.Error())
+		return
+	}
+	m := s.fsm.Map()
+	p, ok := m.Partition(id)
+	switch {
+	case !m.Placed():
+		problem(w, http.StatusServiceUnavailable, "unavailable", s.placementStatus(m))
+	case !ok:
+		problem(w, http.StatusNotFound, "no-such-partition", fmt.Sprintf("want a partition from 0 to %d", len(m.Partitions)-1))
+	default:
+		writeJSON(w, mapjson.PartitionOf(p))
+	}
+}
+
+func (s *Server) getNodes(w http.ResponseWriter, _ *http.Request) {
+	m := s.fsm.Map()
+	health := s.detector.Health(m)
+	nodes := mapjson.NodesOf(m, func(id partition.NodeID) string {
+		if h := health[id]; h.State != liveness.Live {
+			return h.State.String() + ": " + h.Reason
+		}
+		return liveness.Live.String()
+	})
+	for i := range nodes.Nodes {
+		n := &nodes.Nodes[i]
+		h := health[n.ID]
+		report := s.detector.Report(&m.Nodes[i])
+		n.CorruptReplicas, n.DiskFree, n.DiskFull = report.CorruptPartitions(), h.FreeBytes, h.DiskFull
+		n.UnreachableFrom, n.ReportedSlowBy = h.UnreachableFrom, h.ReportedSlowBy
+	}
+	writeJSON(w, nodes)
+}
+
+func (s *Server) getCluster(w http.ResponseWriter, _ *http.Request) {
+	cluster := mapjson.ClusterOf(s.fsm.Map(), s.member.Leader(), s.member.Coordinators())
+	cluster.ForeignNodes = s.foreignCallersJSON()
+	cluster.Security = mapjson.SecurityOf(s.config.Certificates != nil, s.config.Insecure)
+	if err := s.discovery.BootstrapBlocked(); err != nil {
+		cluster.BootstrapBlocked = err.Error()
+	}
+	writeJSON(w, cluster)
+}
+
+func (s *Server) getLocation(w http.ResponseWriter, r *http.Request) {
+	key, err := url.PathUnescape(strings.TrimPrefix(r.URL.EscapedPath(), "/v1/locate/"))
+	if err != nil || key == "" || len(key) > maxKeySize {
+		problem(w, http.StatusBadRequest, "bad-key", fmt.Sprintf("want a percent-encoded key of 1 to %d bytes after /v1/locate/", maxKeySize))
+		return
+	}
+	m := s.fsm.Map()
+	location, placed := mapjson.Locate(m, []byte(key))
+	if !placed {
+		problem(w, http.StatusServiceUnavailable, "unavailable", s.placementStatus(m))
+		return
+	}
+	writeJSON(w, location)
+}
+
+// placementStatus returns what the first placement waits for.
+func (s *Server) placementStatus(m *partition.Map) string {
+	if m.ClusterID == "" {
+		return "the cluster is not created yet"
+	}
+	return "the first placement " + m.PlacementStatus(s.detector.SuspectedNodes(m))
+}
+
+// getOpenAPI returns the description of the HTTP interface.
+func getOpenAPI(w http.ResponseWriter, _ *http.Request) {
+	w.Header().Set("Content-Type", "application/yaml")
+	_, _ = w.Write(docs.OpenAPI)
+}
+
+// getOverrides returns the recoveries by operators, and the incarnations that wait for one.
+func (s *Server) getOverrides(w http.ResponseWriter, _ *http.Request) {
+	writeJSON(w, map[string]any{"overrides": s.fsm.Overrides(), "unsettled_incarnations": s.fsm.Unsettled()})
+}
+
+func (s *Server) getReady(w http.ResponseWriter, r *http.Request) {
+	if err := s.member.Ready(); err != nil {
+		reason := "the coordinator is not ready"
+		if s.authorizer.Session(r).MayView() {
+			reason = err.Error()
+		}
+		problem(w, http.StatusServiceUnavailable, "not-ready", reason)
+		return
+	}
+	writeJSON(w, map[string]string{"status": "ready"})
+}
+
+// foreignCallersJSON is foreignCallers for /v1/cluster.
+func (s *Server) foreignCallersJSON() []mapjson.ForeignNode {
+	out := []mapjson.ForeignNode{}
+	for _, s := range s.discovery.ForeignCallers() {
+		out = append(out, mapjson.ForeignNode{Node: s.Node, ClusterID: s.ClusterID})
+	}
+	return out
+}
+
+// cachedResponses are the responses that are expensive to compute for a large map.
+type cachedResponses struct {
+	partitions httpguard.ResponseCache[weak.Pointer[partition.Map]]
+	plan       httpguard.ResponseCache[planKey]
+}
+
+// planKey identifies a plan's input. The nodes' health changes without the map, so a plan is valid
+// for one second.
+type planKey struct {
+	forMap weak.Pointer[partition.Map]
+	second int64
+}
+
+// getPlan returns the planned moves, with reasons.
+func (s *Server) getPlan(w http.ResponseWriter, _ *http.Request) {
+	m := s.fsm.Map()
+	key := planKey{weak.Make(m), int64(s.scope.Now() / time.Second)}
+	writeJSON(w, json.RawMessage(s.responses.plan.Get(key, func() []byte {
+		return mustMarshal(mapjson.PlanOf(m, partition.Plan(m, s.rebalancer.Outlook().Options)))
+	})))
+}
+
+// getMoves returns the moves under way, with their progress.
+func (s *Server) getMoves(w http.ResponseWriter, _ *http.Request) {
+	moves := mapjson.MovesOf(s.fsm.Map(), s.learnerProgress)
+	outlook := s.rebalancer.Outlook()
+	moves.NoRoom, moves.NotReplaced = outlook.NoRoom, outlook.NotReplaced
+	for i := range moves.Moves {
+		moves.Moves[i].StuckReason = outlook.StuckMoves[moves.Moves[i].Partition]
+	}
+	writeJSON(w, moves)
+}
+
+// learnerProgress returns the progress that a learner's node has reported.
+func (s *Server) learnerProgress(id partition.ID, node partition.NodeID) mapjson.Progress {
+	n, known := s.fsm.Map().Node(node)
+	if !known {
+		return mapjson.Progress{}
+	}
+	report := s.detector.Report(n)
+	var p mapjson.Progress
+	for _, l := range report.Learners {
+		if l.Partition == id {
+			p = mapjson.Progress{DurableSequence: l.DurableSequence, CommittedSequence: l.CommittedSequence, CopiedBytes: l.CopiedBytes, TotalBytes: l.TotalBytes}
+		}
+	}
+	if report.Load.DiskFull {
+		p.WaitReason = "waits for free disk space on " + string(node)
+	}
+	return p
+}
+
+// ownerJSON is an owned partition in the response to GET /v1/owners.
+type ownerJSON struct {
+	Partition   partition.ID          `json:"partition"`
+	Node        partition.NodeID      `json:"node"`
+	Incarnation partition.Incarnation `json:"incarnation"`
+	Token       uint64                `json:"token"`
+	Revoked     bool                  `json:"revoked"`
+}
+
+// getOwners returns the partitions that programs own alone.
+func (s *Server) getOwners(w http.ResponseWriter, _ *http.Request) {
+	writeJSON(w, map[string]any{"owners": ownersJSON(s.fsm.Owners())})
+}
+
+func ownersJSON(owners []state.Owner) []ownerJSON {
+	out := []ownerJSON{}
+	for id := range owners {
+		if o := &owners[id]; !o.IsZero() {
+			out = append(out, ownerJSON{Partition: partition.ID(id), Node: o.Session.Node, Incarnation: o.Session.Incarnation, Token: o.Token, Revoked: o.Revoked})
+		}
+	}
+	return out
+}
+
+// getRecoverMap returns whether the map is frozen, and previews its recovery.
+func (s *Server) getRecoverMap(w http.ResponseWriter, _ *http.Request) {
+	writeJSON(w, s.commands.previewMapRecovery(nil))
+}

@@ -1,0 +1,261 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"mime"
+	"net"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/go-chi/chi/v5"
+	"github.com/go-chi/chi/v5/middleware"
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/holdfast-io/holdfast/coordinator/internal/fsm"
+	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
+	"github.com/holdfast-io/holdfast/coordinator/protocol"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/httpaccess"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
+)
+
+// Router takes admin commands to the leader.
+type Router interface {
+	// RouteCommand returns the leader's reply. It calls check before each attempt, and returns the error of
+	// check if nothing was applied.
+	RouteCommand(ctx context.Context, timeout time.Duration, m protocol.Message, check func() error) (protocol.Reply, error)
+}
+
+// Member is this coordinator as a member of the Raft group: see raftgroup.Member.
+type Member interface {
+	Ready() error
+	Leader() string
+	Coordinators() []mapjson.Coordinator
+}
+
+// Discovery knows of nodes that belong to another cluster: see raftgroup.Discovery.
+type Discovery interface {
+	ForeignCallers() []protocol.ForeignNode
+	BootstrapBlocked() error
+}
+
+// ServerConfig configures the HTTP interface. The fields up to Listen are those of coordinator.Config.
+type ServerConfig struct {
+	ID            string
+	Addr          string
+	AdvertiseAddr string
+	AllowedHosts  []string
+	IdleTimeout   time.Duration
+	Certificates  *certs.Store
+	Insecure      bool
+	Gatherer      prometheus.Gatherer
+	Listen        func(addr string) (net.Listener, error)
+
+	Scope      *lifecycle.Scope
+	FSM        *fsm.FSM
+	Authorizer *httpaccess.Authorizer // is nil if authorization is off
+	Router     Router
+	Commands   *Commands
+	Member     Member
+	Discovery  Discovery
+	Detector   Detector
+	Rebalancer Rebalancer
+}
+
+// Server is a coordinator's HTTP interface. Call Listen and then Start. The other methods are safe for
+// concurrent use after Listen.
+type Server struct {
+	config     ServerConfig
+	log        *slog.Logger
+	scope      *lifecycle.Scope
+	fsm        *fsm.FSM
+	authorizer *httpaccess.Authorizer
+	router     Router
+	commands   *Commands
+	member     Member
+	discovery  Discovery
+	detector   Detector
+	rebalancer Rebalancer
+
+	responses cachedResponses
+
+	// Listen sets the fields below, if an address is configured.
+	addr     string
+	listener net.Listener
+	server   *http.Server
+}
+
+// NewServer returns a server that does not listen yet.
+func NewServer(c ServerConfig) *Server {
+	return &Server{
+		config: c, log: c.Scope.Logger(), scope: c.Scope, fsm: c.FSM, authorizer: c.Authorizer, router: c.Router, commands: c.Commands,
+		member: c.Member, discovery: c.Discovery, detector: c.Detector, rebalancer: c.Rebalancer,
+	}
+}
+
+// maxHTTPConns limits the open HTTP connections.
+const maxHTTPConns = 1000
+
+// Listen opens the HTTP address, if one is configured.
+func (s *Server) Listen() error {
+	if s.config.Addr == "" {
+		return nil
+	}
+	l, err := s.config.Listen(s.config.Addr)
+	if err != nil {
+		return fmt.Errorf("listen for HTTP: %w", err)
+	}
+	clients := httpguard.Secure(httpguard.NewListener(l, maxHTTPConns, s.scope.Now, s.log), httpguard.SecureOptions{
+		Certificates: s.config.Certificates, Timeout: 5 * time.Second, Header: "Holdfast-Coordinator: " + s.config.ID, Logger: s.log,
+	})
+	s.addr, s.listener = l.Addr().String(), clients
+	s.server = &http.Server{
+		Handler: s.checkClient(s.Handler()), ConnContext: httpguard.ConnContext, ReadHeaderTimeout: 5 * time.Second, ReadTimeout: 10 * time.Second,
+		WriteTimeout: protocol.MaxRequestTimeout + 5*time.Second, IdleTimeout: s.config.IdleTimeout, MaxHeaderBytes: 16 << 10,
+		ErrorLog: slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
+	}
+	return s.scope.CloseOnStop(s.close)
+}
+
+// Start answers requests until the coordinator stops, if Listen has opened an address.
+func (s *Server) Start() {
+	if s.server != nil {
+		s.scope.Go(func() { _ = s.server.Serve(s.listener) })
+	}
+}
+
+// Addr returns the address that the server listens on, or "".
+func (s *Server) Addr() string { return s.addr }
+
+// AdvertisedAddr returns the HTTP address that others use, or "".
+func (s *Server) AdvertisedAddr() string { return cmp.Or(s.config.AdvertiseAddr, s.addr) }
+
+// close gives requests under way one second to end.
+func (s *Server) close() error {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	_ = errors.Join(s.listener.Close(), s.server.Shutdown(ctx), s.server.Close())
+	return nil // requests that were cut off are no failure
+}
+
+// checkClient refuses requests with another server's name in Host, those with a certificate that is
+// not valid any more, and those beyond the limit of connections.
+func (s *Server) checkClient(next http.Handler) http.Handler {
+	guard := httpguard.New(slices.Concat(s.config.AllowedHosts, []string{s.config.Addr, s.config.AdvertiseAddr})...)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		refusal := guard.CheckHost(r.Host)
+		if refusal == nil {
+			refusal = httpguard.CheckCertificate(w, r)
+		}
+		s.setCommonHeaders(w)
+		if refusal != nil {
+			s.authorizer.NoteRefusal(r, refusal)
+			writeRefusal(w, refusal)
+			return
+		}
+		httpguard.AbortIfPaused(r.Context())
+		httpguard.Admit(w, r, writeRefusal, func() { next.ServeHTTP(w, r) })
+	})
+}
+
+// setCommonHeaders sets the headers of every response. Clients ignore responses that name neither a
+// node nor a coordinator, because a proxy may have sent them.
+func (s *Server) setCommonHeaders(w http.ResponseWriter) {
+	h := w.Header()
+	h.Set("Cache-Control", "no-store")
+	h.Set("Holdfast-Coordinator", s.config.ID)
+	h.Set("X-Content-Type-Options", "nosniff")
+	h.Set("Content-Security-Policy", "sandbox; default-src 'none'")
+	h.Set("Cross-Origin-Resource-Policy", "same-origin")
+}
+
+// Handler returns the routes. It checks neither the Host header nor the number of connections.
+func (s *Server) Handler() http.Handler {
+	r, guard := chi.NewRouter(), httpguard.New()
+	r.Use(func(next http.Handler) http.Handler {
+		return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
+			defer httpguard.LogPanic(s.log, q)
+			s.setCommonHeaders(w)
+			refusal := guard.CheckOrigin(q)
+			if refusal != nil {
+				s.authorizer.NoteRefusal(q, refusal)
+			} else {
+				refusal = httpguard.CheckExpectation(q)
+			}
+			if refusal != nil {
+				writeRefusal(w, refusal)
+				return
+			}
+			next.ServeHTTP(w, q)
+		})
+	}, middleware.GetHead)
+	r.NotFound(func(w http.ResponseWriter, q *http.Request) {
+		problem(w, http.StatusNotFound, "no-such-route", "a coordinator has no route "+q.URL.Path+"; send requests for keys to a data node")
+	})
+	r.MethodNotAllowed(func(w http.ResponseWriter, q *http.Request) {
+		w.Header().Set("Allow", httpguard.AllowHeader(func(method string) bool {
+			return r.Match(chi.NewRouteContext(), method, q.URL.EscapedPath())
+		}))
+		problem(w, http.StatusMethodNotAllowed, "method-not-allowed", q.Method+" is not allowed for "+q.URL.Path)
+	})
+	s.addRoutes(r.With(s.authorizer.Middleware)) // see routeRights
+	return r
+}
+
+// maxBodySize limits the body of an admin command, in bytes.
+const maxBodySize = 64 << 10
+
+// decodeBody reads a body of one JSON object without unknown fields. It requires the content type of
+// JSON, which a web page cannot send to another origin without permission.
+func decodeBody(w http.ResponseWriter, r *http.Request, into any) error {
+	if kind, _, err := mime.ParseMediaType(r.Header.Get("Content-Type")); err != nil || kind != "application/json" {
+		return errors.New("read the body: want Content-Type: application/json")
+	}
+	d := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBodySize))
+	d.DisallowUnknownFields()
+	if err := d.Decode(into); err != nil {
+		return fmt.Errorf("read the body: %w", err)
+	}
+	if _, err := d.Token(); !errors.Is(err, io.EOF) {
+		return errors.New("read the body: got more than one JSON object")
+	}
+	return nil
+}
+
+// writeJSON responds with a value as JSON.
+func writeJSON(w http.ResponseWriter, v any) {
+	w.Header().Set("Content-Type", "application/json")
+	_ = json.NewEncoder(w).Encode(v)
+}
+
+// mustMarshal returns the JSON of a value whose type can always be encoded.
+func mustMarshal(v any) []byte {
+	b, err := json.Marshal(v)
+	if err != nil {
+		panic(err)
+	}
+	return b
+}
+
+// problem responds with an error in the format of RFC 9457. The code is stable, the detail is for
+// people.
+func problem(w http.ResponseWriter, status int, code, detail string) {
+	w.Header().Set("Content-Type", "application/problem+json")
+	w.WriteHeader(status)
+	_ = json.NewEncoder(w).Encode(map[string]any{
+		"type": "about:blank", "title": http.StatusText(status), "status": status, "code": code, "detail": detail,
+	})
+}
+
+// writeRefusal responds with the problem of a request that is refused.
+func writeRefusal(w http.ResponseWriter, r *httpguard.Refusal) {
+	problem(w, r.Status, r.Code, r.Detail)
+}

@@ -1,0 +1,127 @@
+package coordinator
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/internal/admin"
+	"github.com/holdfast-io/holdfast/coordinator/internal/fsm"
+	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
+	"github.com/holdfast-io/holdfast/coordinator/internal/loops"
+	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
+	"github.com/holdfast-io/holdfast/coordinator/internal/registration"
+	"github.com/holdfast-io/holdfast/coordinator/protocol"
+)
+
+// router takes each request to the leader, and there to the part that answers it. It has no state.
+type router struct {
+	requestTimeout time.Duration
+	isAuthorizing  bool
+
+	scope     *lifecycle.Scope
+	fsm       *fsm.FSM
+	member    *raftgroup.Member
+	loops     *loops.Loops
+	registrar *registration.Registrar
+	commands  *admin.Commands
+}
+
+// requestContext returns a context for a request with this timeout. The context also
+// ends with the coordinator.
+func (rt *router) requestContext(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
+	if timeout == protocol.DefaultTimeout {
+		timeout = rt.requestTimeout
+	}
+	ctx, cancel := context.WithTimeout(ctx, min(timeout, protocol.MaxRequestTimeout))
+	stop := context.AfterFunc(rt.scope.Context(), cancel)
+	return ctx, func() { stop(); cancel() }
+}
+
+// route handles a request if this coordinator leads, and otherwise forwards it to the leader. It
+// retries until ctx ends if there is no leader, or if the outcome is unknown: every request may be
+// repeated.
+//
+// Once an attempt had an unknown outcome, a later Retry says nothing about it. Only a result ends the
+// request then.
+func (rt *router) route(ctx context.Context, m protocol.Message) protocol.Reply {
+	r, _ := rt.routeFor(ctx, m, func() error { return nil })
+	return r
+}
+
+// RouteCommand implements admin.Router.
+func (rt *router) RouteCommand(ctx context.Context, timeout time.Duration, m protocol.Message, check func() error) (protocol.Reply, error) {
+	ctx, cancel := rt.requestContext(ctx, timeout)
+	defer cancel()
+	return rt.routeFor(ctx, m, check)
+}
+
+// routeFor is route for a caller that may lose its right while the request waits for a leader. A coordinator that
+// has just started also has an old access table until then. So check judges the caller before each attempt.
+// routeFor returns its error if nothing was applied.
+func (rt *router) routeFor(ctx context.Context, m protocol.Message, check func() error) (protocol.Reply, error) {
+	request := protocol.Encode(m)
+	var unknown *protocol.Reply
+	for {
+		leading, version := rt.member.Leading(), rt.fsm.AccessVersion() // before check, which has at least this table
+		if err := check(); err != nil {
+			if unknown != nil {
+				return *unknown, nil
+			}
+			return protocol.Reply{}, err
+		}
+		var r protocol.Reply
+		if leading {
+			r = rt.handleAsLeader(ctx, m)
+		} else {
+			r = rt.member.Forward(ctx, request, version)
+		}
+		switch r.Code {
+		case protocol.Retry:
+		case protocol.OutcomeUnknown:
+			unknown = &r
+		case protocol.OK, protocol.Refused, protocol.Invalid, protocol.NodeRemoved, protocol.OperationReused, protocol.Wait, protocol.UnknownRole:
+			return r, nil
+		}
+		select {
+		case <-ctx.Done():
+			if unknown != nil {
+				return *unknown, nil
+			}
+			return r, nil
+		case <-time.After(raftgroup.RetryInterval):
+		}
+	}
+}
+
+// handleForwarded handles a request that another coordinator has forwarded. That coordinator has judged the
+// caller, but perhaps by an old access table, from before the caller lost its right.
+func (rt *router) handleForwarded(ctx context.Context, m protocol.Message, version uint64) protocol.Reply {
+	if !rt.member.Leading() {
+		return rt.member.NotLeaderReply()
+	}
+	if lost := rt.fsm.RightsLostAt(); rt.isAuthorizing && admin.IsCommand(m) && version < lost {
+		return protocol.Reply{Code: protocol.Retry, Text: fmt.Sprintf("this coordinator has access table %d, and needs version %d, which takes rights away", version, lost)}
+	}
+	return rt.handleAsLeader(ctx, m)
+}
+
+// handleAsLeader handles a request on the leader. It returns Retry if this coordinator does not lead.
+func (rt *router) handleAsLeader(ctx context.Context, m protocol.Message) protocol.Reply {
+	if !rt.member.Leading() {
+		return rt.member.NotLeaderReply()
+	}
+	switch m := m.(type) {
+	case protocol.Register:
+		return rt.registrar.Register(ctx, m)
+	case protocol.SetMetadataRequest:
+		return rt.registrar.SetMetadata(ctx, m)
+	case protocol.ProposeChanges:
+		return rt.loops.Propose(ctx, m)
+	case protocol.ReportRestoreRequest:
+		return rt.member.RecordRestore(ctx, m)
+	case protocol.RenewOwnership:
+		return rt.loops.RenewOwnership(ctx, &m.Renewal)
+	}
+	return rt.commands.Handle(ctx, m)
+}
