@@ -5,6 +5,33 @@ import (
 	"slices"
 )
 
+// relieveFullNodes returns transfers of the primary role away from full nodes. The role
+// goes to an in-sync replica on a node with room: the node with the fewest primaries.
+func (p *plan) relieveFullNodes() []Move {
+	if !slices.Contains(p.full, true) {
+		return nil
+	}
+	var out []Move
+	primaryCounts := p.m.PrimaryCounts()
+	for i := range p.m.Partitions {
+		c := &p.m.Partitions[i]
+		if from, known := p.index[c.Primary]; !known || !p.full[from] || p.pinned[i] {
+			continue
+		}
+		best := NodeID("")
+		for _, r := range c.Replicas {
+			if n, known := p.index[r.Node]; known && p.mayLead[n] && (best == "" || primaryCounts[r.Node] < primaryCounts[best]) {
+				best = r.Node
+			}
+		}
+		if best != "" {
+			primaryCounts[best]++
+			out = append(out, Move{Partition: c.ID, Primary: best, Reason: fmt.Sprintf("the disk of %s is full", c.Primary)})
+		}
+	}
+	return out
+}
+
 // balancePrimaries returns the transfers of the primary role that balance the primaries, as
 // few as possible. It returns none while a partition moves or has a learner, or while an
 // active node cannot take replicas: the next plan would undo them.
@@ -74,4 +101,140 @@ func (p *plan) orderHandovers(current, chosen []int) []int {
 		first = append(first, i)
 	}
 	return append(first, later...)
+}
+
+// choosePrimaries chooses a node of each set so that the counts of two nodes of equal
+// weight differ by at most one, as far as the sets allow. An empty set gets -1. If current
+// is not nil, it is the initial choice.
+//
+// Sets without a choice get their lightest node. Then the lightest nodes take over
+// primaries from the heaviest, directly or through a chain of nodes, until no chain helps.
+// These are the augmenting paths of a maximum flow.
+func choosePrimaries(sets [][]int, weights, current []int) []int {
+	b := &primaryBalancer{sets: sets, weights: weights, primaryOf: make([]int, len(sets)), primaryCount: make([]int, len(weights)), partitionsOf: make([][]int, len(weights))}
+	for i, set := range sets {
+		b.primaryOf[i] = -1
+		for _, n := range set {
+			b.partitionsOf[n] = append(b.partitionsOf[n], i)
+		}
+		if len(set) > 0 && current != nil && current[i] >= 0 {
+			b.assign(i, current[i])
+		}
+	}
+	for i, set := range sets {
+		if len(set) == 0 || b.primaryOf[i] >= 0 {
+			continue
+		}
+		best := set[0]
+		for _, n := range set[1:] {
+			if b.isLighterWithOneMore(n, best) {
+				best = n
+			}
+		}
+		b.assign(i, best)
+	}
+	for b.moveOne() {
+	}
+	return b.primaryOf
+}
+
+// primaryBalancer is the state of choosePrimaries. A set is a partition.
+type primaryBalancer struct {
+	sets         [][]int
+	weights      []int
+	primaryOf    []int   // the node chosen for each set
+	primaryCount []int   // how often each node is chosen
+	partitionsOf [][]int // the sets that contain each node
+}
+
+// assign makes a node the primary of a partition.
+func (b *primaryBalancer) assign(partition, node int) {
+	if from := b.primaryOf[partition]; from >= 0 {
+		b.primaryCount[from]--
+	}
+	b.primaryOf[partition] = node
+	b.primaryCount[node]++
+}
+
+// isLighterWithOneMore adds one primary to x and to y. It reports whether x then has fewer
+// primaries for its weight than y.
+func (b *primaryBalancer) isLighterWithOneMore(x, y int) bool {
+	return (b.primaryCount[x]+1)*b.weights[y] < (b.primaryCount[y]+1)*b.weights[x]
+}
+
+// isMoreEven reports whether moving one primary between the two nodes makes their load more
+// even.
+func (b *primaryBalancer) isMoreEven(from, to int) bool {
+	return (b.primaryCount[to]+1)*b.weights[from] < b.primaryCount[from]*b.weights[to]
+}
+
+// isHeavier reports whether x has more primaries for its weight than y.
+func (b *primaryBalancer) isHeavier(x, y int) bool {
+	return b.primaryCount[x]*b.weights[y] > b.primaryCount[y]*b.weights[x]
+}
+
+// moveOne moves one primary to the lightest node that can take one. It returns false if no
+// such move makes the load more even.
+func (b *primaryBalancer) moveOne() bool {
+	heaviest := 0
+	tried := make([]bool, len(b.primaryCount))
+	for n := range b.primaryCount {
+		if b.isHeavier(n, heaviest) {
+			heaviest = n
+		}
+	}
+	for range b.primaryCount {
+		to := -1
+		for n := range b.primaryCount {
+			if !tried[n] && (to < 0 || b.isLighterWithOneMore(n, to)) {
+				to = n
+			}
+		}
+		if !b.isMoreEven(heaviest, to) {
+			return false // the remaining nodes are heavier still
+		}
+		if b.takePrimary(to) {
+			return true
+		}
+		tried[to] = true
+	}
+	return false
+}
+
+// searchStep says how the search reached a node: from which node, and through which
+// partition. fromNode is one more than the node's number. Zero means that the search has not
+// reached the node.
+type searchStep struct{ fromNode, partition int }
+
+// takePrimary gives a node one more primary. A breadth-first search finds the nearest nodes
+// that have enough primaries to give one away; the heaviest of them loses one.
+func (b *primaryBalancer) takePrimary(to int) bool {
+	reached := make([]searchStep, len(b.primaryCount))
+	level := []int{to}
+	reached[to].fromNode = to + 1
+	for len(level) > 0 {
+		var next []int
+		best := -1
+		for _, n := range level {
+			for _, p := range b.partitionsOf[n] {
+				giver := b.primaryOf[p]
+				if giver < 0 || reached[giver].fromNode != 0 {
+					continue
+				}
+				reached[giver] = searchStep{partition: p, fromNode: n + 1}
+				next = append(next, giver)
+				if b.isMoreEven(giver, to) && (best < 0 || b.isHeavier(giver, best)) {
+					best = giver
+				}
+			}
+		}
+		if best >= 0 {
+			for from := best; from != to; from = reached[from].fromNode - 1 {
+				b.assign(reached[from].partition, reached[from].fromNode-1)
+			}
+			return true
+		}
+		level = next
+	}
+	return false
 }

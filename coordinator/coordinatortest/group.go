@@ -10,6 +10,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 	"testing"
 	"time"
@@ -20,6 +21,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/memnet"
 	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 // Group is a Raft group of coordinators named c1, c2 and so on. Most tests need only New,
@@ -181,4 +183,103 @@ func (g *Group) Coordinator(id string) *coordinator.Coordinator {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return g.running[id]
+}
+
+// Timeout limits every wait of this package.
+const Timeout = 20 * time.Second
+
+// Eventually waits until condition returns true. It fails the test after Timeout. what
+// names the condition in the failure message.
+func Eventually(t testing.TB, what string, condition func() bool) {
+	t.Helper()
+	waittest.Within(t, Timeout, what, condition)
+}
+
+// Leader waits until a coordinator leads a created cluster, and returns it. It ignores the
+// coordinators named in except.
+func (g *Group) Leader(except ...string) *coordinator.Coordinator {
+	g.t.Helper()
+	var leader *coordinator.Coordinator
+	Eventually(g.t, "a leader", func() bool {
+		for _, id := range g.IDs {
+			if c := g.Coordinator(id); c != nil && c.Leading() && !slices.Contains(except, id) {
+				leader = c
+				return true
+			}
+		}
+		return false
+	})
+	return leader
+}
+
+// WaitPlaced waits until all clients know on which nodes the partitions are.
+func WaitPlaced(t testing.TB, clients ...*cluster.Client) {
+	t.Helper()
+	Eventually(t, "the first placement", func() bool {
+		return !slices.ContainsFunc(clients, func(c *cluster.Client) bool { return !c.Map().Placed() })
+	})
+}
+
+// WaitPrimary waits until one of the clients is the primary of a key, and all of them know that. It
+// returns that client. After a failure, leave out the failed one. To wait for a certain primary, name
+// only that client.
+func WaitPrimary(t testing.TB, key string, clients ...*cluster.Client) *cluster.Client {
+	t.Helper()
+	var primary *cluster.Client
+	Eventually(t, "a primary of "+key, func() bool {
+		primary = nil
+		epochs := map[partition.Epoch]bool{}
+		for _, c := range clients {
+			p, err := c.GetPartition(key)
+			if err != nil {
+				return false
+			}
+			epochs[p.Epoch] = true
+			if c.IsPrimary(p) {
+				primary = c
+			}
+		}
+		return primary != nil && len(epochs) == 1
+	})
+	return primary
+}
+
+// Direction says which messages CutOff stops.
+type Direction uint8
+
+const (
+	// Both stops all messages.
+	Both Direction = iota
+	// Sending stops what the named coordinator or program sends. It still receives.
+	Sending
+	// Receiving stops what it would receive. The others still hear from it.
+	Receiving
+)
+
+// CutOff disconnects a coordinator or a program from the coordinators until Heal. Programs still
+// reach each other, and a coordinator that is cut off. name is a coordinator's name, or a node ID
+// from ClusterConfig. Network has faults between two of them.
+func (g *Group) CutOff(name string, stopped Direction) {
+	for _, id := range g.IDs {
+		if id == name {
+			continue
+		}
+		if stopped != Receiving {
+			g.Network.Cut(name, id)
+		}
+		if stopped != Sending {
+			g.Network.Cut(id, name)
+		}
+	}
+}
+
+// Pause makes a coordinator or a program look like a stopped process until Heal: it stays connected,
+// and answers nothing. Its own timers go on, so it notices the silence of the others. HTTP requests
+// are not affected, because they do not use Network.
+func (g *Group) Pause(name string) { g.Network.Pause(name) }
+
+// Heal ends all faults of the network. Delayed messages arrive.
+func (g *Group) Heal() {
+	g.Network.HealAll()
+	g.Network.ResumeAll()
 }

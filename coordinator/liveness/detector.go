@@ -1,3 +1,8 @@
+// Package liveness decides which nodes are alive, and what the leading coordinator proposes when
+// one fails. Every coordinator feeds a Detector with all heartbeats; only the leader proposes
+// what Tick returns. It is a pure state machine: the caller passes the time, and the package has
+// no I/O, clock or goroutine. A wrong suspicion is harmless: leases and promises between the
+// nodes keep reads and writes correct.
 package liveness
 
 import (
@@ -5,6 +10,65 @@ import (
 
 	"github.com/holdfast-io/holdfast/partition"
 )
+
+// Config holds a detector's timings. Zero means the default.
+type Config struct {
+	// SuspectAfter is how long a node may send no heartbeat, have an fsync under way, or not
+	// apply a newer map, before it is suspected. Default 1 s.
+	SuspectAfter time.Duration
+	// DiskFailedAfter is how long an fsync may take before the node's replicas are removed even if fewer
+	// than min-in-sync remain. Default 10 s.
+	DiskFailedAfter time.Duration
+	// MapUnreachedAfter is how long a newer map may not reach a node before the node is suspected.
+	// Default 3 s, in which the node finds a coordinator that has the map.
+	MapUnreachedAfter time.Duration
+	// NeverHeardAfter replaces SuspectAfter for a node that has sent no heartbeat since the
+	// coordinator started. Default 10 s.
+	NeverHeardAfter time.Duration
+	// NotServingAfter is how long a primary may not serve a partition whose replicas are all
+	// live. Default 2 s.
+	NotServingAfter time.Duration
+	// TickInterval is the time between the caller's calls of Tick. Default 100 ms.
+	TickInterval time.Duration
+	// MaxTickDelay is how late a tick may be before all periods restart. Default 500 ms.
+	MaxTickDelay time.Duration
+	// AliveWithin is how recent a heartbeat must be to prove that an accused node is alive.
+	// Default 500 ms, two heartbeats.
+	AliveWithin time.Duration
+	// SettleTime is how long an incarnation must be in the map before it is ready to lead. Default
+	// 2 s, longer than the startup wait (rule L5).
+	SettleTime time.Duration
+	// MapCompareTimeout is how long a new leader waits to hear which map a node has. Default 2 s,
+	// twice the longest pause between two attempts to connect.
+	MapCompareTimeout time.Duration
+	// ConfirmAfter is how long a node must have applied the first placement before its replicas
+	// count as stored. Default 5 s.
+	ConfirmAfter time.Duration
+}
+
+func (c Config) withDefaults() Config {
+	for _, d := range []struct {
+		field *time.Duration
+		value time.Duration
+	}{
+		{&c.SuspectAfter, time.Second},
+		{&c.DiskFailedAfter, 10 * time.Second},
+		{&c.MapUnreachedAfter, 3 * time.Second},
+		{&c.NeverHeardAfter, 10 * time.Second},
+		{&c.NotServingAfter, 2 * time.Second},
+		{&c.TickInterval, 100 * time.Millisecond},
+		{&c.MaxTickDelay, 500 * time.Millisecond},
+		{&c.AliveWithin, 500 * time.Millisecond},
+		{&c.SettleTime, 2 * time.Second},
+		{&c.MapCompareTimeout, 2 * time.Second},
+		{&c.ConfirmAfter, 5 * time.Second},
+	} {
+		if *d.field <= 0 {
+			*d.field = d.value
+		}
+	}
+	return c
+}
 
 // Detector remembers what one coordinator has heard from the nodes. All times are readings of
 // that coordinator's monotonic clock, and must not decrease. It is not safe for concurrent use.
@@ -134,4 +198,147 @@ func (d *Detector) Report(of NodeIncarnation) (Report, bool) {
 		return b.report, true
 	}
 	return Report{}, false
+}
+
+// forgetAfter is how long the detector remembers a silent incarnation that is not in the map. It
+// may be about to register.
+const forgetAfter = 30 * time.Second
+
+// observedVersion is a map version, and when the detector first saw it.
+type observedVersion struct {
+	version    uint64
+	observedAt time.Duration
+}
+
+// observe records the map's version, its nodes' incarnations, and whether partitions are placed.
+func (d *Detector) observe(now time.Duration, m *partition.Map) {
+	d.ensureStarted(now)
+	if n := len(d.versions); n == 0 || d.versions[n-1].version < m.Version {
+		d.versions = append(d.versions, observedVersion{m.Version, now})
+		d.forgetVersions(now)
+	}
+	if d.placedVersion == 0 && m.Placed() {
+		d.placedVersion = m.Version
+	}
+	for i := range m.Nodes {
+		d.observeNode(now, &m.Nodes[i])
+	}
+}
+
+func (d *Detector) observeNode(now time.Duration, mapNode *partition.Node) {
+	n := d.nodes[mapNode.ID]
+	switch {
+	case n == nil:
+		n = &nodeState{incarnation: IncarnationOf(mapNode), registeredAt: now}
+		d.nodes[mapNode.ID] = n
+	case n.incarnation != IncarnationOf(mapNode):
+		n.incarnation, n.registeredAt = IncarnationOf(mapNode), now
+	default:
+		return
+	}
+	for key := range d.incarnations {
+		if key.Node == mapNode.ID {
+			n.everHeard = true
+		}
+	}
+}
+
+// forgetVersions drops old versions. A node that lacks all remaining ones has been behind for
+// longer than any limit.
+func (d *Detector) forgetVersions(now time.Duration) {
+	keep := 0
+	for keep < len(d.versions)-1 && now-d.versions[keep+1].observedAt > 2*d.config.MapUnreachedAfter {
+		keep++
+	}
+	if keep > 64 {
+		d.versions = append([]observedVersion(nil), d.versions[keep:]...)
+	}
+}
+
+// newerVersionSince returns when the first version above the given one was seen, or false if
+// there is none.
+func (d *Detector) newerVersionSince(version uint64) (time.Duration, bool) {
+	for _, v := range d.versions {
+		if v.version > version {
+			return v.observedAt, true
+		}
+	}
+	return 0, false
+}
+
+// forgetIncarnations drops silent incarnations and old claims, and nodes that are not in the map.
+func (d *Detector) forgetIncarnations(now time.Duration, m *partition.Map) {
+	for key, b := range d.incarnations {
+		if n, known := m.Node(key.Node); now-b.lastHeartbeat > forgetAfter && (!known || IncarnationOf(n) != key) {
+			delete(d.incarnations, key)
+		}
+	}
+	for key, c := range d.claims {
+		if now-c.lastAttempt > forgetAfter {
+			delete(d.claims, key)
+		}
+	}
+	for id := range d.nodes {
+		if _, known := m.Node(id); !known {
+			delete(d.nodes, id)
+		}
+	}
+}
+
+// mapComparison says whether the map in a node's last heartbeat has the coordinators' history.
+type mapComparison struct {
+	at          time.Duration
+	sameHistory bool
+}
+
+// RecordMapComparison records whether the map that a node has applied is one of the coordinators'
+// own history.
+func (d *Detector) RecordMapComparison(now time.Duration, node partition.NodeID, sameHistory bool) {
+	d.ensureStarted(now)
+	d.comparisons[node] = mapComparison{at: now, sameHistory: sameHistory}
+}
+
+// AllMapsCompared reports whether every node of the map has a map of the coordinators' history.
+// Until then a new leader must not change the map. Once true, the result stays true until the next
+// call of BecameLeader.
+//
+// A node that is silent for Config.MapCompareTimeout does not delay the result. The silence counts
+// from the election, so that a live node has time to connect. If the node's last map before the
+// election had the same history, up to a quarter of the timeout may lie before the election. A node
+// that is known to be dead is not waited for.
+func (d *Detector) AllMapsCompared(now time.Duration, m *partition.Map) bool {
+	d.ensureStarted(now)
+	if d.mapsCompared {
+		return true
+	}
+	for i := range m.Nodes {
+		id := m.Nodes[i].ID
+		c, since := d.comparisons[id], d.electedAt
+		if last := d.previousComparisons[id]; last.sameHistory {
+			since = max(last.at, d.electedAt-d.config.MapCompareTimeout/4)
+		}
+		if !c.sameHistory && now-max(c.at, since) < d.config.MapCompareTimeout && !d.isKnownDead(&m.Nodes[i]) {
+			return false
+		}
+	}
+	d.mapsCompared = true
+	return true
+}
+
+// isKnownDead reports whether a node was silent for Config.NeverHeardAfter before the election, while another
+// node was heard. If none was, this coordinator may have been cut off.
+func (d *Detector) isKnownDead(n *partition.Node) bool {
+	if _, isHeard := d.comparisons[n.ID]; isHeard {
+		return false
+	}
+	silentSince := max(d.startedAt, d.previousComparisons[n.ID].at)
+	if b := d.incarnations[IncarnationOf(n)]; b != nil {
+		silentSince = max(silentSince, b.lastHeartbeat)
+	}
+	for _, other := range d.previousComparisons {
+		if other.at-silentSince >= d.config.NeverHeardAfter {
+			return true
+		}
+	}
+	return false
 }

@@ -1,6 +1,7 @@
 package liveness
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/holdfast-io/holdfast/partition"
@@ -112,4 +113,112 @@ func (d *Detector) addReports(m *partition.Map, health map[partition.NodeID]Heal
 			}
 		}
 	}
+}
+
+// unservedPartition is a partition that its primary does not serve although it could.
+type unservedPartition struct {
+	epoch partition.Epoch
+	since time.Duration
+}
+
+// judgeHeartbeats returns a node's state according to its own heartbeats.
+func (d *Detector) judgeHeartbeats(now time.Duration, mapNode *partition.Node) Health {
+	n := d.nodes[mapNode.ID]
+	b := d.incarnations[IncarnationOf(mapNode)]
+	if b == nil || b.lastHeartbeat < d.resetAt {
+		return d.judgeUnheard(now, n)
+	}
+	if silent := now - b.lastHeartbeat; silent > d.config.SuspectAfter {
+		return Health{State: Suspected, Reason: fmt.Sprintf("no heartbeat for over %v", d.config.SuspectAfter)}
+	}
+	if min(b.report.OldestFsync, now-b.continuousSince) > d.config.SuspectAfter {
+		return Health{
+			State: Suspected, Reason: fmt.Sprintf("an fsync takes over %v", d.config.SuspectAfter),
+			isStalled: b.report.OldestFsync < d.config.DiskFailedAfter,
+		}
+	}
+	if reason := d.mapLag(b, n); reason != "" {
+		return Health{State: Suspected, Reason: reason}
+	}
+	if b.report.Leaving {
+		return Health{State: Leaving, Reason: "it is shutting down"}
+	}
+	return Health{State: Live, Reason: "heartbeats arrive"}
+}
+
+// judgeUnheard returns the state of an incarnation without a heartbeat since the periods
+// restarted.
+func (d *Detector) judgeUnheard(now time.Duration, n *nodeState) Health {
+	if now-max(d.resetAt, n.registeredAt) <= d.config.SuspectAfter {
+		return Health{State: Unknown, Reason: "no heartbeat yet"}
+	}
+	if n.everHeard {
+		return Health{State: Suspected, Reason: fmt.Sprintf("no heartbeat for over %v", d.config.SuspectAfter)}
+	}
+	if now-max(d.startedAt, n.registeredAt) <= d.config.NeverHeardAfter {
+		return Health{State: Unknown, Reason: "no heartbeat yet"}
+	}
+	return Health{State: Suspected, Reason: fmt.Sprintf("no heartbeat in the first %v", d.config.NeverHeardAfter)}
+}
+
+// mapLag returns why a node that has not applied the newest map is suspected, or "".
+//
+// A node may not have received that map, because the coordinator that it follows is behind. It
+// then has time to find another coordinator. Maps from before the incarnation registered do not
+// count.
+func (d *Detector) mapLag(b *incarnationState, n *nodeState) string {
+	since, behind := d.newerVersionSince(b.report.MapVersion)
+	switch lag := b.lastHeartbeat - max(since, n.registeredAt); {
+	case !behind:
+		return ""
+	case min(lag, b.report.MapPending) > d.config.SuspectAfter:
+		return fmt.Sprintf("it has not applied the newest map for over %v", d.config.SuspectAfter)
+	case lag > d.config.MapUnreachedAfter:
+		return fmt.Sprintf("no newer map has reached it for over %v", d.config.MapUnreachedAfter)
+	}
+	return ""
+}
+
+// notServing returns the nodes that do not serve a partition although they are its primary, each
+// with the reason. Only partitions for which couldServe returns true count.
+func (d *Detector) notServing(now time.Duration, m *partition.Map, health map[partition.NodeID]Health) map[partition.NodeID]string {
+	failing := map[partition.NodeID]string{}
+	current := map[partition.ID]unservedPartition{}
+	for i := range m.Nodes {
+		n := &m.Nodes[i]
+		if health[n.ID].State != Live {
+			continue
+		}
+		for _, s := range d.incarnations[IncarnationOf(n)].report.NotServing {
+			c, placed := m.Partition(s.Partition)
+			if !placed || c.Epoch != s.Epoch || c.Primary != n.ID || !couldServe(c, m.Settings.MinInSync, health) {
+				continue
+			}
+			unserved, known := d.unservedPartitions[s.Partition]
+			if !known || unserved.epoch != s.Epoch {
+				unserved = unservedPartition{epoch: s.Epoch, since: now}
+			}
+			current[s.Partition] = unserved
+			if s.For > d.config.NotServingAfter && now-unserved.since > d.config.NotServingAfter {
+				failing[n.ID] = fmt.Sprintf("it has not served %v for over %v", s.Partition, d.config.NotServingAfter)
+			}
+		}
+	}
+	d.unservedPartitions = current
+	return failing
+}
+
+// couldServe reports whether a healthy primary would serve the partition, and another replica could
+// take over. A primary cannot serve below min-in-sync, and may be waiting for the removal of a
+// replica that is not live.
+func couldServe(c *partition.Configuration, minInSync int, health map[partition.NodeID]Health) bool {
+	if len(c.Replicas) < max(2, minInSync) {
+		return false
+	}
+	for _, r := range c.Replicas {
+		if health[r.Node].State != Live {
+			return false
+		}
+	}
+	return true
 }

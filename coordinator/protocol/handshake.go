@@ -1,6 +1,7 @@
 package protocol
 
 import (
+	"encoding/binary"
 	"errors"
 	"fmt"
 
@@ -72,4 +73,65 @@ func DecodeHandshake(b []byte) (Handshake, error) {
 		return Handshake{}, fmt.Errorf("handshake: %w: %w", ErrMalformed, err)
 	}
 	return h, nil
+}
+
+// DiscoveryRequest is what a coordinator with an empty data directory asks the others.
+type DiscoveryRequest struct {
+	Self         CoordinatorIdentity
+	ForeignNodes []ForeignNode
+}
+
+// ForeignNode is a node that connected to a coordinator but belongs to another cluster. It
+// may be a follower, which has no name.
+type ForeignNode struct {
+	Node      string
+	ClusterID string
+}
+
+// CoordinatorIdentity is a coordinator with the ID of its data directory.
+type CoordinatorIdentity struct {
+	ID    string
+	Store partition.StoreID
+}
+
+// DiscoveryResponse answers a DiscoveryRequest.
+type DiscoveryResponse struct {
+	Self CoordinatorIdentity
+	// Group is the initial Raft group, as the sender has stored it; empty if it has not.
+	Group     []CoordinatorIdentity
+	ClusterID string // "" if the sender knows of no cluster
+	// ExistingClusterID is the cluster that the sender's operator told it to continue,
+	// although its data directory is empty; "" for none.
+	ExistingClusterID string
+	// RaftToken is the group's token for Raft connections; 0 while there is no group.
+	RaftToken uint64
+	// VoterVacant means that the requester was removed from the group. It waits until an
+	// operator adds it with its new data directory.
+	VoterVacant bool
+	// VoterAssigned means that the requester was added again with its new data directory. It
+	// starts Raft with an empty log, and the leader sends the rest.
+	VoterAssigned bool
+	ForeignNodes  []ForeignNode
+}
+
+// Before a new node registers, the leader checks that its advertised addresses lead to
+// it.
+const (
+	// AddressCheckStream is the first byte of a connection to a peer address on which a
+	// coordinator asks which node listens there. AddressCheckAnswer has the answer.
+	AddressCheckStream = 'I'
+	// AddressCheckSize is the length of that answer in bytes.
+	AddressCheckSize = 24
+	// AddressCheckPath is the path that a coordinator requests at an HTTP address. The answer
+	// names the node in the header AddressCheckHeader.
+	AddressCheckPath   = "/livez"
+	AddressCheckHeader = "Holdfast-Node"
+)
+
+// AddressCheckAnswer returns what a node with that store and incarnation answers on a
+// AddressCheckStream.
+func AddressCheckAnswer(store partition.StoreID, incarnation partition.Incarnation) []byte {
+	b := binary.LittleEndian.AppendUint64(nil, uint64(store))
+	b = binary.LittleEndian.AppendUint64(b, incarnation.Number)
+	return binary.LittleEndian.AppendUint64(b, uint64(incarnation.ID))
 }

@@ -2,6 +2,7 @@ package rebalance
 
 import (
 	"slices"
+	"time"
 
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -76,4 +77,123 @@ func (r *moveLimits) tryBegin(v *partition.Move) bool {
 		r.throttle.charge(id)
 	}
 	return true
+}
+
+// moveCost is the least that a move counts for against the throttle, in bytes. A move changes
+// the map about three times, and each new epoch costs a round between the partition's replicas.
+// That slows clients as much as copying 4 MiB. Without this cost, 30 small moves began in a
+// second, and writes became several times slower.
+const moveCost = 4 << 20
+
+// moveThrottle is a token bucket for each node. It spreads the moves of a node over time.
+type moveThrottle struct {
+	now  time.Duration
+	rate int64 // bytes per second; 0: no limit
+	// debt is the cost of a node's moves minus what the throttle has paid off since, in bytes. A
+	// node may begin a move while its debt is not above zero.
+	debt    map[partition.NodeID]float64
+	minDebt float64 // below zero: the credit of a node without recent moves
+}
+
+func newMoveThrottle() *moveThrottle { return &moveThrottle{debt: map[partition.NodeID]float64{}} }
+
+// advance pays debts off for the time since the last call, at the present throttle.
+func (p *moveThrottle) advance(now time.Duration, r partition.RebalanceSettings) {
+	paid := (now - p.now).Seconds() * float64(r.Throttle)
+	p.now, p.rate, p.minDebt = now, r.Throttle, -moveCost*float64(r.MaxConcurrentMovesPerNode)
+	for id, owed := range p.debt {
+		if p.debt[id] = owed - paid; owed-paid <= p.minDebt || r.Throttle == 0 {
+			delete(p.debt, id)
+		}
+	}
+}
+
+// allows reports whether another move of the node may begin.
+func (p *moveThrottle) allows(id partition.NodeID) bool { return p.rate == 0 || p.debt[id] <= 0 }
+
+// charge adds the cost of one move to the node's debt.
+func (p *moveThrottle) charge(id partition.NodeID) {
+	owed, known := p.debt[id]
+	if !known {
+		owed = p.minDebt
+	}
+	p.debt[id] = owed + moveCost
+}
+
+// room is the disk space that new copies may take on each node. Without this limit, the repair after a lost
+// node would fill the disks of the others, and they would refuse writes.
+type room struct {
+	copySize int64                      // of an average replica, in bytes; 0 if the nodes do not report their data
+	left     map[partition.NodeID]int64 // bytes, after the copies under way; a node without a limit is missing
+}
+
+// roomOf returns the room that the nodes have reported.
+func (r *Rebalancer) roomOf(m *partition.Map, health NodeHealth) room {
+	if r.countedMap != m {
+		r.countedMap, r.replicaCounts = m, map[partition.NodeID]int64{}
+		for i := range m.Partitions {
+			for _, c := range m.Partitions[i].Replicas {
+				r.replicaCounts[c.Node]++
+			}
+		}
+	}
+	free := room{left: map[partition.NodeID]int64{}}
+	var stored, replicas int64
+	for id, h := range health {
+		if count := r.replicaCounts[id]; count > 0 && h.StoredBytes > 0 {
+			stored, replicas = stored+int64(h.StoredBytes), replicas+count
+		}
+		if h.HeadroomBytes > 0 {
+			free.left[id] = int64(h.FreeBytes) - int64(h.HeadroomBytes)
+		}
+	}
+	free.copySize = stored / max(1, replicas)
+	for i := range m.Moves {
+		if v := &m.Moves[i]; isCopying(&m.Partitions[v.Partition], v) {
+			free.take(v.To)
+		}
+	}
+	return free
+}
+
+// fits reports whether one more copy fits on a node.
+func (r room) fits(id partition.NodeID) bool {
+	left, isLimited := r.left[id]
+	return !isLimited || left >= r.copySize
+}
+
+func (r room) take(id partition.NodeID) {
+	if _, isLimited := r.left[id]; isLimited {
+		r.left[id] -= r.copySize
+	}
+}
+
+// cooldown tracks when each partition changed last. If a move begins right after another
+// change, the partition's primary may receive both at the same time. It then misses an epoch,
+// must take over again, and commits nothing until its old promises end (rules C6 and L6).
+type cooldown struct {
+	lastMap   *partition.Map
+	epochs    []partition.Epoch
+	changedAt []time.Duration // when the epoch was first seen
+}
+
+// observe compares the map with the last one. A partition seen for the first time has no cooldown.
+func (s *cooldown) observe(now time.Duration, m *partition.Map) {
+	if s.lastMap == m {
+		return
+	}
+	s.lastMap = m
+	for i := range m.Partitions {
+		switch epoch := m.Partitions[i].Epoch; {
+		case i == len(s.epochs):
+			s.epochs, s.changedAt = append(s.epochs, epoch), append(s.changedAt, now-time.Hour)
+		case s.epochs[i] != epoch:
+			s.epochs[i], s.changedAt[i] = epoch, now
+		}
+	}
+}
+
+// unchangedSince reports whether the partition has not changed after that time.
+func (s *cooldown) unchangedSince(id partition.ID, at time.Duration) bool {
+	return s.changedAt[id] <= at
 }

@@ -92,3 +92,105 @@ func (t *txn) checkReplica(c *partition.Change, cur *partition.Configuration, r 
 	}
 	return nil
 }
+
+// recoverPartition promotes an eligible replica. No write was acknowledged since that replica
+// was removed from the in-sync set (rule C5), so it has all of them.
+func (t *txn) recoverPartition(c RecoverPartition) error {
+	cur, ok := t.partition(c.Partition)
+	if !ok {
+		return fmt.Errorf("recover %v: %w", c.Partition, ErrNotPlaced)
+	}
+	if c.Epoch != cur.Epoch {
+		return fmt.Errorf("recover %v in epoch %d: %w: it is in epoch %d, with primary %q", c.Partition, c.Epoch, ErrStale, cur.Epoch, cur.Primary)
+	}
+	r, found := partition.FindReplica(cur.Eligible, c.Node)
+	if !found {
+		return fmt.Errorf("recover %v on node %q: %w; eligible are %v", c.Partition, c.Node, ErrNotEligible, partition.NodeIDs(cur.Eligible))
+	}
+	next := reconfigure(cur, []partition.Replica{r}, r.Node, t.old.Settings.MinInSync)
+	t.applyOverride(cur, next, r, false)
+	return nil
+}
+
+// unsafeRecoverPartition promotes the replica that the operator chose. Because of the new
+// lineage, all other replicas are copied again, and earlier ETags match nothing.
+func (t *txn) unsafeRecoverPartition(c UnsafeRecoverPartition) error {
+	cur, ok := t.partition(c.Partition)
+	if !ok {
+		return fmt.Errorf("unsafe-recover %v: %w", c.Partition, ErrNotPlaced)
+	}
+	if c.Epoch != cur.Epoch {
+		return fmt.Errorf("unsafe-recover %v in epoch %d: %w: it is in epoch %d, with primary %q", c.Partition, c.Epoch, ErrStale, cur.Epoch, cur.Primary)
+	}
+	if c.Lineage == 0 || c.Lineage == cur.Lineage {
+		return fmt.Errorf("unsafe-recover %v: %w: lineage %d is not new", c.Partition, ErrInvalid, c.Lineage)
+	}
+	all := union(cur.Replicas, cur.Learners)
+	r, found := partition.FindReplica(all, c.Node)
+	if !found {
+		return fmt.Errorf("unsafe-recover %v on node %q: %w", c.Partition, c.Node, ErrNoReplica)
+	}
+	next := partition.Configuration{
+		ID: cur.ID, Epoch: cur.Epoch + 1, Lineage: c.Lineage, Primary: r.Node,
+		Replicas: []partition.Replica{r}, Learners: exclude(all, []partition.Replica{r}),
+	}
+	t.applyOverride(cur, next, r, true)
+	return nil
+}
+
+// applyOverride sets the partition's configuration, and records the override. In an ephemeral cluster
+// no operator decided it, and the record would grow without limit.
+func (t *txn) applyOverride(cur *partition.Configuration, next partition.Configuration, r partition.Replica, unsafe bool) {
+	if !t.old.Settings.Ephemeral {
+		t.bookkeeping.Overrides = append(slices.Clip(t.bookkeeping.Overrides), Override{
+			Index: t.index, Unsafe: unsafe, Partition: cur.ID, Replica: r, Epoch: next.Epoch, Lineage: next.Lineage, Before: *cur,
+		})
+	}
+	t.bookkeeping.markAdopted(cur.ID)
+	t.setPartition(next)
+}
+
+// NewLineage gives every partition a new lineage. In-sync and eligible replicas keep their data, and earlier
+// ETags and cursors match nothing. An operator runs it after the whole cluster was restored from a backup,
+// because the partitions use their sequences again.
+type NewLineage struct {
+	Mask uint32 // random; each lineage is combined with it by XOR
+}
+
+func (t *txn) newLineage(c NewLineage) error {
+	switch {
+	case t.old.Application != DataNodeApplication:
+		return fmt.Errorf("%w: the cluster serves application %q, whose programs would copy all their data again", ErrInvalid, t.old.Application)
+	case !t.old.Placed():
+		return ErrNotPlaced
+	}
+	for _, p := range t.old.Partitions {
+		if p.Primary == "" {
+			return fmt.Errorf("%w: %v has no primary; see holdfast status, then repeat the command", ErrStale, p.ID)
+		}
+		if c.Mask == 0 || c.Mask == p.Lineage {
+			return fmt.Errorf("%w: the random number does not fit; repeat the command", ErrInvalid)
+		}
+	}
+	for _, p := range t.old.Partitions {
+		p.Epoch, p.Lineage = p.Epoch+1, p.Lineage^c.Mask
+		t.setPartition(p)
+	}
+	t.bookkeeping.LineageMasks = append(slices.Clip(t.bookkeeping.LineageMasks), c.Mask)
+	return nil
+}
+
+// continuesLineage reports whether a replica has the data of the partition's lineage. Its node may have
+// stopped before it learned of a NewLineage, or of the unsafe recovery that chose it.
+func (m *bookkeeping) continuesLineage(c *partition.Configuration, r partition.Replica, stored *partition.StoredReplica) bool {
+	lineage := c.Lineage
+	for i := len(m.LineageMasks); ; i-- {
+		if stored.Lineage == lineage || m.isOverrideSource(c.ID, lineage, r, stored.Epoch) {
+			return true
+		}
+		if i == 0 {
+			return false
+		}
+		lineage ^= m.LineageMasks[i-1]
+	}
+}

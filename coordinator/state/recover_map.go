@@ -130,3 +130,153 @@ func (t *txn) planRecovery(lostNodes []partition.NodeID) (RecoveryPlan, error) {
 	p.UnapprovedNodes = slices.Sorted(maps.Keys(v.unapproved))
 	return p, nil
 }
+
+// planLearners returns the learners: all eligible replicas, those that are copied again, and other
+// learners of the source up to the replication factor. Moves are dropped with their incoming
+// replicas.
+func (v *recoveryPlanner) planLearners(from, next *partition.Configuration, restarted []partition.Replica) []partition.Replica {
+	out := union(next.Eligible, exclude(restarted, next.Eligible))
+	for _, withReplica := range []bool{true, false} { // first the nodes that have a replica
+		for _, m := range from.Learners {
+			r, reported := v.report(m.Node)
+			if !reported || len(next.Replicas)+len(out) >= v.old.Settings.ReplicationFactor || next.InSync(m.Node) {
+				continue
+			}
+			if _, listed := partition.FindReplica(out, m.Node); listed {
+				continue
+			}
+			if _, ok := r.replica(from.ID); ok == withReplica {
+				out = union(out, []partition.Replica{{Node: m.Node, Store: r.Node.Store}})
+			}
+		}
+	}
+	if s := v.unlistedReplicas(from, next, out); len(next.Replicas) == 0 {
+		out = union(out, s)
+	}
+	return out
+}
+
+// unlistedReplicas returns the replicas that neither the source nor the new configuration lists. If
+// no replica is in sync, they become learners, so that UnsafeRecoverPartition can choose one.
+func (v *recoveryPlanner) unlistedReplicas(from, next *partition.Configuration, listed []partition.Replica) []partition.Replica {
+	var out []partition.Replica
+	for _, r := range v.reports {
+		replica, ok := r.replica(from.ID)
+		if _, there := partition.FindReplica(listed, r.Node.ID); there || !ok || replica.Lineage == 0 || next.InSync(r.Node.ID) {
+			continue
+		}
+		out = append(out, partition.Replica{Node: r.Node.ID, Store: r.Node.Store})
+	}
+	return out
+}
+
+// placeholderLineage is the lineage of a partition that was placed without data. It has no in-sync
+// replica until UnsafeRecoverPartition sets another lineage.
+const placeholderLineage = 1
+
+// placeEmpty places a partition that no remaining node has. It has only learners, on nodes that have
+// reported. UnsafeRecoverPartition can then start it empty.
+func (v *recoveryPlanner) placeEmpty(id partition.ID) *partition.Configuration {
+	c := &partition.Configuration{ID: id, Epoch: 1, Lineage: placeholderLineage}
+	for i := range v.reports {
+		n := &v.reports[(int(id)+i)%len(v.reports)].Node
+		if known, ok := v.old.Node(n.ID); ok && known.Membership != partition.Active && known.Membership != partition.Replaced {
+			continue
+		}
+		if len(c.Learners) < v.old.Settings.ReplicationFactor {
+			c.Learners = union(c.Learners, []partition.Replica{{Node: n.ID, Store: n.Store}})
+		}
+	}
+	return c
+}
+
+// A node may have moved to another address while the map was frozen. Its earlier process may still
+// run there, on the original of its data directory. As without a frozen map, the node copies from
+// other in-sync replicas. If there are none, an operator must approve its directory.
+
+// hasMoved reports whether an earlier incarnation of the replica's node may run at another address.
+func (v *recoveryPlanner) hasMoved(m partition.Replica) bool {
+	r, reported := v.report(m.Node)
+	return reported && r.AddressChanged
+}
+
+// approvedReplicas returns the replicas whose nodes an operator has approved.
+func (v *recoveryPlanner) approvedReplicas(moved []partition.Replica) []partition.Replica {
+	var out []partition.Replica
+	for _, m := range moved {
+		if r, reported := v.report(m.Node); reported && r.Approved {
+			out = append(out, m)
+		}
+	}
+	return out
+}
+
+// requireApproval records that an operator must approve the nodes of these replicas.
+func (v *recoveryPlanner) requireApproval(moved []partition.Replica) {
+	for _, m := range moved {
+		v.unapproved[m.Node] = true
+	}
+}
+
+// describeLoss returns which acknowledged writes a partition may have lost, and which command it
+// waits for, "" if neither. The command line prints it after "possible data loss".
+func (v *recoveryPlanner) describeLoss(s *partitionSource, next *partition.Configuration) string {
+	switch {
+	case s.isForked:
+		return "the writes of one of two histories; unsafe-recover chooses a replica"
+	case s.isEmpty:
+		return "all data: no node has a replica; unsafe-recover starts the partition empty"
+	case len(next.Replicas) == 0 && len(next.Eligible) > 0:
+		return "none, but no replica is in sync; recover promotes one without loss"
+	case len(next.Replicas) == 0:
+		return "unknown, because no replica is in sync; unsafe-recover chooses one"
+	case v.mayHaveLostWrites(s):
+		return "writes that were acknowledged only by lost replicas"
+	}
+	return ""
+}
+
+// mayHaveLostWrites reports whether an acknowledged write may be on no remaining disk. Every later
+// configuration of the lost history descends from a replica that the source has in sync or
+// eligible. So nothing is lost while all of those are there, or while fewer disks are lost than
+// acknowledge a write. All lost nodes count: a configuration that no node has reported may have
+// included them.
+func (v *recoveryPlanner) mayHaveLostWrites(s *partitionSource) bool {
+	lost := map[partition.NodeID]bool{}
+	for _, m := range slices.Concat(s.configuration.Replicas, s.configuration.Eligible) {
+		if !v.hasCountedReplica(s.configuration, m) || v.isOutdated(s.configuration, m) {
+			lost[m.Node] = true
+		}
+	}
+	if len(lost) == 0 {
+		return false
+	}
+	for id := range v.lostNodes {
+		lost[id] = true
+	}
+	cur, placed := v.old.Partition(s.configuration.ID)
+	if placed {
+		v.addLostDisks(cur, lost)
+	}
+	for i := range v.bookkeeping.Frozen.Reports {
+		if replica, ok := v.bookkeeping.Frozen.Reports[i].replica(s.configuration.ID); ok && replica.Configuration != nil {
+			v.addLostDisks(replica.Configuration, lost)
+		}
+	}
+	return len(lost) >= v.old.Settings.MinInSync
+}
+
+// addLostDisks adds the nodes of a configuration whose store was replaced, or whose replica is
+// corrupt. A node without a replica on the same store has deleted it, which it does only when the
+// replica does not count any more.
+func (v *recoveryPlanner) addLostDisks(c *partition.Configuration, lost map[partition.NodeID]bool) {
+	for _, m := range slices.Concat(c.Replicas, c.Learners, c.Eligible, c.Unavailable) {
+		r, reported := v.report(m.Node)
+		if !reported {
+			continue
+		}
+		if replica, ok := r.replica(c.ID); r.Node.Store != m.Store || ok && replica.Lineage == 0 {
+			lost[m.Node] = true
+		}
+	}
+}

@@ -62,3 +62,101 @@ func TestRecoverMapWithReplacedReplica(t *testing.T) {
 	h.recoverMap()
 	h.wantPartition("1048578 n3 [n3] [n1 n2] [] []")
 }
+
+// A node that a recovery continued without does not freeze the map again when it returns.
+func TestAbandonedNodeDoesNotFreezeMap(t *testing.T) {
+	t.Parallel()
+	returns := func(later *partition.Map, i int) RegisterNode {
+		r := reportOf(later, i, true)
+		r.AcceptedMapVersion = later.Version
+		return r
+	}
+	t.Run("named lost", func(t *testing.T) {
+		t.Parallel()
+		h := newBackupCluster(threeReplicas(t, 4))
+		h.mustApply(h.nextIncarnation(3)) // accepted after the backup
+		later := h.restoreBackup()
+		for _, i := range []int{1, 2, 4} {
+			h.apply(reportOf(later, i, false))
+		}
+		h.recoverMap("n3")
+		h.mustRefuse(returns(later, 3), ErrStoreAbandoned)
+		h.mustApply(h.changePartition("n1", 1))
+		h.mustApply(emptyStore(h.cluster, 3))
+	})
+	t.Run("unknown to the restored coordinators", func(t *testing.T) {
+		t.Parallel()
+		h := newBackupCluster(threeReplicas(t, 3))
+		h.mustApply(RegisterNode{Node: node(4)})
+		later := h.restoreBackup()
+		for i := range 3 {
+			h.apply(reportOf(later, i+1, false))
+		}
+		h.recoverMap()
+		h.mustRefuse(returns(later, 4), ErrStoreAbandoned)
+		if h.m.FrozenMap().Since != 0 {
+			t.Error("the abandoned node froze the map")
+		}
+	})
+	t.Run("accepted after the recovery", func(t *testing.T) {
+		t.Parallel()
+		h := newBackupCluster(threeReplicas(t, 3))
+		h.mustApply(ReportForeignMap{Stamp: partition.Stamp{Version: 99}})
+		for i := range 3 {
+			h.apply(reportOf(h.m.Map(), i+1, false))
+		}
+		h.recoverMap()
+		again := newBackupCluster(h.cluster)
+		again.mustApply(again.nextIncarnation(3))
+		later := again.restoreBackup()
+		again.mustRefuse(returns(later, 3), ErrMapFrozen)
+		if again.m.FrozenMap().Since == 0 {
+			t.Error("the later map of the node did not freeze this one")
+		}
+	})
+}
+
+// A stateless program has its replicas while it runs. It reports those of the newest map that it has applied.
+func TestRecoverMapOfStatelessPrograms(t *testing.T) {
+	t.Parallel()
+	t.Run("restarted", func(t *testing.T) {
+		t.Parallel()
+		h := newBackupCluster(threeReplicas(t, 3))
+		later := h.restoreBackup()
+		h.mustApply(ReportForeignMap{Stamp: partition.Stamp{Version: 99}})
+		for _, i := range []int{1, 2} {
+			r := reportOf(later, i, false)
+			r.Stateless = true
+			h.apply(r)
+		}
+		again := RegisterNode{Node: node(3), Stateless: true}
+		again.Node.Store = 500
+		h.apply(again)
+		h.recoverMap()
+		h.wantPartition("1048577 n1 [n1 n2] [n3] [] []")
+	})
+	t.Run("removed since the backup", func(t *testing.T) {
+		t.Parallel()
+		h := newBackupCluster(threeReplicas(t, 3))
+		h.mustApply(h.changePartition("n2", 2, 3)) // writes continue without n1
+		later := h.restoreBackup()
+		for i := range 3 {
+			r := reportOf(later, i+1, false)
+			r.Stateless = true
+			h.apply(r)
+		}
+		h.recoverMap()
+		h.wantPartition("1048578 n2 [n2 n3] [n1] [] []")
+	})
+	t.Run("without replicas in the reports", func(t *testing.T) {
+		t.Parallel()
+		h := newBackupCluster(threeReplicas(t, 3))
+		for i := range 3 {
+			h.apply(RegisterNode{Node: node(i + 1), Stateless: true, MapStamp: partition.Stamp{Version: 99}})
+		}
+		if p := h.recoverMap(); !strings.Contains(p.Partitions[0].MayLose, "unsafe-recover") {
+			t.Errorf("got possible loss %q, want unsafe-recover", p.Partitions[0].MayLose)
+		}
+		h.wantPartition("1048577  [] [n1 n2 n3] [] [n1 n2 n3]")
+	})
+}

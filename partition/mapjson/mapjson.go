@@ -4,6 +4,13 @@
 package mapjson
 
 import (
+	"encoding/json"
+	"fmt"
+	"math"
+	"strconv"
+	"time"
+	"unicode/utf8"
+
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -173,4 +180,130 @@ func Locate(m *partition.Map, key []byte) (Location, bool) {
 		Key: KeyOf(key), Partition: c.ID, Epoch: c.Epoch,
 		Primary: c.Primary, Replicas: partition.NodeIDs(c.Replicas),
 	}, true
+}
+
+// Plan is the answer to /v1/plan: the next moves, in their order.
+type Plan struct {
+	Version uint64           `json:"version"`
+	Moves   []partition.Move `json:"moves"`
+	// Underway is the number of moves in progress. The plan counts them as completed.
+	Underway int  `json:"underway"`
+	Paused   bool `json:"paused"`
+}
+
+// Progress is the progress of a learner, as its node last reported it. First the learner
+// copies the partition's content; the byte counts show how far it is. Then it replicates
+// the log; the sequences show how far it is.
+type Progress struct {
+	CopiedBytes       int64  `json:"copied_bytes"`
+	TotalBytes        int64  `json:"total_bytes"` // estimate; 0 unless the content is being copied
+	DurableSequence   uint64 `json:"durable_sequence"`
+	CommittedSequence uint64 `json:"committed_sequence"`
+	WaitReason        string `json:"wait_reason,omitempty"` // why the copy waits, for operators
+}
+
+// Move is a move in progress.
+type Move struct {
+	partition.Move
+	// Step is one of the Step constants.
+	Step     string   `json:"step"`
+	Progress Progress `json:"progress"`
+	// StuckReason says why the move makes no progress; "" if it does.
+	StuckReason string `json:"stuck_reason,omitempty"`
+}
+
+// Moves is the answer to /v1/moves.
+type Moves struct {
+	Version   uint64                      `json:"version"`
+	Rebalance partition.RebalanceSettings `json:"rebalance"`
+	Moves     []Move                      `json:"moves"`
+	// NoRoom lists the live nodes on whose disks no further copy fits.
+	NoRoom []partition.NodeID `json:"no_room,omitempty"`
+	// NotReplaced lists the nodes that are away in such numbers that only an operator replaces them.
+	NotReplaced []partition.NodeID `json:"not_replaced,omitempty"`
+}
+
+// The steps of a move.
+const (
+	StepCopy     = "copy"      // the incoming replica is not in sync yet
+	StepHandOver = "hand over" // the primary hands over to its successor
+	StepEnd      = "end"       // the outgoing replica is removed
+)
+
+// PlanOf returns the JSON form of a plan.
+func PlanOf(m *partition.Map, moves []partition.Move) Plan {
+	if moves == nil {
+		moves = []partition.Move{}
+	}
+	return Plan{Version: m.Version, Moves: moves, Underway: len(m.Moves), Paused: m.Rebalance.Paused}
+}
+
+// MovesOf returns the JSON form of the moves in progress. progress returns how far a
+// learner is.
+func MovesOf(m *partition.Map, progress func(partition.ID, partition.NodeID) Progress) Moves {
+	out := Moves{Version: m.Version, Rebalance: m.Rebalance, Moves: make([]Move, len(m.Moves))}
+	for i := range m.Moves {
+		v := Move{Move: m.Moves[i], Step: StepEnd}
+		if c, placed := m.Partition(v.Partition); placed {
+			switch {
+			case v.To != "" && !c.InSync(v.To):
+				v.Step, v.Progress = StepCopy, progress(v.Partition, v.To)
+			case partition.Successor(&m.Moves[i], c) != "":
+				v.Step = StepHandOver
+			}
+		}
+		out.Moves[i] = v
+	}
+	return out
+}
+
+// Key is a key in JSON. A JSON string can only hold Unicode, so a key that is not valid
+// UTF-8 is in base64. Exactly one field is set.
+type Key struct {
+	Text   string `json:"key,omitempty"`
+	Base64 []byte `json:"key_base64,omitempty"`
+}
+
+// KeyOf returns the JSON form of a key.
+func KeyOf(key []byte) Key {
+	if utf8.Valid(key) {
+		return Key{Text: string(key)}
+	}
+	return Key{Base64: key}
+}
+
+// Bytes returns the key.
+func (k Key) Bytes() []byte {
+	if k.Base64 != nil {
+		return k.Base64
+	}
+	return []byte(k.Text)
+}
+
+// Seconds is a duration in whole milliseconds, not negative. In JSON it is a number of seconds, as in 12.345.
+type Seconds time.Duration
+
+// maxSeconds is the longest duration, in seconds.
+const maxSeconds = math.MaxInt64 / int64(time.Second)
+
+// MarshalJSON implements json.Marshaler.
+func (s Seconds) MarshalJSON() ([]byte, error) { return s.AppendJSON(nil), nil }
+
+// AppendJSON appends the JSON to dst. It does not use time.Duration.Seconds, which adds whole seconds and their
+// rest, and so makes 1.6320000000000001 of 1632 ms.
+func (s Seconds) AppendJSON(dst []byte) []byte {
+	return strconv.AppendFloat(dst, float64(time.Duration(s).Milliseconds())/1000, 'f', -1, 64)
+}
+
+// UnmarshalJSON implements json.Unmarshaler. It rounds to milliseconds.
+func (s *Seconds) UnmarshalJSON(b []byte) error {
+	var seconds float64
+	if err := json.Unmarshal(b, &seconds); err != nil {
+		return err
+	}
+	if seconds < 0 || seconds > float64(maxSeconds) {
+		return fmt.Errorf("%s: want 0 to %d seconds", b, maxSeconds)
+	}
+	*s = Seconds(time.Duration(math.Round(seconds*1000)) * time.Millisecond)
+	return nil
 }

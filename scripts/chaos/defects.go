@@ -31,7 +31,7 @@ var faultDefects = []defect{
 		"&& h.Addr != n.PeerAddr {", "&& false {")},
 	{name: "forgotten-addresses", noticedBy: "silent name server", edits: edit("transport/resolver/resolver.go",
 		"return system.dial(ctx, network, address)", "return new(net.Dialer).DialContext(ctx, network, address)")},
-	{name: "every-copy-fits", noticedBy: "repair without room", edits: edit("coordinator/rebalance/room.go",
+	{name: "every-copy-fits", noticedBy: "repair without room", edits: edit("coordinator/rebalance/limits.go",
 		"return !isLimited || left >= r.copySize", "return !isLimited || left >= r.copySize || true")},
 }
 

@@ -1,6 +1,8 @@
 package main
 
-import "slices"
+import (
+	"slices"
+)
 
 // rule is a rule of the protocol, and the edits that leave it out. The tables have only rules whose
 // absence random schedules notice. Every other rule has a test of its own.
@@ -60,9 +62,9 @@ var nodeRules = []rule{
 		"	if r.change == nil {\n		return false\n	}\n	_, ok", "	if true {\n		return false\n	}\n	_, ok"}}},
 	{"C2 min-in-sync is compared with the new set only", []edit{{replicaDir + "commit.go",
 		"	if r.change == nil || r.change.allRespond {\n		return len(r.conf.Replicas)\n	}", "	if r.change == nil || r.change.allRespond {\n		return len(r.conf.Replicas)\n	}\n	if true {\n		return len(r.change.Replicas)\n	}"}}},
-	{"C5 removed replicas are not remembered as eligible", []edit{{stateDir + "transition.go",
+	{"C5 removed replicas are not remembered as eligible", []edit{{stateDir + "txn.go",
 		"	return exclude(union(cur.Eligible, removed), replicas)", "	return nil"}}},
-	{"C5 replicas stay eligible beside enough in-sync replicas", []edit{{stateDir + "transition.go",
+	{"C5 replicas stay eligible beside enough in-sync replicas", []edit{{stateDir + "txn.go",
 		"	if len(replicas) >= minInSync {\n		return nil\n	}\n	return exclude(union(cur.Eligible, removed), replicas)",
 		"	return exclude(union(exclude(cur.Eligible, removed), removed), replicas)"}}},
 	{"T2 entries that differ from the primary's log are kept", []edit{{replicaDir + "log.go",

@@ -25,14 +25,14 @@ var coordinatorRules = []rule{
 		"	for _, m := range base.Replicas {\n		switch r,", "	for _, m := range union(base.Replicas, base.Learners) {\n		switch r,"}}},
 
 	// recover-map makes a new map from the nodes' reports.
-	{"4 a map of another history counts as known", []edit{{stateDir + "map_history.go",
+	{"4 a map of another history counts as known", []edit{{stateDir + "bookkeeping.go",
 		"return ForeignStamp", "return KnownStamp"}}},
 	{"4 coordinators marked as restored keep changing the map", []edit{{stateDir + "frozen_map.go",
 		"\tt.bookkeeping.Frozen = FrozenMap{}\n\tt.freeze()\n\tt.bookkeeping.Frozen.HighestVersion = highest\n", "\t_ = highest\n"}}},
 
 	// The state machines of all coordinators stay equal.
-	{"4 raft: a snapshot loses the history of the map", []edit{{stateDir + "snapshot.go",
-		"&m.bookkeeping}", "func() *bookkeeping { b := m.bookkeeping; b.History.Hash = 0; return &b }()}"}}},
+	{"4 raft: a snapshot loses the history of the map", []edit{{stateDir + "machine.go",
+		"Bookkeeping: &m.bookkeeping}", "Bookkeeping: func() *bookkeeping { b := m.bookkeeping; b.History.Hash = 0; return &b }()}"}}},
 	{"4 raft: a command depends on the local clock", []edit{
 		{stateDir + "moves.go", "import (\n	\"fmt\"\n", "import (\n	\"fmt\"\n	\"time\"\n"},
 		{stateDir + "moves.go", "move.StartVersion = t.index", "move.StartVersion = uint64(time.Now().UnixNano())"},
@@ -41,13 +41,13 @@ var coordinatorRules = []rule{
 	// An admin command is applied once, to the state that the operator has read.
 	{"4 admin: a repeated command is applied again", []edit{{stateDir + "operation.go",
 		"case known && (!operation.Unfinished || c.Unfinished):", "case known && operation.Unfinished && c.Unfinished:"}}},
-	{"4 admin: a Raft snapshot loses the results of commands", []edit{{stateDir + "snapshot.go",
-		"&m.bookkeeping}", "func() *bookkeeping { b := m.bookkeeping; b.Operations = nil; return &b }()}"}}},
+	{"4 admin: a Raft snapshot loses the results of commands", []edit{{stateDir + "machine.go",
+		"Bookkeeping: &m.bookkeeping}", "Bookkeeping: func() *bookkeeping { b := m.bookkeeping; b.Operations = nil; return &b }()}"}}},
 	{"4 admin: a refused command is not remembered", []edit{{stateDir + "operation.go",
 		"	m.bookkeeping.setOperation(operation)\n", "	if operation.Refused == \"\" {\n		m.bookkeeping.setOperation(operation)\n	}\n"}}},
 	{"4 admin: a recovery replaces a newer configuration", []edit{
-		{stateDir + "recover.go", "	if c.Epoch != cur.Epoch {\n		return fmt.Errorf(\"recover %v", "	if false {\n		return fmt.Errorf(\"recover %v"},
-		{stateDir + "recover.go", "	if c.Epoch != cur.Epoch {\n		return fmt.Errorf(\"unsafe-recover %v", "	if false {\n		return fmt.Errorf(\"unsafe-recover %v"},
+		{stateDir + "changes.go", "	if c.Epoch != cur.Epoch {\n		return fmt.Errorf(\"recover %v", "	if false {\n		return fmt.Errorf(\"recover %v"},
+		{stateDir + "changes.go", "	if c.Epoch != cur.Epoch {\n		return fmt.Errorf(\"unsafe-recover %v", "	if false {\n		return fmt.Errorf(\"unsafe-recover %v"},
 	}},
 	{"4 admin: a node is removed after its removal was cancelled", []edit{{stateDir + "membership.go",
 		" || c.Membership != n.Membership || !c.DiskLost && n.Membership != partition.Removing {", " {"}}},

@@ -1,0 +1,105 @@
+package liveness
+
+import (
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// ClaimResult says whether a new incarnation may replace the node's incarnation in the map.
+type ClaimResult uint8
+
+const (
+	// ClaimGranted means that the map has no other incarnation, or that it has ended, or that it
+	// has been silent for Config.SuspectAfter since the claim.
+	ClaimGranted ClaimResult = iota
+	// ClaimPending means that the incarnation in the map may still run. Claim again later.
+	ClaimPending
+	// ClaimRejected means that the incarnation in the map has sent a heartbeat since the claim.
+	ClaimRejected
+)
+
+// identityClaim is an incarnation's claim to replace another one.
+type identityClaim struct {
+	against     NodeIncarnation
+	claimedAt   time.Duration
+	lastAttempt time.Duration
+}
+
+// JudgeClaim decides whether a registering incarnation may replace the node's incarnation in the
+// map. Two processes on copies of one data directory must not both act as the node.
+//
+// If the claimant has the address of the incarnation in the map, that one has ended, because
+// otherwise the claimant could not listen there. But a cloned machine advertises the same address
+// from elsewhere. So the address counts only if the incarnation in the map is silent, or not
+// connected to this coordinator. The end of a process closes its connections at once. A process
+// that advertises no address proves nothing, so then only silence counts.
+//
+// Silence does not prove that a process has ended. JudgeClaim therefore also returns the
+// incarnation that it found silent, or zero if that one has ended. The state machine then takes
+// precautions: see state.RegisterNode.
+func (d *Detector) JudgeClaim(now time.Duration, m *partition.Map, claimant *partition.Node, connected bool) (ClaimResult, partition.Incarnation) {
+	d.observe(now, m)
+	key := IncarnationOf(claimant)
+	current, exists := m.Node(claimant.ID)
+	sameAddress := exists && claimant.SameAddress(current)
+	switch {
+	case !exists, IncarnationOf(current) == key, // nothing to replace
+		sameAddress && (!connected && claimant.HasAddress() || d.isSilent(now, IncarnationOf(current))), // it has ended
+		!sameAddress && current.Store != claimant.Store:                                                 // the state machine refuses it
+		delete(d.claims, key)
+		return ClaimGranted, partition.Incarnation{}
+	}
+	c := d.claims[key]
+	if c == nil || c.against != IncarnationOf(current) {
+		c = &identityClaim{against: IncarnationOf(current), claimedAt: now}
+		d.claims[key] = c
+	}
+	c.lastAttempt = now
+	silentSince := max(c.claimedAt, d.resetAt)
+	if b := d.incarnations[c.against]; b != nil && b.lastHeartbeat > c.claimedAt {
+		delete(d.claims, key)
+		return ClaimRejected, partition.Incarnation{}
+	}
+	if now-silentSince <= d.config.SuspectAfter {
+		return ClaimPending, partition.Incarnation{}
+	}
+	return ClaimGranted, current.Incarnation()
+}
+
+// isSilent reports whether the last heartbeat of a process is older than Config.SuspectAfter. A
+// process without a heartbeat is not silent: it may have connected just now.
+func (d *Detector) isSilent(now time.Duration, p NodeIncarnation) bool {
+	b := d.incarnations[p]
+	return b != nil && now-b.lastHeartbeat > d.config.SuspectAfter
+}
+
+// ReadyToLead returns the live nodes that may take over the primaries of a node that registers. A
+// node that has only just registered is not among them, because it could serve no sooner. So a
+// cluster that restarts as a whole keeps its primaries where they were.
+//
+// The result always contains a live node at the address of the registering one, because the state
+// machine must refuse that registration.
+func (d *Detector) ReadyToLead(now time.Duration, m *partition.Map, registering *partition.Node) []partition.NodeID {
+	live := d.Live(now, m)
+	return slices.DeleteFunc(live, func(id partition.NodeID) bool {
+		n, _ := m.Node(id)
+		return n.PeerAddr != registering.PeerAddr && !d.isReadyToLead(now, id)
+	})
+}
+
+// isReadyToLead reports whether a node could serve soon if it became primary. Its startup wait
+// must be over (rule L5). Its log must not be behind, because the no-op entry of the takeover
+// would wait for the earlier entries.
+func (d *Detector) isReadyToLead(now time.Duration, id partition.NodeID) bool {
+	report, _ := d.Report(d.nodes[id].incarnation)
+	return d.isSettled(now, id) && report.OldestUnsynced <= d.config.SuspectAfter
+}
+
+// isSettled reports whether a node's incarnation has been in the map for longer than a startup
+// wait.
+func (d *Detector) isSettled(now time.Duration, id partition.NodeID) bool {
+	n := d.nodes[id]
+	return n.registeredAt == 0 || now-n.registeredAt >= d.config.SettleTime
+}

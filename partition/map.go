@@ -1,0 +1,151 @@
+// Package partition holds the partition map and everything that is computed from
+// the map alone: hashing, lookups, placement, rebalancing plans, diffs and
+// validation. Every other package uses it. A map is immutable once it is shared.
+// The package does no I/O and reads neither a clock nor a random source.
+//
+// The coordinators store and send these types with their fields in order. Add new fields at the end.
+package partition
+
+import (
+	"cmp"
+	"slices"
+)
+
+// Map is one version of the partition map. It is immutable.
+type Map struct {
+	// Version rises with every change. It is the Raft index of the change, or a higher
+	// number after a recovery of the map. For History, see Stamp.
+	Version     uint64            `json:"version"`
+	History     uint64            `json:"history"`
+	ClusterID   string            `json:"cluster_id"`
+	Application string            `json:"application"` // the kind of program that the cluster serves
+	Settings    Settings          `json:"settings"`
+	Nodes       []Node            `json:"nodes"`      // sorted by ID
+	Partitions  []Configuration   `json:"partitions"` // indexed by ID; empty before the first placement
+	Rebalance   RebalanceSettings `json:"rebalance"`
+	Moves       []Move            `json:"moves"` // in progress, sorted by partition; at most one for each
+}
+
+// Stamp identifies a map and its history. After a restore from a backup, the coordinators
+// issue the same versions again for other maps. History is a hash of all commands up to
+// that version, so the two maps have different stamps.
+type Stamp struct {
+	Version uint64
+	History uint64
+}
+
+// Stamp returns the version and the history of the map.
+func (m *Map) Stamp() Stamp { return Stamp{Version: m.Version, History: m.History} }
+
+// Node returns the node with the given ID. The result points into the map: it must not be
+// modified, and it keeps the whole map in memory (see Node.Clone).
+func (m *Map) Node(id NodeID) (*Node, bool) {
+	i, ok := slices.BinarySearchFunc(m.Nodes, id, func(n Node, id NodeID) int { return cmp.Compare(n.ID, id) })
+	if !ok {
+		return nil, false
+	}
+	return &m.Nodes[i], true
+}
+
+// Partition returns the configuration of a partition. It returns false before the first
+// placement, and for an ID that is out of range. The result points into the map: it must
+// not be modified, and it keeps the whole map in memory (see Configuration.Clone).
+func (m *Map) Partition(id ID) (*Configuration, bool) {
+	if uint64(id) >= uint64(len(m.Partitions)) {
+		return nil, false
+	}
+	return &m.Partitions[id], true
+}
+
+// Move returns the move in progress of a partition, if there is one. The result points into
+// the map and must not be modified.
+func (m *Map) Move(id ID) (*Move, bool) {
+	i, ok := slices.BinarySearchFunc(m.Moves, Move{Partition: id}, compareMoves)
+	if !ok {
+		return nil, false
+	}
+	return &m.Moves[i], true
+}
+
+// Placed reports whether the partitions have been placed on nodes.
+func (m *Map) Placed() bool { return len(m.Partitions) > 0 }
+
+// PrimaryCounts returns the number of partitions that each node is primary of. Nodes that
+// are not primary of any partition are absent.
+func (m *Map) PrimaryCounts() map[NodeID]int {
+	counts := make(map[NodeID]int, len(m.Nodes))
+	for i := range m.Partitions {
+		if p := m.Partitions[i].Primary; p != "" {
+			counts[p]++
+		}
+	}
+	return counts
+}
+
+// Settings are fixed when the cluster is created.
+type Settings struct {
+	Partitions        int `json:"partitions"`         // a power of two, at most MaxPartitions
+	ReplicationFactor int `json:"replication_factor"` // replicas of each partition
+	MinInSync         int `json:"min_in_sync"`        // in-sync replicas that must have a write before it is acknowledged
+	ExpectNodes       int `json:"expect_nodes"`       // nodes that must have joined before the first placement
+	// Ephemeral means that the servers keep their data in memory, or have none. A server that has
+	// ended, or was cut off for longer than its lease, is removed from the map. A partition that
+	// has lost all replicas starts empty on other servers.
+	Ephemeral bool `json:"ephemeral,omitempty"`
+	// KeyHash maps keys to hash slots. Programs that do not know it refuse the cluster.
+	KeyHash KeyHash `json:"key_hash"`
+}
+
+// RebalanceSettings limit rebalancing. An operator can change them at any time.
+type RebalanceSettings struct {
+	Paused bool `json:"paused"` // no move starts; moves in progress finish
+	// MaxConcurrentMoves limits the moves in progress in the cluster,
+	// MaxConcurrentMovesPerNode those that involve the same node. Zero means that no move
+	// starts.
+	MaxConcurrentMoves        int `json:"max_concurrent_moves"`
+	MaxConcurrentMovesPerNode int `json:"max_concurrent_moves_per_node"`
+	// Throttle limits the rebalancing traffic that each node sends, in bytes per second.
+	// Zero means no limit.
+	Throttle int64 `json:"throttle"`
+}
+
+// Upper limits of the fields of RebalanceSettings.
+const (
+	ConcurrentMovesLimit = 1<<31 - 1
+	ThrottleLimit        = 1<<62 - 1
+)
+
+// DefaultRebalance are the settings of a new cluster. With this throttle, the clients' p99
+// latency stays below twice its normal value while a node joins a cluster with 1 GiB of
+// small values on two processors and one disk. At 16 MiB/s it rose up to threefold (`make
+// elastic`).
+var DefaultRebalance = RebalanceSettings{MaxConcurrentMoves: 16, MaxConcurrentMovesPerNode: 4, Throttle: 8 << 20}
+
+// RebalanceChange changes some of the rebalance settings. A nil field keeps its setting, so
+// that concurrent changes of different settings do not undo each other.
+type RebalanceChange struct {
+	Paused                    *bool  `json:"paused,omitempty"`
+	MaxConcurrentMoves        *int   `json:"max_concurrent_moves,omitempty"`
+	MaxConcurrentMovesPerNode *int   `json:"max_concurrent_moves_per_node,omitempty"`
+	Throttle                  *int64 `json:"throttle,omitempty"`
+}
+
+// AsChange returns a change that sets every field to r's value.
+func (r RebalanceSettings) AsChange() RebalanceChange {
+	return RebalanceChange{Paused: &r.Paused, MaxConcurrentMoves: &r.MaxConcurrentMoves, MaxConcurrentMovesPerNode: &r.MaxConcurrentMovesPerNode, Throttle: &r.Throttle}
+}
+
+// ApplyTo returns r with the change applied.
+func (c RebalanceChange) ApplyTo(r RebalanceSettings) RebalanceSettings {
+	setIfGiven(&r.Paused, c.Paused)
+	setIfGiven(&r.MaxConcurrentMoves, c.MaxConcurrentMoves)
+	setIfGiven(&r.MaxConcurrentMovesPerNode, c.MaxConcurrentMovesPerNode)
+	setIfGiven(&r.Throttle, c.Throttle)
+	return r
+}
+
+func setIfGiven[T any](field, to *T) {
+	if to != nil {
+		*field = *to
+	}
+}

@@ -1,0 +1,256 @@
+package partition
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"unicode/utf8"
+)
+
+// NodeID is the name that an operator gave a node, for example "n1".
+type NodeID string
+
+// MaxNameSize is the size of the longest ID or zone, in bytes.
+const MaxNameSize = 255
+
+// IsValid reports whether the ID has 1 to MaxNameSize letters, digits, '.', '_' and '-'. IDs are
+// used in URLs, lists and messages.
+func (n NodeID) IsValid() bool {
+	return n != "" && len(n) <= MaxNameSize && !strings.ContainsFunc(string(n), func(r rune) bool {
+		return !(r >= 'a' && r <= 'z' || r >= 'A' && r <= 'Z' || r >= '0' && r <= '9' || r == '.' || r == '_' || r == '-')
+	})
+}
+
+// StoreID is the random identity of a data directory's contents. It is written once, when
+// the directory is created. Zero means "none". The text form has 16 hexadecimal digits.
+type StoreID uint64
+
+// String returns the ID as 16 hexadecimal digits.
+func (s StoreID) String() string { return fmt.Sprintf("%016x", uint64(s)) }
+
+// MarshalText implements encoding.TextMarshaler.
+func (s StoreID) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (s *StoreID) UnmarshalText(text []byte) error {
+	v, err := strconv.ParseUint(string(text), 16, 64)
+	if err != nil || len(text) != 16 {
+		return fmt.Errorf("store ID %q: want 16 hexadecimal digits", text)
+	}
+	*s = StoreID(v)
+	return nil
+}
+
+// Node is a node of the map.
+type Node struct {
+	ID                NodeID        `json:"id"`
+	Store             StoreID       `json:"store_id"`
+	IncarnationNumber uint64        `json:"incarnation"`    // number of the node's current incarnation
+	IncarnationID     IncarnationID `json:"incarnation_id"` // random ID of the same incarnation
+	Zone              string        `json:"zone"`
+	HTTPAddr          string        `json:"http_addr"`
+	PeerAddr          string        `json:"peer_addr"`
+	// Services are the addresses that a library user's server registered, by name.
+	Services map[string]string `json:"services,omitempty"`
+	// Metadata describes the node to other programs, for example its version and role. It is no
+	// part of the node's identity. MetadataRevision counts its changes in this incarnation.
+	Metadata         map[string]string `json:"metadata,omitempty"`
+	MetadataRevision uint64            `json:"metadata_revision,omitempty"`
+	Weight           uint32            `json:"weight"` // share of the replicas relative to other nodes; default 1
+	Membership       Membership        `json:"membership"`
+}
+
+// Clone returns a copy of the node, or nil if n is nil. The copy does not keep the map in
+// memory. It shares the services and the metadata, which are immutable.
+func (n *Node) Clone() *Node {
+	if n == nil {
+		return nil
+	}
+	own := *n
+	return &own
+}
+
+// Equal reports whether two nodes are the same in every field.
+func (n *Node) Equal(o *Node) bool {
+	return n == o || n.ID == o.ID && n.Store == o.Store && n.Incarnation() == o.Incarnation() && n.Zone == o.Zone &&
+		n.HTTPAddr == o.HTTPAddr && n.PeerAddr == o.PeerAddr && n.Weight == o.Weight && n.Membership == o.Membership && maps.Equal(n.Services, o.Services) &&
+		n.MetadataRevision == o.MetadataRevision && maps.Equal(n.Metadata, o.Metadata)
+}
+
+// IncarnationID is the random number that one incarnation of a node draws. It tells apart
+// two incarnations with the same number: a copy of a data directory repeats the counter in
+// it, but draws other random numbers. Zero means "none". The text form has 16 hexadecimal
+// digits.
+type IncarnationID uint64
+
+// String returns the ID as 16 hexadecimal digits.
+func (s IncarnationID) String() string { return StoreID(s).String() }
+
+// MarshalText implements encoding.TextMarshaler.
+func (s IncarnationID) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (s *IncarnationID) UnmarshalText(text []byte) error {
+	var id StoreID
+	if id.UnmarshalText(text) != nil {
+		return fmt.Errorf("incarnation ID %q: want 16 hexadecimal digits", text)
+	}
+	*s = IncarnationID(id)
+	return nil
+}
+
+// Incarnation identifies one start of a node's process on one store: Number counts the
+// starts on that store, and ID is random. The zero value means "none". The text form is
+// "7-00c0ffee00c0ffee".
+type Incarnation struct {
+	Number uint64
+	ID     IncarnationID
+}
+
+// IsZero reports whether s is the zero value, "none".
+func (s Incarnation) IsZero() bool { return s == Incarnation{} }
+
+// String returns the number, a hyphen and the ID.
+func (s Incarnation) String() string { return strconv.FormatUint(s.Number, 10) + "-" + s.ID.String() }
+
+// MarshalText implements encoding.TextMarshaler.
+func (s Incarnation) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (s *Incarnation) UnmarshalText(text []byte) error {
+	number, id, _ := strings.Cut(string(text), "-")
+	v, err := strconv.ParseUint(number, 10, 64)
+	if err != nil {
+		return fmt.Errorf("incarnation %q: want a number, a hyphen and 16 hexadecimal digits", text)
+	}
+	if err := s.ID.UnmarshalText([]byte(id)); err != nil {
+		return fmt.Errorf("incarnation %q: %w", text, err)
+	}
+	s.Number = v
+	return nil
+}
+
+// SupersededBy reports whether current, the incarnation that the map names for the same
+// store, has replaced s. It is false if s has the higher number: then the map does not show
+// the registration of s yet.
+func (s Incarnation) SupersededBy(current Incarnation) bool {
+	return s.Number < current.Number || s.Number == current.Number && s.ID != current.ID
+}
+
+// Incarnation returns the incarnation that the map names for the node.
+func (n *Node) Incarnation() Incarnation { return Incarnation{n.IncarnationNumber, n.IncarnationID} }
+
+// Address returns an address of the node for messages to operators: its peer address, else
+// its HTTP address, else the address of its first service by name.
+func (n *Node) Address() string {
+	if addr := cmp.Or(n.PeerAddr, n.HTTPAddr); addr != "" {
+		return addr
+	}
+	if names := slices.Sorted(maps.Keys(n.Services)); len(names) > 0 {
+		return n.Services[names[0]]
+	}
+	return "an unknown address"
+}
+
+// HasAddress reports whether the node advertises any address.
+func (n *Node) HasAddress() bool { return n.PeerAddr != "" || n.HTTPAddr != "" || len(n.Services) > 0 }
+
+// SameAddress reports whether two processes listen at the same address and therefore cannot
+// run at the same time. It compares the peer addresses if either process has one, else the
+// HTTP and service addresses.
+func (n *Node) SameAddress(o *Node) bool {
+	if n.PeerAddr != "" || o.PeerAddr != "" {
+		return n.PeerAddr == o.PeerAddr
+	}
+	return n.HTTPAddr == o.HTTPAddr && maps.Equal(n.Services, o.Services)
+}
+
+// IsSuperseded reports whether the map next replaces self, an incarnation that old or an
+// earlier map named. It does if it names another store for the node, or an incarnation of
+// the same store that supersedes self (see Incarnation.SupersededBy).
+//
+// Two kinds of maps do not replace self:
+//
+//   - A map with a lower version, or with an earlier incarnation of the store. It comes
+//     from coordinators that were restored from a backup.
+//   - A map without the node. The answer to the node's next registration says whether it
+//     was removed.
+func IsSuperseded(old, next *Map, self *Node) bool {
+	after, known := next.Node(self.ID)
+	if !known || next.Version <= old.Version || after.Store == self.Store && !self.Incarnation().SupersededBy(after.Incarnation()) {
+		return false
+	}
+	before, known := old.Node(self.ID)
+	return !known || before.Store != after.Store || before.Incarnation() != after.Incarnation()
+}
+
+// Membership says what the coordinators plan for a node: whether it gets a share of the
+// replicas, and whether it stays in the map.
+type Membership uint8
+
+const (
+	// Active nodes hold their share of the replicas.
+	Active Membership = iota
+	// Draining nodes stay in the map. Their replicas move to other nodes.
+	Draining
+	// Removing nodes leave the map once their replicas have moved to other nodes.
+	Removing
+	// Replaced nodes were unreachable for longer than the coordinators' replace-after.
+	// Other nodes get their replicas. The node becomes active again when it returns.
+	Replaced
+)
+
+var membershipNames = [...]string{"active", "draining", "removing", "replaced"}
+
+// String returns the membership in lower case, as in JSON.
+func (m Membership) String() string {
+	if int(m) >= len(membershipNames) {
+		return fmt.Sprintf("membership-%d", uint8(m))
+	}
+	return membershipNames[m]
+}
+
+// IsValid reports whether d is one of the constants.
+func (m Membership) IsValid() bool { return int(m) < len(membershipNames) }
+
+// MarshalText implements encoding.TextMarshaler.
+func (m Membership) MarshalText() ([]byte, error) { return []byte(m.String()), nil }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (m *Membership) UnmarshalText(text []byte) error {
+	for i, name := range membershipNames {
+		if name == string(text) {
+			*m = Membership(i)
+			return nil
+		}
+	}
+	return fmt.Errorf("membership %q: want active, draining, removing or replaced", text)
+}
+
+// MaxMetadataSize is the size of a node's largest metadata: the bytes of all keys and values.
+// The map has the metadata of all nodes, and each change of it goes to every node.
+const MaxMetadataSize = 4 << 10
+
+// ValidateMetadata reports all faults of a node's metadata in one error.
+func ValidateMetadata(metadata map[string]string) error {
+	var faults []error
+	size := 0
+	for _, key := range slices.Sorted(maps.Keys(metadata)) {
+		value := metadata[key]
+		size += len(key) + len(value)
+		if key == "" {
+			faults = append(faults, fmt.Errorf("metadata: the value %.40q has no key", value))
+		}
+		if !utf8.ValidString(key) || !utf8.ValidString(value) {
+			faults = append(faults, fmt.Errorf("metadata %.40q: want a key and a value in UTF-8", key))
+		}
+	}
+	if size > MaxMetadataSize {
+		faults = append(faults, fmt.Errorf("metadata: got %d bytes in keys and values, want at most %d", size, MaxMetadataSize))
+	}
+	return errors.Join(faults...)
+}

@@ -1,0 +1,312 @@
+package partition
+
+import (
+	"cmp"
+	"slices"
+)
+
+// addMissing adds replicas to partitions that have too few. Avoided nodes, and then zones
+// at their limit, get only replicas that no other node can take.
+func (p *plan) addMissing() {
+	p.setAccepts(p.avoided, false)
+	p.addWhere(func(ID) bool { return true }, p.addOne)
+	p.setAccepts(p.avoided, true)
+	p.addWhere(p.isUnderReplicated, p.addOne)
+	p.addWhere(p.isUnderReplicated, p.addBeyondZoneLimit)
+	p.setAccepts(p.avoided, false)
+}
+
+// addBeyondZoneLimit adds a replica although its zone is at the limit, in the zone that has
+// the fewest replicas of the partition. There, a replica that trimExcess has removed comes
+// back first. Otherwise each plan would only exchange it for another one.
+func (p *plan) addBeyondZoneLimit(id ID) bool {
+	isBetter := func(a, b int) bool {
+		order := cmp.Or(p.countInZone(id, p.zone[a])-p.countInZone(id, p.zone[b]), p.moveCost(id, a)-p.moveCost(id, b))
+		return order < 0 || order == 0 && p.hasMoreExcess(b, a)
+	}
+	best := -1
+	for n := range p.nodes {
+		canHold := p.accepts[n] || slices.Contains(p.current[id], n)
+		if canHold && !slices.Contains(p.planned[id], n) && (best < 0 || isBetter(n, best)) {
+			best = n
+		}
+	}
+	if best < 0 {
+		return false
+	}
+	p.addReplica(id, best)
+	return true
+}
+
+func (p *plan) setAccepts(nodes []int, accepts bool) {
+	for _, n := range nodes {
+		p.accepts[n] = accepts
+	}
+}
+
+// isUnderReplicated reports whether a partition lacks replicas now. In-sync replicas on
+// nodes that are not active count too: they stay until they are replaced.
+func (p *plan) isUnderReplicated(id ID) bool {
+	count := len(p.current[id])
+	for _, r := range p.m.Partitions[id].Replicas {
+		if _, stays := p.index[r.Node]; !stays {
+			count++
+		}
+	}
+	return count < p.factor
+}
+
+// addWhere calls addOne for each partition that has too few planned replicas and that
+// needsReplica selects, until addOne fails or the partition is complete.
+func (p *plan) addWhere(needsReplica, addOne func(ID) bool) {
+	for i := range p.planned {
+		for !p.pinned[i] && len(p.planned[i]) < p.factor && needsReplica(ID(i)) {
+			if !addOne(ID(i)) {
+				break
+			}
+		}
+	}
+}
+
+// addOne adds one replica of the partition. It prefers a node below its quota, then a chain
+// of moves that makes room on one. As a last resort it exceeds a quota: an uneven placement
+// is better than a missing replica.
+func (p *plan) addOne(id ID) bool {
+	best := -1
+	for n := range p.nodes {
+		if p.replicaCount[n] < p.quota[n] && p.canPlace(id, n, -1) && (best < 0 || p.hasMoreExcess(best, n)) {
+			best = n
+		}
+	}
+	if best >= 0 {
+		p.addReplica(id, best)
+		return true
+	}
+	if p.applyCheapestChain(p.searchFromPartition(id)) {
+		return true
+	}
+	for n := range p.nodes {
+		if p.canPlace(id, n, -1) && (best < 0 || p.hasMoreExcess(best, n)) {
+			best = n
+		}
+	}
+	if best < 0 {
+		return false
+	}
+	p.addReplica(id, best)
+	return true
+}
+
+// trimExcess removes replicas from partitions that have too many, in total or in one zone.
+func (p *plan) trimExcess() {
+	for i := range p.planned {
+		id := ID(i)
+		if p.pinned[i] {
+			continue
+		}
+		for {
+			worst := -1
+			for _, n := range p.planned[i] {
+				excess := len(p.planned[i]) > p.factor || p.countInZone(id, p.zone[n]) > p.zoneLimit
+				if excess && (worst < 0 || p.prefersRemoving(id, n, worst)) {
+					worst = n
+				}
+			}
+			if worst < 0 {
+				break
+			}
+			p.removeReplica(id, worst)
+		}
+	}
+}
+
+// prefersRemoving reports whether to remove the replica on a rather than the one on b.
+// Replicas in a zone above its limit go first, then learners, then the replica of the node
+// with the most excess.
+func (p *plan) prefersRemoving(id ID, a, b int) bool {
+	if x, y := p.countInZone(id, p.zone[a]) > p.zoneLimit, p.countInZone(id, p.zone[b]) > p.zoneLimit; x != y {
+		return x
+	}
+	if x, y := p.isInSync(id, a), p.isInSync(id, b); x != y {
+		return y
+	}
+	return p.hasMoreExcess(a, b)
+}
+
+func (p *plan) isInSync(id ID, node int) bool { return p.m.Partitions[id].InSync(p.nodes[node].ID) }
+
+// balance moves replicas from nodes above their quota to nodes below it.
+func (p *plan) balance() {
+	for to := range p.nodes {
+		for p.accepts[to] && p.replicaCount[to] < p.quota[to] && p.moveDirectly(to) {
+		}
+	}
+	for p.applyCheapestChain(p.searchFromOverloaded()) {
+	}
+}
+
+// moveDirectly moves one replica to a node below its quota, from the node with the most
+// excess that has a suitable partition.
+func (p *plan) moveDirectly(to int) bool {
+	from, partition := -1, ID(0)
+	for n := range p.nodes {
+		if p.replicaCount[n] <= p.quota[n] || from >= 0 && !p.hasMoreExcess(n, from) {
+			continue
+		}
+		if id, ok := p.partitionToGive(n, to); ok {
+			from, partition = n, id
+		}
+	}
+	if from < 0 {
+		return false
+	}
+	p.removeReplica(partition, from)
+	p.addReplica(partition, to)
+	return true
+}
+
+// partitionToGive returns a partition whose replica can move between the two nodes. It
+// prefers partitions whose primary is another node.
+func (p *plan) partitionToGive(from, to int) (id ID, ok bool) {
+	for _, candidate := range p.hosted[from] {
+		if !p.canPlace(candidate, to, from) {
+			continue
+		}
+		if id, ok = candidate, true; p.m.Partitions[candidate].Primary != p.nodes[from].ID {
+			return id, true
+		}
+	}
+	return id, ok
+}
+
+// hop moves a partition's replica from one node to another, as a part of a chain.
+type hop struct {
+	id       ID
+	from, to int // from is -1 if the replica is only added
+}
+
+// label is the cheapest known way to get one more replica onto a node.
+type label struct {
+	cost    int
+	hop     hop
+	reached bool
+}
+
+// pathSearch searches for the cheapest chain of hops that ends at a node below its quota. A
+// hop to a node that does not have the partition now costs one move. A hop away from a node
+// that got the partition in this plan saves one. So the search revises earlier decisions of
+// the plan where that is cheaper. This is the successive shortest path algorithm for
+// minimum-cost flows (Ahuja, Magnanti and Orlin, Network Flows, 1993, ch. 9).
+type pathSearch struct {
+	p      *plan
+	labels []label
+	queue  []int
+}
+
+// searchFromPartition starts a search at a partition that lacks a replica.
+func (p *plan) searchFromPartition(id ID) *pathSearch {
+	s := &pathSearch{p: p, labels: make([]label, len(p.nodes))}
+	for n := range p.nodes {
+		if p.canPlace(id, n, -1) {
+			s.relax(n, p.moveCost(id, n), hop{id: id, from: -1, to: n})
+		}
+	}
+	return s
+}
+
+// searchFromOverloaded starts a search at all nodes above their quota.
+func (p *plan) searchFromOverloaded() *pathSearch {
+	s := &pathSearch{p: p, labels: make([]label, len(p.nodes))}
+	for n := range p.nodes {
+		if p.replicaCount[n] > p.quota[n] {
+			s.relax(n, 0, hop{from: -1, to: -1})
+		}
+	}
+	return s
+}
+
+// moveCost returns the number of moves that it takes to have a partition on a node: 0 if
+// the node has it now, else 1.
+func (p *plan) moveCost(id ID, node int) int {
+	if slices.Contains(p.current[id], node) {
+		return 0
+	}
+	return 1
+}
+
+// relax records a way to a node if it is the cheapest so far.
+func (s *pathSearch) relax(node, cost int, by hop) {
+	if l := &s.labels[node]; !l.reached || cost < l.cost {
+		*l = label{cost: cost, hop: by, reached: true}
+		if !slices.Contains(s.queue, node) {
+			s.queue = append(s.queue, node)
+		}
+	}
+}
+
+// applyCheapestChain finds the cheapest chain and applies it to the plan. It returns false
+// if there is none.
+func (p *plan) applyCheapestChain(s *pathSearch) bool {
+	// Earlier decisions can create a cycle with a negative cost. The limit ends the search.
+	for steps := 0; len(s.queue) > 0 && steps < 8*len(p.nodes)*len(p.nodes); steps++ {
+		node := s.queue[0]
+		s.queue = s.queue[1:]
+		s.expand(node)
+	}
+	best := -1
+	for n := range p.nodes {
+		l := &s.labels[n]
+		if l.reached && p.accepts[n] && p.replicaCount[n] < p.quota[n] && (best < 0 || l.cost < s.labels[best].cost) {
+			best = n
+		}
+	}
+	if best < 0 {
+		return false
+	}
+	return s.applyChain(best)
+}
+
+// expand tries to move each replica of a node to every other node.
+func (s *pathSearch) expand(node int) {
+	p := s.p
+	cost := s.labels[node].cost
+	for _, id := range p.hosted[node] {
+		if p.pinned[id] {
+			continue
+		}
+		saved := p.moveCost(id, node)
+		for to := range p.nodes {
+			if c := cost + p.moveCost(id, to) - saved; (!s.labels[to].reached || c < s.labels[to].cost) && p.canPlace(id, to, node) {
+				s.relax(to, c, hop{id: id, from: node, to: to})
+			}
+		}
+	}
+}
+
+// applyChain applies the chain that ends at a node, starting with its last hop. It stops at
+// a hop that earlier hops of the chain made impossible, and where the chain returns to a
+// node. The hops applied until then are valid on their own.
+func (s *pathSearch) applyChain(end int) bool {
+	p, moved := s.p, false
+	seen := map[int]bool{}
+	for node := end; !seen[node]; {
+		seen[node] = true
+		h := s.labels[node].hop
+		if h.to < 0 {
+			return moved
+		}
+		if !p.canPlace(h.id, h.to, h.from) || h.from >= 0 && !slices.Contains(p.planned[h.id], h.from) {
+			return moved
+		}
+		if h.from >= 0 {
+			p.removeReplica(h.id, h.from)
+		}
+		p.addReplica(h.id, h.to)
+		moved = true
+		if h.from < 0 {
+			return true
+		}
+		node = h.from
+	}
+	return moved
+}
