@@ -146,7 +146,8 @@ func newBatchResult(op *replica.Operation, condition *replica.Condition, d *rout
 		return foundResult(a, readStatus(condition, etagOf(a)))
 	case replica.Done:
 		out := batchResult{Status: http.StatusOK}
-		if out.Existed = &a.Result.Existed; op.Action != replica.Delete {
+		existed := a.Result.Existed // the result outlives the forwarder, which owns the answer
+		if out.Existed = &existed; op.Action != replica.Delete {
 			out.ETag = etagOf(a).String()
 		}
 		return out

@@ -60,6 +60,19 @@ func TestBatch(t *testing.T) {
 	})
 }
 
+// The forwarder of a single operation returns to the pool before the response is written.
+func TestBatchWithOneWriteSaysThatKeyExisted(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		n := serve(t, newFakeBackend("n4"), Limits{})
+		n.do("PUT", "/v1/kv/old", "v").want(t, 201, "")
+		r := n.post("/v1/batch", `{"operations":[{"op":"put","key":"old","value":"new"}]}`).want(t, 200, "")
+		if !strings.Contains(string(r.body), `"existed":true`) {
+			t.Errorf("got %s, want existed true", r.body)
+		}
+	})
+}
+
 // An operation without an answer says so, and the others have their results.
 func TestBatchWithUnknownOutcome(t *testing.T) {
 	t.Parallel()
