@@ -12,6 +12,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/cenkalti/backoff/v5"
 )
 
 // DefaultHookTimeout is the default of Config.HookTimeout. The coordinators cancel a move
@@ -121,4 +123,10 @@ func (c *Client) callHook(ctx context.Context, name string, onTimeout func(), ho
 		return fmt.Errorf("%w: %w", errHookTimeout, err)
 	}
 	return err
+}
+
+// newHookRetry returns the delays between the calls of a hook that fails. They have no random part, so
+// the simulation can replay a seed.
+func newHookRetry() *backoff.ExponentialBackOff {
+	return &backoff.ExponentialBackOff{InitialInterval: hookRetryMin, MaxInterval: hookRetryMax, Multiplier: backoff.DefaultMultiplier}
 }

@@ -171,7 +171,6 @@ func newClient(config Config, role protocol.Role) *Client {
 			c.wg.Go(c.storeAccessTables)
 		}
 		if !config.ManagesReplication {
-			c.wg.Go(c.handoverLoop)
 			c.wg.Go(c.copyRequests.run)
 			c.wg.Go(c.leaderships.run)
 		}

@@ -44,6 +44,7 @@ func (r *copyRequests) run() {
 		case <-r.c.ctx.Done():
 			return
 		case <-r.wake:
+			r.c.gather(r.wake)
 			wait = requestRetryMin
 		case <-again:
 		}
@@ -58,10 +59,11 @@ func (r *copyRequests) run() {
 func (r *copyRequests) send() bool {
 	requests, missingHooks := r.c.hooks.hints()
 	r.warnWithoutHooks(missingHooks)
+	via := r.nextCoordinator()
 	for to, list := range requests {
 		for len(list) > 0 {
 			n := min(len(list), maxHints)
-			r.c.sendHints(r.nextCoordinator(), to, list[:n])
+			r.c.sendHints(via, to, list[:n])
 			list = list[n:]
 		}
 	}

@@ -5,8 +5,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/cenkalti/backoff/v5"
-
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -59,8 +57,7 @@ func (task *copyTask) cancelCopy() {
 // runHooks calls the hooks of a partition one after the other. Each partition has at most
 // one such goroutine.
 func (h *partitionHooks) runHooks(task *copyTask) {
-	retry := backoff.NewExponentialBackOff()
-	retry.InitialInterval, retry.MaxInterval = hookRetryMin, hookRetryMax
+	retry := newHookRetry()
 	for {
 		h.mu.Lock()
 		if !h.hasWork(task) || h.c.ctx.Err() != nil || !h.c.copies.useForCopy(task.event.Partition, task.event.New.Lineage) { // endDrop calls startWorker

@@ -5,8 +5,6 @@ import (
 	"errors"
 	"sync"
 
-	"github.com/cenkalti/backoff/v5"
-
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -131,8 +129,7 @@ func (h *partitionHooks) updateDrops() {
 // runDrop calls the drop hook for a partition until it has deleted the data, or until the data is
 // needed or in use.
 func (h *partitionHooks) runDrop(id partition.ID) {
-	retry := backoff.NewExponentialBackOff()
-	retry.InitialInterval, retry.MaxInterval = hookRetryMin, hookRetryMax
+	retry := newHookRetry()
 	for {
 		select {
 		case h.slots <- struct{}{}:

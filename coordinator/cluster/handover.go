@@ -8,38 +8,25 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// handoverInterval is the time between two proposals for the same move.
-const handoverInterval = 250 * time.Millisecond
-
 // maxHandoverPause limits how long a handover pauses new writes.
 const maxHandoverPause = time.Second
 
-// handoverLoop makes the changes that moves require from a primary: it hands over to the
+// moveProposals returns the changes that moves require from a primary: it hands over to the
 // successor, and removes outgoing replicas. It hands over while no write is open, if that
 // is possible within maxHandoverPause, because a write that is open then has an unknown
-// outcome. Programs with Config.ManagesReplication call ChangeForMove instead.
-func (c *Client) handoverLoop() {
-	for {
-		changed := c.notifier.changed()
-		m := c.Map()
-		var again <-chan time.Time // nil, and so never ready, while no move needs this node
-		for i := range m.Moves {
-			change, wanted := c.changeForMove(m, &m.Moves[i])
-			if wanted && again == nil {
-				again = time.After(handoverInterval)
-			}
-			if wanted && (change.Primary == c.config.NodeID || c.readyToHandOver(m, &m.Moves[i])) {
-				c.Propose(change)
-			}
-		}
-		select {
-		case <-c.ctx.Done():
-			return
-		case <-changed:
-		case <-c.leaderships.quiesced:
-		case <-again:
+// outcome. waits reports whether a handover is not ready yet.
+func (c *Client) moveProposals() (proposals []proposal, waits bool) {
+	m := c.Map()
+	for i := range m.Moves {
+		switch change, wanted := c.changeForMove(m, &m.Moves[i]); {
+		case !wanted:
+		case change.Primary == c.config.NodeID || c.readyToHandOver(m, &m.Moves[i]):
+			proposals = append(proposals, proposal{change: change})
+		default:
+			waits = true
 		}
 	}
+	return proposals, waits
 }
 
 // readyToHandOver reports whether the program and the open writes allow a handover now.

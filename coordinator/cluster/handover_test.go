@@ -31,14 +31,17 @@ func TestHandoverWaitsForOpenWrites(t *testing.T) {
 		if len(second) > 0 {
 			t.Error("a write started during the handover")
 		}
+		if len(c.leaderships.wake) > 0 {
+			t.Error("a wake-up while the write is open")
+		}
 		close(proceed)
 		if err := <-done; err != nil {
 			t.Error(err)
 		}
 		select {
-		case <-c.leaderships.quiesced:
+		case <-c.leaderships.wake:
 		default:
-			t.Error("no signal on quiesced after the last write")
+			t.Error("no wake-up after the last write")
 		}
 		if !c.leaderships.readyToHandOver(time.Now(), 0) {
 			t.Error("not ready to hand over, although no write is open")

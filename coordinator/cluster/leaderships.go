@@ -20,10 +20,9 @@ const proposeInterval = 250 * time.Millisecond
 // leaderships manages the partitions whose primary is this incarnation, as far as
 // they have writes or learners. It proposes the changes that they need.
 type leaderships struct {
-	c        *Client
-	wake     chan struct{} // a partition may need a change
-	quiesced chan struct{} // the last open write of a partition to hand over has ended
-	mu       struct {
+	c    *Client
+	wake chan struct{} // a partition may need a change, or be ready for its handover
+	mu   struct {
 		sync.Mutex
 		active         map[partition.ID]*leadership
 		lastSequences  map[partition.ID]uint64 // last issued sequences of ended leaderships
@@ -34,7 +33,7 @@ type leaderships struct {
 
 func (l *leaderships) init(c *Client) {
 	l.c = c
-	l.wake, l.quiesced = make(chan struct{}, 1), make(chan struct{}, 1)
+	l.wake = make(chan struct{}, 1)
 	l.mu.active = make(map[partition.ID]*leadership)
 	l.mu.lastSequences = make(map[partition.ID]uint64)
 	l.mu.warnNoTakeover = !c.config.NothingToCopy
@@ -58,9 +57,6 @@ func (l *leaderships) handleMap(v *view) {
 		if _, placed := v.m.Partition(id); !placed || !lead.advance(l.c.partitions.partition(v, id)) {
 			l.remove(id, lead)
 		}
-	}
-	if len(l.mu.active) > 0 {
-		l.wakeUp()
 	}
 }
 
@@ -112,24 +108,31 @@ func (l *leaderships) handleRequest(from protocol.NodeIncarnation, hint protocol
 	return sequence, open
 }
 
-// run proposes the changes that the partitions need. It is idle while they need none.
+// run proposes the changes that the partitions need. It is idle while they need none. What writes and
+// learners need replaces what a move needs.
 func (l *leaderships) run() {
-	var again <-chan time.Time
+	defer l.endAll()
 	for {
+		newMap := l.c.notifier.changed()
+		proposals, waits := l.c.moveProposals()
+		for _, lead := range l.all() {
+			if change, wanted := lead.wantedChange(); wanted {
+				proposals = append(proposals, proposal{change: change, dropped: func() { lead.proposalDropped(&change) }})
+			}
+		}
+		var again <-chan time.Time
+		if waits || len(proposals) > 0 {
+			l.c.proposals.add(proposals...)
+			again = time.After(proposeInterval)
+		}
 		select {
 		case <-l.c.ctx.Done():
-			l.endAll()
 			return
+		case <-newMap:
 		case <-l.wake:
 		case <-again:
 		}
-		again = nil
-		for _, lead := range l.all() {
-			if change, wanted := lead.wantedChange(); wanted {
-				l.c.ProposeNotify(change, func() { lead.proposalDropped(&change) })
-				again = time.After(proposeInterval)
-			}
-		}
+		l.c.gather(l.wake)
 	}
 }
 

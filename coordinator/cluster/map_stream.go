@@ -159,7 +159,7 @@ func (h streamHandler) Message(conn transport.Conn, body []byte) {
 	}
 	if b, is := m.(protocol.Keepalive); is {
 		if last := h.c.announced.Swap(&b.Coordinators); last == nil || !slices.Equal(*last, b.Coordinators) {
-			signal(h.c.stream.check)
+			defer signal(h.c.stream.check)
 		}
 		h.c.stream.recordNewerMap(h.from, &b, h.c.Map().Version)
 	}

@@ -51,11 +51,15 @@ func (o *owners) run() {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	var last *partition.Map
+	isWoken := false // by an event, not by the timer
 	for {
 		newMap := o.c.notifier.changed()
 		if m := o.c.Map(); m != last {
 			last = m
 			o.endMoved(m)
+		}
+		if isWoken {
+			o.c.gather(o.wake)
 		}
 		wait, watchesMap := o.renewIfDue()
 		if !watchesMap {
@@ -67,8 +71,11 @@ func (o *owners) run() {
 			o.endAll(func(partition.ID) error { return errClosed })
 			return
 		case <-o.wake:
+			isWoken = true
 		case <-newMap:
+			isWoken = true
 		case <-timer.C:
+			isWoken = false
 		}
 	}
 }

@@ -40,13 +40,18 @@ func (p *proposalQueue) init() {
 	p.mu.pending = make(map[partition.ID]proposal)
 }
 
-// add queues a proposal. It replaces and drops a queued proposal for the same partition.
-func (p *proposalQueue) add(next proposal) {
+// add queues proposals. Each one replaces and drops a queued proposal for the same partition.
+func (p *proposalQueue) add(proposals ...proposal) {
+	var replaced []proposal
 	p.mu.Lock()
-	earlier := p.mu.pending[next.change.Partition]
-	p.mu.pending[next.change.Partition] = next
+	for _, next := range proposals {
+		if earlier, isQueued := p.mu.pending[next.change.Partition]; isQueued {
+			replaced = append(replaced, earlier)
+		}
+		p.mu.pending[next.change.Partition] = next
+	}
 	p.mu.Unlock()
-	earlier.drop()
+	dropAll(replaced)
 	select {
 	case p.wake <- struct{}{}:
 	default:

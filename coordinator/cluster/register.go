@@ -221,3 +221,18 @@ func (c *Client) pause(d time.Duration) {
 	case <-time.After(d):
 	}
 }
+
+// gatherTime is how long a loop that sends to the coordinators waits after it was woken.
+const gatherTime = time.Millisecond
+
+// gather waits for gatherTime, and takes the signals that came meanwhile. One event, such as a new map,
+// often concerns many partitions and wakes several goroutines. After the pause, one message carries all
+// that the event has caused, in whatever order these goroutines ran. The simulation relies on this to
+// replay a seed.
+func (c *Client) gather(wake <-chan struct{}) {
+	c.pause(gatherTime)
+	select {
+	case <-wake:
+	default:
+	}
+}

@@ -96,7 +96,7 @@ func (r *releases) run(call *releaseCall, e ReleaseEvent) {
 		r.mu.Lock()
 		defer r.mu.Unlock()
 		call.done = true
-		signal(r.c.leaderships.quiesced)
+		r.c.leaderships.wakeUp()
 	}
 	defer context.AfterFunc(ctx, finish)()
 	r.mu.Lock()

@@ -3,8 +3,6 @@ package cluster
 import (
 	"context"
 	"sync"
-
-	"github.com/cenkalti/backoff/v5"
 )
 
 // subscription calls one lifecycle hook with its events, in order and one at a time. It
@@ -32,8 +30,7 @@ func (s *subscription[E]) add(events ...E) {
 }
 
 func (s *subscription[E]) run() {
-	retry := backoff.NewExponentialBackOff()
-	retry.InitialInterval, retry.MaxInterval = hookRetryMin, hookRetryMax
+	retry := newHookRetry()
 	for {
 		s.mu.Lock()
 		if len(s.queue) == 0 || s.c.ctx.Err() != nil {

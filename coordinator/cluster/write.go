@@ -307,7 +307,7 @@ func (l *leadership) finish(w *Write) {
 	l.mu.Lock()
 	delete(l.mu.open, w)
 	if len(l.mu.open) == 0 && l.mu.pausedEpoch == l.mu.p.Epoch {
-		signal(l.c.leaderships.quiesced)
+		l.c.leaderships.wakeUp()
 	}
 	opened := l.openCopies()
 	l.mu.Unlock()
