@@ -13,9 +13,37 @@ import (
 const settled = 10 * time.Second
 
 func (w *world) report(format string, args ...any) {
+	w.trace.add("VIOLATION: "+format, args...)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.violations = append(w.violations, fmt.Sprintf(format, args...))
+}
+
+// acknowledge records a write, unless the cluster has given up the partition's data since the write began. The
+// answer of a server with an old map may come that late.
+func (w *world) acknowledge(p *process, id partition.ID, a attempt) {
+	w.trace.add("%s acknowledges write %d.%d of %v", p.name, a.sequence>>32, a.sequence&(1<<32-1), id)
+	if w.kind.ephemeral && a.lineage != a.newestLineage {
+		w.report("%s acknowledges a write of %v that began after the partition had started empty", p.name, id)
+	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.counts.writes++; a.began.After(w.givenUp[id]) {
+		w.acked[id] = append(w.acked[id], ack{a.key, a.sequence, time.Now()})
+	}
+}
+
+// checkCommit runs after each command that the coordinators have applied.
+func (w *world) checkCommit(before, after *partition.Map) {
+	for i := range before.Partitions {
+		if w.kind.ephemeral && before.Partitions[i].Lineage != after.Partitions[i].Lineage {
+			w.forget(partition.ID(i))
+		}
+	}
+	if err := after.Validate(); err != nil {
+		w.report("the map is invalid: %v", err)
+	}
+	w.checkLeases(after)
 }
 
 // ackedBefore returns the highest acknowledged sequence of each key before a time.
@@ -68,8 +96,9 @@ func (w *world) checkReplicas(when string) {
 
 // checkDrop is called before a process deletes its data of a partition. lineage is that of the data.
 func (w *world) checkDrop(ctx context.Context, p *process, id partition.ID, lineage uint32) {
+	w.trace.add("%s deletes %v", p.name, id)
 	w.mu.Lock()
-	w.drops++
+	w.counts.drops++
 	replaced, disks := p.replaced, maps.Clone(w.disks)
 	w.mu.Unlock()
 	if !replaced.IsZero() && time.Since(replaced) > settled && ctx.Err() == nil {

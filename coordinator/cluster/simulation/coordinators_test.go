@@ -1,29 +1,35 @@
 package simulation
 
 import (
+	"cmp"
 	"errors"
-	"math/rand/v2"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/holdfast-io/holdfast/coordinator/ownership"
+	"github.com/holdfast-io/holdfast/coordinator/liveness"
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/state"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// coordinators stand for a Raft group: the real state machine, and a stream of its maps.
+// coordinators stand for a Raft group: the real state machine with what is committed, and three members.
 type coordinators struct {
-	live         func() []partition.NodeID // the nodes whose processes run
+	w            *world
+	seed         seed
+	trace        *trace
+	members      []*coordinator
 	losesReplies atomic.Bool
 
-	mu      sync.Mutex
-	machine *state.Machine
-	index   uint64
-	term    uint64
-	links   map[*link]partition.Stamp // the map that each client has
-	backups []backup
+	mu           sync.Mutex
+	machine      *state.Machine
+	index        uint64
+	term         uint64
+	leader       *coordinator // the only one that can commit; nil during an election
+	stalledUntil time.Time    // nothing is committed before
+	links        []*link
+	backups      []backup
 	// mapsAfter delays the maps after a recovery, because a coordinator sends none until its own
 	// mark of the restore is gone. Its keepalives go on.
 	mapsAfter time.Time
@@ -35,13 +41,21 @@ type backup struct {
 	index    uint64
 }
 
-func newCoordinators(s partition.Settings) *coordinators {
-	c := &coordinators{machine: state.New(), term: 1, links: map[*link]partition.Stamp{}}
-	c.apply(state.CreateCluster{ClusterID: "c", Application: "simulation", Settings: s})
+var noLeader = protocol.Reply{Code: protocol.Retry, Text: "there is no leader"}
+
+func newCoordinators(w *world) *coordinators {
+	c := &coordinators{w: w, seed: w.seed, trace: w.trace, machine: state.New()}
+	for _, name := range []string{"c1", "c2", "c3"} {
+		k := &coordinator{name: name, now: newClock(w.seed.dice(name))}
+		k.restart()
+		c.members = append(c.members, k)
+	}
+	c.elect(w.seed.dice("election"))
+	c.apply(state.CreateCluster{ClusterID: "c", Application: "simulation", Settings: w.settings})
 	return c
 }
 
-// apply applies a command and sends the new map.
+// apply applies a command at once, and sends the new map.
 func (c *coordinators) apply(command state.Command) state.Result {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -49,10 +63,21 @@ func (c *coordinators) apply(command state.Command) state.Result {
 }
 
 func (c *coordinators) applyLocked(command state.Command) state.Result {
+	before := c.machine.Map()
 	c.index++
 	r := c.machine.Apply(c.index, state.WithTerm(command, c.term))
-	for l := range c.links {
-		if rand.IntN(10) > 0 { // else the client skips this map
+	after := c.machine.Map()
+	c.trace.add("command %d is %T; refused: %t", c.index, command, r.Err != nil)
+	for i, conf := range after.Partitions {
+		if i >= len(before.Partitions) || conf.Epoch != before.Partitions[i].Epoch {
+			c.trace.add("%v: epoch %d, primary %s, in sync %v, learners %v", conf.ID, conf.Epoch, conf.Primary, partition.NodeIDs(conf.Replicas), partition.NodeIDs(conf.Learners))
+		}
+	}
+	c.w.checkCommit(before, after)
+	c.catchUp()
+	d := c.seed.dice("maps", c.index)
+	for _, l := range c.links {
+		if !d.oneIn(10) { // else the client skips this map
 			c.sendMap(l)
 		}
 	}
@@ -67,15 +92,16 @@ func (c *coordinators) currentMap() *partition.Map {
 
 // sendMap sends the newest map to a client, as coordinator.mapStream does.
 func (c *coordinators) sendMap(l *link) {
-	have, m := c.links[l], c.machine.Map()
+	have, m := l.stamp, c.machine.Map()
 	switch {
-	case have == m.Stamp():
+	case !l.follows || l.to.isCutOff || have == m.Stamp():
 	case c.machine.CompareStamp(have) != state.KnownStamp:
 		c.index++
 		c.machine.Apply(c.index, state.ReportForeignMap{Stamp: have})
+		c.catchUp()
 	case have.Version > 0 && (c.machine.FrozenMap().Since != 0 || time.Now().Before(c.mapsAfter)):
 	default:
-		c.links[l] = m.Stamp()
+		l.stamp = m.Stamp()
 		l.deliver(protocol.Encode(protocol.MapSnapshot{Map: m}))
 	}
 }
@@ -84,10 +110,23 @@ func (c *coordinators) sendMap(l *link) {
 func (c *coordinators) sendKeepalives() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for l := range c.links {
+	c.links = slices.DeleteFunc(c.links, (*link).isClosed)
+	for _, l := range c.links {
 		c.sendMap(l)
-		l.deliver(protocol.Encode(protocol.Keepalive{Version: c.machine.Map().Version, Leader: "c1", FrozenSince: c.machine.FrozenMap().Since}))
+		keepalive := protocol.Keepalive{Version: l.to.m.Version, FrozenSince: c.machine.FrozenMap().Since}
+		if k := c.leaderOf(l.to); k != nil {
+			keepalive.Leader = k.name
+		}
+		l.deliver(protocol.Encode(keepalive))
 	}
+}
+
+// leaderOf returns the coordinator that k takes for the leader, or nil. The caller holds mu.
+func (c *coordinators) leaderOf(k *coordinator) *coordinator {
+	if k.leads {
+		return k
+	}
+	return c.leader
 }
 
 // message handles a message that needs no reply.
@@ -100,69 +139,93 @@ func (c *coordinators) message(from *link, body []byte) {
 	defer c.mu.Unlock()
 	switch m := m.(type) {
 	case protocol.Follow:
-		if delete(c.links, from); !m.Stop {
-			c.links[from] = m.Stamp
-			c.sendMap(from)
+		from.follows, from.stamp = !m.Stop, m.Stamp
+		c.sendMap(from)
+	case protocol.Heartbeat:
+		if c.w.kind.ephemeral {
+			from.to.detector.Heartbeat(from.to.now(), liveness.NodeIncarnation(from.client), m.Report)
 		}
 	case protocol.CopyHints:
-		for to := range c.links {
-			if to.client == m.To && rand.IntN(20) > 0 {
-				to.deliver(body)
+		first := slices.MinFunc(m.List, func(a, b protocol.CopyHint) int { return cmp.Compare(a.Partition, b.Partition) })
+		d := c.seed.dice("hints", from.name, m.To.Node, first.Partition)
+		for _, to := range c.links {
+			if to.to == from.to && to.client == m.To && !d.oneIn(20) {
+				time.AfterFunc(d.upTo(time.Millisecond), func() { to.deliver(body) })
 			}
 		}
 	}
 }
 
-// request handles a request.
-func (c *coordinators) request(from *link, body []byte) []byte {
-	m, err := protocol.Decode(body)
-	if err == nil {
-		m, err = protocol.Decode(m.(protocol.TimedRequest).Request)
-	}
-	if err != nil {
-		panic(err)
-	}
-	if _, registers := m.(protocol.Register); registers && from.hasLostAddress() {
+// request handles a request at the leader, as far as the link's coordinator knows one.
+func (c *coordinators) request(d dice, from *link, m protocol.Message) (reply protocol.Reply) {
+	c.w.mu.Lock()
+	hasLostAddress := from.p.hasLostAddress
+	c.w.mu.Unlock()
+	if _, registers := m.(protocol.Register); registers && hasLostAddress {
 		// Real coordinators hear the other process. Restored ones would otherwise let the two replace each other.
-		return protocol.Encode(protocol.Reply{Code: protocol.Refused, Text: "another incarnation of the node runs"})
+		return protocol.Reply{Code: protocol.Refused, Text: "another incarnation of the node runs"}
 	}
-	live := c.live()
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	reply := protocol.Reply{Code: protocol.OK}
+	k := c.leaderOf(from.to)
+	if k == nil {
+		return noLeader
+	}
 	switch m := m.(type) {
 	case protocol.Register:
-		reply = c.register(&m, live)
+		reply = c.register(d, k, &m)
 	case protocol.ProposeChanges:
-		for i := range m.Changes {
-			m.Changes[i].Proposer = from.client.Node
-		}
-		c.applyLocked(state.ChangePartitions{Changes: m.Changes})
+		reply = c.propose(d, k, from.client.Node, m.Changes)
 	case protocol.RenewOwnership:
-		n, known := c.machine.Map().Node(from.client.Node)
-		reply.Ownership = ownership.Answer{NodeRenewed: known && n.Incarnation() == from.client.Incarnation}
+		reply = c.renew(d, k, &m.Renewal)
 	}
-	reply.Version = c.machine.Map().Version
-	return protocol.Encode(reply)
+	reply.Version = k.m.Version
+	return reply
 }
 
-func (c *coordinators) register(m *protocol.Register, live []partition.NodeID) protocol.Reply {
-	if n, known := c.machine.Map().Node(m.Node.ID); known && m.SupersededMapVersion != 0 && n.Incarnation() != m.Node.Incarnation() {
+func (c *coordinators) propose(d dice, k *coordinator, proposer partition.NodeID, changes []partition.Change) protocol.Reply {
+	slices.SortFunc(changes, func(a, b partition.Change) int { return cmp.Compare(a.Partition, b.Partition) })
+	var command state.ChangePartitions
+	for _, change := range changes {
+		isDecided := true
+		if change.Proposer = proposer; c.w.kind.ephemeral {
+			change, isDecided = k.detector.JudgeAccusation(k.now(), k.m, change)
+		}
+		if isDecided {
+			command.Changes = append(command.Changes, change)
+		}
+	}
+	if _, isCommitted := c.commit(d, k, command); !isCommitted {
+		return noLeader
+	}
+	return protocol.Reply{Code: protocol.OK}
+}
+
+func (c *coordinators) register(d dice, k *coordinator, m *protocol.Register) protocol.Reply {
+	if n, known := k.m.Node(m.Node.ID); known && m.SupersededMapVersion != 0 && n.Incarnation() != m.Node.Incarnation() {
 		return protocol.Reply{Code: protocol.Refused, Text: "superseded"}
 	}
-	r := c.applyLocked(state.RegisterNode{
-		Node: m.Node, Replicas: m.Replicas, LiveNodes: live, AcceptedIncarnation: m.AcceptedIncarnation, AcceptedMapVersion: m.AcceptedMapVersion,
+	command := state.RegisterNode{
+		Node: m.Node, Replicas: m.Replicas, LiveNodes: c.w.liveNodes(), AcceptedIncarnation: m.AcceptedIncarnation, AcceptedMapVersion: m.AcceptedMapVersion,
 		LaterIncarnations: m.LaterIncarnations, Stateless: m.Stateless, MapStamp: m.MapStamp, Settings: m.Settings, StartsEmpty: m.StartsEmpty,
-	})
-	switch {
+	}
+	if err := c.machine.CheckLease(&command); err != nil {
+		return protocol.Reply{Code: protocol.Retry, Text: err.Error()}
+	}
+	switch r, isCommitted := c.commit(d, k, command); {
+	case !isCommitted:
+		return noLeader
+	case r.Err == nil && !k.lessor.Registered(k.now(), k.m, &m.Node):
+		return protocol.Reply{Code: protocol.Retry, Text: "the lease has run out"}
 	case r.Err == nil:
 		return protocol.Reply{Code: protocol.OK}
 	case errors.Is(r.Err, state.ErrMapFrozen):
 		return protocol.Reply{Code: protocol.Wait, Text: r.Err.Error()}
 	case errors.Is(r.Err, state.ErrPreviousMayRun):
 		return protocol.Reply{Code: protocol.Retry, Text: r.Err.Error()}
+	default:
+		return protocol.Reply{Code: protocol.Refused, Text: r.Err.Error()}
 	}
-	return protocol.Reply{Code: protocol.Refused, Text: r.Err.Error()}
 }
 
 // backUp copies the coordinators' data.
@@ -175,22 +238,27 @@ func (c *coordinators) backUp() {
 }
 
 // restore goes back to a backup. All connections break.
-func (c *coordinators) restore() {
+func (c *coordinators) restore(d dice) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if len(c.backups) == 0 || c.machine.FrozenMap().Since != 0 {
 		return
 	}
-	b := c.backups[rand.IntN(len(c.backups))]
+	b := pick(d, c.backups)
 	m, err := state.Restore(b.snapshot)
 	if err != nil {
 		panic(err)
 	}
 	last := state.RaftPosition{Term: c.term, Index: b.index}
 	c.machine, c.index, c.backups = m, b.index, nil
-	c.term++
-	for l := range c.links {
-		delete(c.links, l)
+	c.trace.add("the coordinators go back to command %d", b.index)
+	for _, k := range c.members {
+		k.restart()
+	}
+	c.leader = nil
+	c.elect(d)
+	for _, l := range c.links {
+		l.follows = false
 		l.deliver(nil)
 	}
 	c.applyLocked(state.ReportRestore{LastEntry: last})
@@ -198,7 +266,7 @@ func (c *coordinators) restore() {
 
 // recoverMap is the operator's holdfast recover-map, once all nodes have reported. It returns the
 // partitions that may have lost writes.
-func (c *coordinators) recoverMap() (lost []partition.ID, done bool) {
+func (c *coordinators) recoverMap(d dice) (lost []partition.ID, done bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if c.machine.FrozenMap().Since == 0 {
@@ -213,6 +281,6 @@ func (c *coordinators) recoverMap() (lost []partition.ID, done bool) {
 			lost = append(lost, partition.ID(i))
 		}
 	}
-	c.mapsAfter = time.Now().Add(upTo(2 * time.Second))
+	c.mapsAfter = time.Now().Add(d.upTo(2 * time.Second))
 	return lost, c.applyLocked(state.RecoverMap{ReportsRevision: plan.ReportsRevision}).Err == nil
 }

@@ -1,7 +1,6 @@
 package simulation
 
 import (
-	"math/rand/v2"
 	"slices"
 	"time"
 
@@ -9,34 +8,26 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// pick returns a random element, or the zero value if there is none.
-func pick[T any](from []T) (out T) {
-	if len(from) > 0 {
-		out = from[rand.IntN(len(from))]
-	}
-	return out
-}
-
 // move starts to move a replica to another node.
-func (w *world) move() {
+func (w *world) move(d dice) {
 	m := w.c.currentMap()
-	conf := pick(m.Partitions)
-	to := pick(m.Nodes).ID
+	conf := pick(d, m.Partitions)
+	to := pick(d, m.Nodes).ID
 	if len(conf.Replicas) > 0 && !conf.Contains(to) {
-		w.c.apply(state.BeginMoves{Version: m.Version, Moves: []partition.Move{{Partition: conf.ID, From: pick(conf.Replicas).Node, To: to}}})
+		w.c.apply(state.BeginMoves{Version: m.Version, Moves: []partition.Move{{Partition: conf.ID, From: pick(d, conf.Replicas).Node, To: to}}})
 	}
 }
 
 // cancelMove cancels a move.
-func (w *world) cancelMove() {
+func (w *world) cancelMove(d dice) {
 	if m := w.c.currentMap(); len(m.Moves) > 0 {
-		v := pick(m.Moves)
+		v := pick(d, m.Moves)
 		w.c.apply(state.EndMoves{Moves: []state.MoveEnd{{Partition: v.Partition, StartVersion: v.StartVersion, Cancel: true}}})
 	}
 }
 
 // suspect removes a node from the in-sync replicas, although it runs.
-func (w *world) suspect() { w.removeFromReplicas(pick(w.nodes())) }
+func (w *world) suspect(d dice) { w.removeFromReplicas(pick(d, w.nodes())) }
 
 // removeFromReplicas does what the coordinators do after a node's failure.
 func (w *world) removeFromReplicas(id partition.NodeID) {
@@ -62,47 +53,109 @@ func (w *world) removeFromReplicas(id partition.NodeID) {
 }
 
 // delayMaps lets a process continue with an old map.
-func (w *world) delayMaps() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	for p, l := range w.links {
-		if w.running[p.id] == p && rand.IntN(3) == 0 {
-			l.hold(upTo(4 * time.Second))
+func (w *world) delayMaps(d dice) {
+	for _, node := range w.liveNodes() {
+		if delay := d.upTo(4 * time.Second); d.oneIn(3) {
+			w.disturbLinks(w.process(node), func(l *link) { l.mapsHeld.last(delay) })
 		}
 	}
 }
 
-// restart restarts a server, possibly with an empty disk.
-func (w *world) restart() {
-	if p := w.process(pick(w.nodes())); p != nil && w.canLose(p.id) {
-		w.stop(p)
-		w.mu.Lock()
-		if !w.kind.hasStores || rand.IntN(3) == 0 {
-			delete(w.disks, p.id)
+// disturbLinks calls f for each link of a process, which may be nil.
+func (w *world) disturbLinks(p *process, f func(*link)) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if p != nil {
+		for _, l := range p.links {
+			f(l)
 		}
-		w.mu.Unlock()
-		w.wg.Go(func() {
-			pause(upTo(5 * time.Second))
-			w.start(p.id)
-		})
 	}
+}
+
+// isolate cuts a primary off from the coordinators. They often name another primary, and then elect another leader.
+// The server may still reach the old leader, if that one is cut off too.
+func (w *world) isolate(d dice) {
+	id, duration := pick(d, w.c.currentMap().Partitions).Primary, d.upTo(8*time.Second)
+	w.trace.add("%s is isolated for %v", id, duration)
+	w.c.mu.Lock()
+	spared := w.c.cutOff()
+	w.c.mu.Unlock()
+	w.disturbLinks(w.process(id), func(l *link) {
+		if l.to != spared {
+			l.cut(duration)
+		}
+	})
+	if !d.oneIn(4) {
+		w.removeFromReplicas(id)
+	}
+	if d.oneIn(3) {
+		pause(d.upTo(time.Second))
+		w.changeLeader(d)
+	}
+}
+
+// cutLinks cuts some links of a server, in one direction or in both.
+func (w *world) cutLinks(d dice) {
+	duration := d.upTo(8 * time.Second)
+	w.disturbLinks(w.process(pick(d, w.nodes())), func(l *link) {
+		if !d.oneIn(3) {
+			pick(d, []func(time.Duration){l.cut, l.requestsLost.last, l.answersLost.last})(duration)
+		}
+	})
+}
+
+// delayAnswers lets the answers to a server take almost as long as it waits for them.
+func (w *world) delayAnswers(d dice) {
+	duration := d.upTo(8 * time.Second)
+	w.disturbLinks(w.process(pick(d, w.nodes())), func(l *link) { l.answersLate.last(duration) })
+}
+
+// changeLeader replaces the leader of the coordinators before a lease runs out.
+func (w *world) changeLeader(d dice) { w.c.replaceLeader(d, d.upTo(time.Second)) }
+
+// disturbCoordinators stalls all commits, or leaves the coordinators without a leader for seconds.
+func (w *world) disturbCoordinators(d dice) {
+	if duration := d.upTo(5 * time.Second); d.oneIn(2) {
+		w.c.stall(duration)
+	} else {
+		w.c.replaceLeader(d, duration)
+	}
+}
+
+// restart restarts a server, possibly with an empty disk. The process crashes, or closes its client.
+func (w *world) restart(d dice) {
+	p := w.process(pick(d, w.nodes()))
+	if p == nil || !w.canLose(p.id) {
+		return
+	}
+	if d.oneIn(2) {
+		w.disturbLinks(p, func(l *link) { l.cut(time.Minute) })
+	}
+	w.stop(p)
+	w.startLater(d, p.id, !w.kind.hasStores || d.oneIn(3))
 }
 
 // replace starts another process in the place of one that still runs.
-func (w *world) replace() {
-	if p := w.process(pick(w.nodes())); p != nil && w.canLose(p.id) && !w.kind.ephemeral {
-		w.mu.Lock()
-		p.replaced = time.Now()
-		w.replaced = append(w.replaced, p)
-		delete(w.running, p.id)
-		delete(w.disks, p.id)
-		w.mu.Unlock()
-		w.wg.Go(func() { w.start(p.id) })
-		w.wg.Go(func() {
-			pause(upTo(40 * time.Second))
-			w.stop(p)
-		})
+func (w *world) replace(d dice) {
+	p := w.process(pick(d, w.nodes()))
+	if p == nil || !w.canLose(p.id) || w.kind.ephemeral {
+		return
 	}
+	w.mu.Lock()
+	p.hasLostAddress = true
+	delete(w.running, p.id)
+	delete(w.disks, p.id)
+	w.mu.Unlock()
+	w.wg.Go(func() {
+		w.start(p.id)
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		p.replaced = time.Now()
+	})
+	w.wg.Go(func() {
+		pause(d.upTo(40 * time.Second))
+		w.stop(p)
+	})
 }
 
 // canLose reports whether each partition has another in-sync replica with its data.
@@ -120,27 +173,21 @@ func (w *world) canLose(id partition.NodeID) bool {
 	})
 }
 
-// restoreCoordinators restores the coordinators from a backup.
-func (w *world) restoreCoordinators() { w.c.restore() }
-
 // operate does what the coordinators and the operator do meanwhile: it removes dead nodes, and gives
 // each partition a primary.
-func (w *world) operate() {
+func (w *world) operate(d dice) {
 	if w.noOperator.Load() {
 		return
 	}
-	lost, recovered := w.c.recoverMap()
+	lost, recovered := w.c.recoverMap(d)
 	if !recovered {
 		return
 	}
 	w.forget(lost...)
 	m, live := w.c.currentMap(), w.liveNodes()
 	for _, n := range m.Nodes {
-		if slices.Contains(live, n.ID) || w.c.isConnected(&n) {
-			continue
-		}
-		if w.removeFromReplicas(n.ID); w.kind.ephemeral && rand.IntN(4) == 0 {
-			w.c.apply(state.ExpireNode{Node: n.ID, Incarnation: n.Incarnation(), LiveNodes: live, Term: w.c.currentTerm()})
+		if !slices.Contains(live, n.ID) && !w.c.isConnected(&n) {
+			w.removeFromReplicas(n.ID)
 		}
 	}
 	m = w.c.currentMap()
@@ -148,11 +195,11 @@ func (w *world) operate() {
 		w.c.apply(state.EndMoves{Moves: []state.MoveEnd{{Partition: v.Partition, StartVersion: v.StartVersion}}})
 	}
 	for _, conf := range m.Partitions {
-		w.givePrimary(&conf, live)
+		w.givePrimary(d, &conf, live)
 	}
 }
 
-func (w *world) givePrimary(conf *partition.Configuration, live []partition.NodeID) {
+func (w *world) givePrimary(d dice, conf *partition.Configuration, live []partition.NodeID) {
 	isLive := func(r partition.Replica) bool { return slices.Contains(live, r.Node) }
 	if i := slices.IndexFunc(conf.Replicas, isLive); conf.Primary == "" && i >= 0 {
 		w.c.apply(state.ChangePartitions{Changes: []partition.Change{{Partition: conf.ID, Epoch: conf.Epoch, Primary: conf.Replicas[i].Node, Replicas: conf.Replicas}}})
@@ -160,18 +207,9 @@ func (w *world) givePrimary(conf *partition.Configuration, live []partition.Node
 	if len(conf.Replicas) > 0 {
 		return
 	}
-	m := w.c.currentMap()
-	lineage := 1 + rand.Uint32N(1<<30)
+	lineage := 1 + d.Uint32N(1<<30)
 	if i := slices.IndexFunc(conf.Eligible, isLive); i >= 0 {
 		w.c.apply(state.RecoverPartition{Partition: conf.ID, Node: conf.Eligible[i].Node, Epoch: conf.Epoch})
-	} else if w.kind.ephemeral {
-		n := pick(m.Nodes)
-		if slices.Contains(live, n.ID) {
-			w.forget(conf.ID)
-			w.c.apply(state.PlaceEmpty{Configurations: []partition.Configuration{{
-				ID: conf.ID, Epoch: conf.Epoch + 1, Lineage: lineage, Primary: n.ID, Replicas: []partition.Replica{{Node: n.ID, Store: n.Store}},
-			}}})
-		}
 	} else if i := slices.IndexFunc(conf.Learners, isLive); i >= 0 {
 		w.forget(conf.ID)
 		w.c.apply(state.UnsafeRecoverPartition{Partition: conf.ID, Node: conf.Learners[i].Node, Lineage: lineage, Epoch: conf.Epoch})
@@ -184,6 +222,7 @@ func (w *world) forget(ids ...partition.ID) {
 	defer w.mu.Unlock()
 	for _, id := range ids {
 		delete(w.acked, id)
+		w.givenUp[id] = time.Now()
 	}
 }
 
@@ -191,7 +230,7 @@ func (w *world) forget(ids ...partition.ID) {
 func (c *coordinators) isConnected(n *partition.Node) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for l := range c.links {
+	for _, l := range c.links {
 		if l.client.Node == n.ID && l.client.Incarnation == n.Incarnation() && !l.isClosed() {
 			return true
 		}
@@ -199,21 +238,15 @@ func (c *coordinators) isConnected(n *partition.Node) bool {
 	return false
 }
 
-func (c *coordinators) currentTerm() uint64 {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return c.term
-}
-
 // addReplica adds a replica of a partition that has too few.
-func (w *world) addReplica(m *partition.Map, conf *partition.Configuration) {
+func (w *world) addReplica(d dice, m *partition.Map, conf *partition.Configuration) {
 	if len(conf.Replicas)+len(conf.Learners) >= w.settings.ReplicationFactor {
 		return
 	}
 	if v, moving := m.Move(conf.ID); moving && !conf.Contains(v.To) { // the incoming node has restarted
 		w.c.apply(state.EndMoves{Moves: []state.MoveEnd{{Partition: v.Partition, StartVersion: v.StartVersion, Cancel: true}}})
 	}
-	if to := pick(m.Nodes).ID; !conf.Contains(to) {
+	if to := pick(d, m.Nodes).ID; !conf.Contains(to) {
 		w.c.apply(state.BeginMoves{Version: m.Version, Moves: []partition.Move{{Partition: conf.ID, To: to}}})
 	}
 }

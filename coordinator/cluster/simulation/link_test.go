@@ -3,7 +3,7 @@ package simulation
 import (
 	"context"
 	"errors"
-	"math/rand/v2"
+	"fmt"
 	"net"
 	"slices"
 	"sync"
@@ -11,22 +11,13 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
+	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
-// upTo returns a random duration.
-func upTo(d time.Duration) time.Duration { return rand.N(d + 1) }
-
-// pause waits in simulated time.
-func pause(d time.Duration) { <-time.After(d) }
-
 // network connects one client with the simulated coordinators. It implements transport.Network.
-type network struct {
-	c *coordinators
-	w *world
-	p *process
-}
+type network struct{ p *process }
 
 func (network) Listen(string, transport.Options) (transport.Listener, error) {
 	return nil, errors.ErrUnsupported
@@ -36,68 +27,98 @@ func (network) DialStream(context.Context, string, byte, *certs.Store, func(*cer
 	return nil, errors.ErrUnsupported
 }
 
-func (n network) Dial(_ string, o transport.Options) transport.Link {
-	l := &link{c: n.c, handler: o.Handler, toClient: make(chan []byte, 1<<12), closed: make(chan struct{}), down: make(chan struct{})}
-	l.hasLostAddress = func() bool {
-		n.w.mu.Lock()
-		defer n.w.mu.Unlock()
-		return !n.p.replaced.IsZero()
+func (n network) Dial(addr string, o transport.Options) transport.Link {
+	p, w := n.p, n.p.w
+	to := w.c.members[slices.IndexFunc(w.c.members, func(k *coordinator) bool { return k.name+":1" == addr })]
+	l := &link{
+		p: p, to: to, name: p.name + "-" + to.name, handler: o.Handler,
+		toClient: make(chan []byte, 1<<10), closed: make(chan struct{}), down: make(chan struct{}),
 	}
 	client, err := protocol.DecodeHandshake(o.Handshake())
 	if err == nil {
 		l.client = client.NodeIncarnation()
-		l.identity, err = o.Verify(protocol.Handshake{Role: protocol.RoleCoordinator, Name: "c1"}.Encode(), nil)
+		l.identity, err = o.Verify(protocol.Handshake{Role: protocol.RoleCoordinator, Name: to.name}.Encode(), nil)
 	}
 	if err != nil {
 		panic(err)
 	}
-	n.w.mu.Lock()
-	n.w.links[n.p] = l
-	if d := n.p.disk; !n.w.kind.hasStores { // the client has drawn the identity
-		d.store, d.incarnation = l.client.Store, l.client.Incarnation
+	w.mu.Lock()
+	p.links = append(p.links, l)
+	if !w.kind.hasStores { // the client has drawn the identity
+		p.disk.store, p.disk.incarnation = l.client.Store, l.client.Incarnation
 	}
-	n.w.disks[n.p.id] = n.p.disk
-	n.w.mu.Unlock()
-	go l.run()
+	w.disks[p.id] = p.disk
+	w.mu.Unlock()
+	go l.run(w.seed.dice("link", l.name))
 	return l
 }
 
-// link is the connection of one client. Messages arrive late, but in order. It implements
+// link is the connection of one client to one coordinator. Messages arrive late, but in order. It implements
 // transport.Link.
 type link struct {
-	c         *coordinators
-	handler   transport.Handler
-	client    protocol.NodeIncarnation
-	identity  any
-	toClient  chan []byte   // nil means that the connection breaks
-	heldUntil atomic.Int64  // no message arrives before this time, in ns
-	closed    chan struct{} // by the client
-	closing   sync.Once
-	down      chan struct{} // closed when run has ended
+	p        *process
+	to       *coordinator
+	name     string
+	handler  transport.Handler
+	client   protocol.NodeIncarnation
+	identity any
+	toClient chan []byte   // nil means that the connection breaks
+	closed   chan struct{} // the client closes it
+	closing  sync.Once
+	down     chan struct{} // run closes it
 
-	hasLostAddress func() bool // another process runs at the address of the client's process
+	mapsHeld, requestsLost, answersLost, answersLate fault
+
+	// coordinators.mu guards the fields below.
+	follows bool
+	stamp   partition.Stamp // of the client's map
 }
 
-// hold delays all messages to the client.
-func (l *link) hold(d time.Duration) { l.heldUntil.Store(time.Now().Add(d).UnixNano()) }
+// fault is the end of a link's fault, in ns.
+type fault struct{ end atomic.Int64 }
 
-func (l *link) run() {
+// last lets the fault last for at least d.
+func (f *fault) last(d time.Duration) { f.end.Store(max(f.end.Load(), time.Now().Add(d).UnixNano())) }
+
+func (f *fault) remaining() time.Duration { return max(0, time.Until(time.Unix(0, f.end.Load()))) }
+
+// cut lets nothing pass in either direction.
+func (l *link) cut(d time.Duration) {
+	l.mapsHeld.last(d)
+	l.requestsLost.last(d)
+	l.answersLost.last(d)
+}
+
+func (l *link) run(d dice) {
 	defer close(l.down)
+	c := l.p.w.c
+	pause(d.upTo(3 * time.Millisecond))
+	c.mu.Lock()
+	c.links = append(c.links, l)
+	c.mu.Unlock()
 	l.handler.Up(l)
 	defer l.handler.Down(l, transport.ErrClosed)
 	for {
+		var body []byte
 		select {
 		case <-l.closed:
 			return
-		case body := <-l.toClient:
-			pause(max(upTo(3*time.Millisecond), time.Until(time.Unix(0, l.heldUntil.Load()))))
-			if body == nil {
-				l.handler.Down(l, transport.ErrBroken)
-				l.handler.Up(l)
-			} else {
-				l.handler.Message(l, body)
+		case body = <-l.toClient:
+		}
+		for isHeld := true; isHeld; isHeld = l.mapsHeld.remaining() > 0 {
+			select {
+			case <-l.closed:
+				return
+			case <-time.After(l.mapsHeld.remaining() + d.upTo(3*time.Millisecond)):
 			}
 		}
+		if body != nil {
+			l.handler.Message(l, body)
+			continue
+		}
+		l.handler.Down(l, transport.ErrBroken)
+		pause(d.upTo(3 * time.Millisecond))
+		l.handler.Up(l)
 	}
 }
 
@@ -122,26 +143,37 @@ func (l *link) Send(body []byte) error {
 	if l.isClosed() {
 		return transport.ErrDown
 	}
-	l.c.message(l, slices.Clone(body))
+	if l.requestsLost.remaining() == 0 {
+		l.p.w.c.message(l, slices.Clone(body))
+	}
 	return nil
 }
 
 func (l *link) Call(body []byte, timeout time.Duration, done func(reply []byte, err error)) {
-	body = slices.Clone(body)
+	m, err := protocol.Decode(body)
+	if err == nil {
+		m, err = protocol.Decode(m.(protocol.TimedRequest).Request)
+	}
+	if err != nil {
+		panic(err)
+	}
+	w, kind := l.p.w, fmt.Sprintf("%T", m)
+	d := w.seed.dice(kind, l.name)
+	w.trace.add("%s sends %s", l.name, kind)
+	timer := time.AfterFunc(timeout+d.upTo(time.Millisecond), func() { done(nil, transport.ErrTimeout) })
 	go func() {
-		pause(upTo(5 * time.Millisecond))
-		if l.isClosed() {
-			done(nil, transport.ErrDown)
+		if pause(d.upTo(5 * time.Millisecond)); l.isClosed() || l.requestsLost.remaining() > 0 {
 			return
 		}
-		reply := l.c.request(l, body)
-		if rand.IntN(30) == 0 || l.c.losesReplies.Load() {
-			pause(timeout)
-			done(nil, transport.ErrTimeout)
+		reply := w.c.request(d, l, m)
+		if pause(d.upTo(5 * time.Millisecond)); l.answersLate.remaining() > 0 {
+			pause(d.upTo(timeout))
+		}
+		if d.oneIn(30) || w.c.losesReplies.Load() || l.answersLost.remaining() > 0 || !timer.Stop() {
 			return
 		}
-		pause(upTo(5 * time.Millisecond))
-		done(reply, nil)
+		done(protocol.Encode(reply), nil)
+		w.checkLeases(w.c.currentMap())
 	}()
 }
 
@@ -159,8 +191,8 @@ func (l *link) CallShared(body []byte, _ []transport.Shared, timeout time.Durati
 	l.Call(body, timeout, done)
 }
 
-func (l *link) Identity() any    { return l.identity }
-func (*link) RemoteAddr() string { return "c1:1" }
-func (*link) Connected() bool    { return true }
-func (*link) Err() error         { return nil }
-func (*link) RetryNow()          {}
+func (l *link) Identity() any      { return l.identity }
+func (l *link) RemoteAddr() string { return l.to.name + ":1" }
+func (*link) Connected() bool      { return true }
+func (*link) Err() error           { return nil }
+func (*link) RetryNow()            {}

@@ -26,7 +26,7 @@ func (w *world) fill() {
 		w.mu.Lock()
 		for key := range keys {
 			w.acked[conf.ID] = append(w.acked[conf.ID], ack{key, 1, time.Now()})
-			w.writes++
+			w.counts.writes++
 		}
 		w.mu.Unlock()
 	}
@@ -37,7 +37,8 @@ func (w *world) fill() {
 func (p *process) copyAndPropose(_ context.Context, e cluster.PartitionEvent) error {
 	defer p.use(e.Partition)()
 	var content map[int]uint64
-	err := p.w.send(e.CopyFrom, func(from *process) error {
+	d := p.w.seed.dice("copy", p.name, e.Partition)
+	err := p.w.send(d, e.CopyFrom, func(from *process) error {
 		content = from.content(e.Partition)
 		if part, err := from.client.GetPartitionByID(e.Partition); err != nil || part.Epoch != e.Epoch || !from.client.IsPrimary(part) {
 			return errUnreachable
@@ -47,7 +48,7 @@ func (p *process) copyAndPropose(_ context.Context, e cluster.PartitionEvent) er
 	if err != nil {
 		return err
 	}
-	pause(upTo(300 * time.Millisecond))
+	pause(d.upTo(300 * time.Millisecond))
 	p.disk.mu.Lock()
 	r := p.disk.replica(e.Partition)
 	if maps.Copy(r.values, content); p.ended {
@@ -61,11 +62,11 @@ func (p *process) copyAndPropose(_ context.Context, e cluster.PartitionEvent) er
 	}
 	slices.SortFunc(change.Replicas, func(a, b partition.Replica) int { return strings.Compare(string(a.Node), string(b.Node)) })
 	for range 5 {
-		_ = p.w.send(e.CopyFrom, func(primary *process) error {
+		_ = p.w.send(d, e.CopyFrom, func(primary *process) error {
 			primary.client.Propose(change)
 			return nil
 		})
-		pause(upTo(200 * time.Millisecond))
+		pause(d.upTo(200 * time.Millisecond))
 		if part, err := p.client.GetPartitionByID(e.Partition); err == nil && !part.Configuration.IsLearner(p.id) {
 			return nil
 		}
@@ -74,7 +75,7 @@ func (p *process) copyAndPropose(_ context.Context, e cluster.PartitionEvent) er
 }
 
 // advanceMoves proposes what the moves need from the primaries.
-func (w *world) advanceMoves() {
+func (w *world) advanceMoves(d dice) {
 	for _, node := range w.liveNodes() {
 		p := w.process(node)
 		if p == nil {
@@ -84,6 +85,7 @@ func (w *world) advanceMoves() {
 			if part, err := p.client.GetPartitionByID(id); err == nil {
 				if change, wanted := p.client.ChangeForMove(part); wanted {
 					p.client.Propose(change)
+					pause(d.upTo(time.Millisecond))
 				}
 			}
 		}

@@ -1,11 +1,12 @@
 package simulation
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
-	"math/rand/v2"
 	"runtime"
+	"slices"
 	"sync"
 	"time"
 
@@ -57,22 +58,34 @@ func (d *disk) stored() (out []cluster.StoredReplica) {
 			out = append(out, cluster.StoredReplica{Partition: id, Epoch: conf.Epoch, Lineage: conf.Lineage, Configuration: conf})
 		}
 	}
+	slices.SortFunc(out, func(a, b cluster.StoredReplica) int { return cmp.Compare(a.Partition, b.Partition) })
 	return out
 }
 
 // process is a server that keeps the rules of cluster.Client.
 type process struct {
-	w        *world
-	id       partition.NodeID
-	disk     *disk
-	client   *cluster.Client
-	replaced time.Time // when another process took its place; guarded by world.mu
+	w      *world
+	id     partition.NodeID
+	disk   *disk
+	client *cluster.Client
+	name   string // of the node, with the number of the start
+
+	// world.mu guards the fields below.
+	links          []*link
+	hasLostAddress bool      // another process runs at the address of this one
+	replaced       time.Time // when that process had joined
 
 	// disk.mu guards the fields below.
 	sealed   uint64 // as in Config.CurrentReplicas
 	ended    bool
 	users    [partitions]int  // functions of Write and hooks that use the data now
 	dropping [partitions]bool // the drop hook runs
+}
+
+func (p *process) hasEnded() bool {
+	p.disk.mu.Lock()
+	defer p.disk.mu.Unlock()
+	return p.ended
 }
 
 // handleMap is Config.OnMap. It stores the configurations of this node.
@@ -97,9 +110,10 @@ func (p *process) currentReplicas(sealed uint64) []cluster.StoredReplica {
 	p.disk.mu.Lock()
 	p.sealed = max(p.sealed, sealed)
 	p.disk.mu.Unlock()
-	pause(upTo(20 * time.Millisecond))
+	d := p.w.seed.dice("replicas", p.name)
+	pause(d.upTo(20 * time.Millisecond))
 	list := p.disk.stored()
-	pause(upTo(20 * time.Millisecond))
+	pause(d.upTo(20 * time.Millisecond))
 	return list
 }
 
@@ -174,28 +188,49 @@ func (p *process) content(id partition.ID) map[int]uint64 {
 	return maps.Clone(p.disk.replica(id).values)
 }
 
-// write writes a key as the primary.
-func (p *process) write(ctx context.Context, id partition.ID, key int) (sequence uint64, err error) {
+// attempt is one call of the function of a write.
+type attempt struct {
+	began         time.Time
+	key           int
+	sequence      uint64
+	lineage       uint32 // in the primary's map
+	newestLineage uint32 // in the coordinators' map
+}
+
+// write writes a key as the primary. Writes that have waited together get their sequences in any order. So the
+// sequence decides all else, also the key and the timeout.
+func (p *process) write(id partition.ID) (last attempt, err error) {
 	part, err := p.client.GetPartitionByID(id)
 	if err != nil {
-		return 0, err
+		return last, err
 	}
+	ctx, cancel := context.WithCancel(p.w.ctx)
+	defer cancel()
+	timeout := time.AfterFunc(time.Hour, cancel)
+	defer timeout.Stop()
 	err = p.client.Write(ctx, part, func(ctx context.Context, w *cluster.Write) error {
 		defer p.use(id)()
-		sequence = w.Sequence
-		if err := p.sendToAll(ctx, w, put(key, w.Sequence)); err != nil {
+		d := p.w.seed.dice("write", id, w.Sequence)
+		timeout.Reset(4*time.Second + d.upTo(time.Second))
+		last = attempt{began: time.Now(), key: d.IntN(keys), sequence: w.Sequence, lineage: w.Partition.Configuration.Lineage}
+		if newest, placed := p.w.c.currentMap().Partition(id); placed {
+			last.newestLineage = newest.Lineage
+		}
+		pause(d.upTo(time.Millisecond))
+		if err := p.sendToAll(ctx, w, put(last.key, w.Sequence)); err != nil {
 			return err
 		}
-		return p.store(id, w.Epoch, put(key, w.Sequence))
+		return p.store(id, w.Epoch, put(last.key, w.Sequence))
 	})
-	return sequence, err
+	return last, err
 }
 
 // takeOver is the hook of a new primary. It may be slow, and does not notice the end of its context.
 func (p *process) takeOver(ctx context.Context, w *cluster.Write) error {
 	defer p.use(w.Partition.Number)()
-	if rand.IntN(4) == 0 {
-		pause(upTo(5 * time.Second))
+	d := p.w.seed.dice("takeover", w.Partition.Number, w.Sequence)
+	if pause(d.upTo(time.Millisecond)); d.oneIn(4) {
+		pause(d.upTo(5 * time.Second))
 	}
 	return p.sendToAll(ctx, w, p.replace(p.content(w.Partition.Number), w.Sequence))
 }
@@ -206,7 +241,7 @@ func (p *process) sendToAll(ctx context.Context, w *cluster.Write, change func(r
 	var sending sync.WaitGroup
 	for i, n := range w.Targets() {
 		sending.Go(func() {
-			results[i] = p.w.send(n, func(to *process) error { return to.store(w.Partition.Number, w.Epoch, change) })
+			results[i] = p.w.send(p.w.seed.dice("send", w.Partition.Number, w.Sequence, n.ID), n, func(to *process) error { return to.store(w.Partition.Number, w.Epoch, change) })
 			if errors.Is(results[i], errUnreachable) && ctx.Err() == nil {
 				w.MarkFailed(n)
 				results[i] = nil
@@ -221,14 +256,15 @@ func (p *process) sendToAll(ctx context.Context, w *cluster.Write, change func(r
 func (p *process) copyPartition(_ context.Context, e cluster.PartitionEvent) error {
 	defer p.use(e.Partition)()
 	var content map[int]uint64
-	err := p.w.send(e.CopyFrom, func(from *process) error {
+	d := p.w.seed.dice("copy", p.name, e.Partition)
+	err := p.w.send(d, e.CopyFrom, func(from *process) error {
 		content = from.content(e.Partition)
 		return nil
 	})
 	if err != nil {
 		return err
 	}
-	pause(upTo(300 * time.Millisecond))
+	pause(d.upTo(300 * time.Millisecond))
 	return p.store(e.Partition, e.Epoch, p.replace(content, e.Sequence))
 }
 
@@ -247,12 +283,13 @@ func (p *process) dropPartition(ctx context.Context, id partition.ID) error {
 		defer p.disk.mu.Unlock()
 		p.dropping[id] = false
 	}()
-	took := upTo(50 * time.Millisecond)
-	if rand.IntN(4) == 0 {
-		took = upTo(5 * time.Second)
+	d := p.w.seed.dice("drop", p.name, id)
+	took := d.upTo(50 * time.Millisecond)
+	if d.oneIn(4) {
+		took = d.upTo(5 * time.Second)
 	}
 	pause(took + time.Millisecond)
-	switch rand.IntN(12) {
+	switch d.IntN(12) {
 	case 0:
 		return errors.New("test")
 	case 1:

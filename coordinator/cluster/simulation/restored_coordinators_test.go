@@ -2,6 +2,7 @@ package simulation
 
 import (
 	"context"
+	"math/rand/v2"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -19,7 +20,7 @@ func TestCopiesReportedToRestoredCoordinators(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, kind{hasStores: true}, 1)
+				w := newWorld(t, kind{hasStores: true}, seed(rand.Uint32()), 1, 1)
 				w.calm.Store(true)
 				w.c.losesReplies.Store(true) // the nodes learn from the map that they are accepted
 				defer w.begin()()
@@ -40,7 +41,7 @@ func TestCopiesReportedToRestoredCoordinators(t *testing.T) {
 				})
 				w.moveAway(p.id)
 				w.noOperator.Store(true)
-				w.c.restore()
+				w.c.restore(w.seed.dice("restore"))
 				pause(5 * time.Second)
 				synctest.Wait()
 				if relies := w.c.reliesOn(p.id, p.disk.store, 0); relies == hookRuns {

@@ -1,7 +1,9 @@
 // Package simulation tests programs of package cluster with random faults. The clients are real. The
-// coordinators are their state machine, and the network delivers messages late. The clock is simulated,
-// so a schedule takes less than a second. HOLDFAST_TEST_SCHEDULES sets their number, which is 3 for each
-// kind of cluster.
+// coordinators are their pure parts under changing leaders, and the network delivers messages late. The
+// clock is simulated, so a schedule takes less than a second. A seed decides all that happens.
+//
+// HOLDFAST_TEST_SCHEDULES sets the number of schedules for each kind of cluster. HOLDFAST_TEST_SEED runs one
+// schedule again, and logs its events.
 package simulation
 
 import (
@@ -9,6 +11,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"slices"
 	"strconv"
 	"testing"
 	"testing/synctest"
@@ -17,119 +20,182 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-var kinds = []kind{{name: "with stores", hasStores: true}, {name: "in memory"}, {name: "ephemeral", ephemeral: true}, {name: "own replication", replicate: true}}
+var (
+	dropKinds  = []kind{{name: "with stores", hasStores: true}, {name: "in memory"}, {name: "ephemeral", ephemeral: true}, {name: "own replication", replicate: true}}
+	leaseKinds = []kind{{name: "owners", hasStores: true, endsLeases: true, isIdle: true}, {name: "ephemeral owners", ephemeral: true, endsLeases: true}}
+)
 
 // A server deletes its data of partitions that have moved away, and never data that is still needed.
 func TestDropsLoseNoAcknowledgedWrite(t *testing.T) {
 	t.Parallel()
+	search(t, dropKinds, 3, func(c counts) bool { return c.drops > 0 && c.writes > 0 })
+}
+
+// A partition never has two owners, and an ephemeral cluster never removes a server whose lease lasts.
+func TestLeasesNeverOverlap(t *testing.T) {
+	t.Parallel()
+	search(t, leaseKinds, 6, func(c counts) bool { return c.ownerships > partitions })
+}
+
+func TestSeedReplaysSchedule(t *testing.T) {
+	t.Parallel()
+	for _, k := range slices.Concat(dropKinds, leaseKinds) {
+		t.Run(k.name, func(t *testing.T) {
+			t.Parallel()
+			for _, s := range seeds(1, 1) {
+				first, _ := runSchedule(t, k, s)
+				second, _ := runSchedule(t, k, s)
+				for i := range min(len(first), len(second)) {
+					if first[i] != second[i] {
+						t.Fatalf("seed %d: the runs differ after\n%v\nfirst:  %v\nsecond: %v", s, first[max(0, i-1)], first[i], second[i])
+					}
+				}
+				if len(first) != len(second) || len(first) < 100 {
+					t.Fatalf("seed %d: got %d and %d events, want equally many, and at least 100", s, len(first), len(second))
+				}
+			}
+		})
+	}
+}
+
+// search runs schedules with fresh seeds for each kind of cluster.
+func search(t *testing.T, kinds []kind, schedules int, hasTested func(counts) bool) {
 	for _, k := range kinds {
 		t.Run(k.name, func(t *testing.T) {
 			t.Parallel()
-			drops, writes := 0, 0
-			for n := range schedules() {
-				synctest.Test(t, func(t *testing.T) {
-					factor := 1 + rand.IntN(3)
-					if !k.ephemeral {
-						factor = 2 + rand.IntN(2)
+			var sum counts
+			for n, s := range seeds(seed(rand.Uint32()), schedules) {
+				events, c := runSchedule(t, k, s)
+				sum = counts{sum.writes + c.writes, sum.drops + c.drops, sum.ownerships + c.ownerships}
+				if os.Getenv(seedVariable) != "" {
+					for _, e := range events {
+						fmt.Fprintln(t.Output(), e)
 					}
-					w := newWorld(t, k, factor)
-					w.run()
-					for _, violation := range w.violations {
-						t.Error(violation)
-					}
-					drops += w.drops
-					writes += w.writes
-				})
+				}
 				if t.Failed() {
-					t.Logf("found by schedule %d", n+1)
-					return
+					t.Fatalf("found by schedule %d; replay: %s=%d go test ./coordinator/cluster/simulation -v -run '%s$'", n+1, seedVariable, s, t.Name())
 				}
 			}
-			t.Logf("%d drops, %d writes", drops, writes)
-			if drops == 0 || writes == 0 {
+			if t.Logf("%+v", sum); !hasTested(sum) {
 				t.Error("the schedules tested nothing")
 			}
 		})
 	}
 }
 
-// schedules returns the number of schedules of each kind of cluster.
-func schedules() int {
-	if n, err := strconv.Atoi(os.Getenv("HOLDFAST_TEST_SCHEDULES")); err == nil {
-		return n
+const seedVariable = "HOLDFAST_TEST_SEED"
+
+// seeds returns n seeds that begin with the first, unless the environment asks for others.
+func seeds(first seed, n int) (out []seed) {
+	if s, err := strconv.ParseUint(os.Getenv(seedVariable), 10, 64); err == nil {
+		return []seed{seed(s)}
 	}
 	if testing.Short() {
-		return 1
+		n = 1
 	}
-	return 3
+	if wanted, err := strconv.Atoi(os.Getenv("HOLDFAST_TEST_SCHEDULES")); err == nil {
+		n = wanted
+	}
+	for i := range seed(n) {
+		out = append(out, first+i)
+	}
+	return out
 }
 
-// run runs one schedule.
-func (w *world) run() {
-	defer w.begin()()
-	if w.kind.replicate {
-		w.fill()
-		w.every(300*time.Millisecond, w.advanceMoves)
-	} else {
-		for range 4 {
-			w.wg.Go(w.load)
+// runSchedule runs one schedule, and reports its violations to the test.
+func runSchedule(t *testing.T, k kind, s seed) (events []event, c counts) {
+	var violations []string
+	synctest.Test(t, func(t *testing.T) {
+		d := s.dice("settings")
+		factor := 2 + d.IntN(2)
+		if k.ephemeral {
+			factor = 1 + d.IntN(3)
 		}
+		minInSync := 1
+		if k.ephemeral && k.endsLeases && !d.oneIn(3) {
+			minInSync = factor/2 + 1
+		}
+		w := newWorld(t, k, s, factor, minInSync)
+		end := w.begin()
+		w.run()
+		events = w.trace.sorted()
+		end()
+		violations, c = w.violations, w.counts
+	})
+	for _, violation := range violations {
+		t.Error(violation)
 	}
-	w.every(15*time.Second, w.c.backUp)
-	faults := []func(){w.move, w.move, w.move, w.move, w.cancelMove, w.suspect, w.suspect, w.delayMaps, w.delayMaps, w.restart, w.replace}
+	return events, c
+}
+
+// run injects the faults, and then waits until the cluster has recovered.
+func (w *world) run() {
+	switch {
+	case w.kind.replicate:
+		w.fill()
+		w.every("moves", 300*time.Millisecond, w.advanceMoves)
+	case w.kind.endsLeases && !w.kind.isIdle:
+		w.every("load", 100*time.Millisecond, w.load)
+	case !w.kind.isIdle:
+		w.every("load", 8*time.Millisecond, w.load)
+	}
+	w.every("backups", 15*time.Second, func(dice) { w.c.backUp() })
+	faults := []func(dice){w.move, w.move, w.move, w.move, w.cancelMove, w.suspect, w.suspect, w.delayMaps, w.delayMaps, w.restart, w.replace, w.changeLeader}
+	if w.kind.endsLeases {
+		faults = []func(dice){w.move, w.suspect, w.delayMaps, w.restart, w.replace, w.changeLeader, w.isolate, w.isolate, w.isolate, w.cutLinks, w.delayAnswers, w.disturbCoordinators}
+	}
+	d := w.seed.dice("faults")
 	for range 150 {
-		pause(upTo(time.Second))
-		pick(faults)()
-		if !w.kind.ephemeral && pick(make([]int, 40)) == 0 {
-			w.restoreCoordinators()
+		pause(d.upTo(time.Second))
+		pick(d, faults)(w.seed.dice("fault"))
+		if pause(d.upTo(time.Microsecond)); !w.kind.ephemeral && d.oneIn(40) {
+			w.c.restore(d)
 		}
 		if w.checkReplicas("during the faults"); w.hasFailed() {
-			break
+			return
 		}
 	}
-	if !w.hasFailed() {
-		w.waitHealthy()
-		w.checkReplicas("at the end")
-	}
+	w.waitHealthy()
+	w.checkReplicas("at the end")
 }
 
 // begin starts the cluster, and returns the function that ends it.
 func (w *world) begin() (end func()) {
 	ctx, cancel := context.WithCancel(context.Background())
 	w.ctx = ctx
-	w.every(250*time.Millisecond, w.c.sendKeepalives)
+	w.every("keepalives", 250*time.Millisecond, func(dice) { w.c.sendKeepalives() })
 	for _, id := range w.nodes() {
 		w.start(id)
 	}
 	w.place()
-	w.every(500*time.Millisecond, w.operate)
+	for _, k := range w.c.members {
+		w.every("leases of "+k.name, leaderTick, func(d dice) { w.c.endLeases(d, k) })
+		if w.kind.ephemeral {
+			w.every("repairs of "+k.name, leaderTick, func(d dice) { w.c.repair(d, k) })
+		}
+	}
+	if !w.kind.ephemeral {
+		w.every("operator", 500*time.Millisecond, w.operate)
+	}
 	return func() {
 		cancel()
+		for _, p := range w.processes() {
+			w.stop(p)
+		}
 		w.wg.Wait()
-		w.stopAll()
 		pause(time.Minute) // until the last messages have timed out
 	}
 }
 
-func (w *world) stopAll() {
-	w.mu.Lock()
-	all := append([]*process{}, w.replaced...)
-	for _, p := range w.running {
-		all = append(all, p)
-	}
-	w.mu.Unlock()
-	for _, p := range all {
-		w.stop(p)
-	}
-}
-
-// every calls f until the schedule ends.
-func (w *world) every(d time.Duration, f func()) {
-	ctx := w.ctx
+// every calls f until the schedule ends. The pauses differ a little, so that two activities never run at the same time.
+func (w *world) every(name string, interval time.Duration, f func(dice)) {
+	d := w.seed.dice(name)
 	w.wg.Go(func() {
-		for ctx.Err() == nil {
-			pause(d)
-			f()
+		for {
+			if pause(interval - d.upTo(interval/10)); w.ctx.Err() != nil {
+				return
+			}
+			f(d)
 		}
 	})
 }
@@ -137,10 +203,10 @@ func (w *world) every(d time.Duration, f func()) {
 func (w *world) hasFailed() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return len(w.violations) > 0 || w.t.Failed()
+	return len(w.violations) > 0
 }
 
-// waitHealthy waits until every partition has all replicas, and until all other data is deleted.
+// waitHealthy waits until every partition has all replicas and an owner, and until all other data is deleted.
 func (w *world) waitHealthy() {
 	w.calm.Store(true)
 	unhealthy := ""
@@ -158,8 +224,13 @@ func (w *world) findUnhealthy() string {
 	for id := range partition.ID(partitions) {
 		conf, _ := m.Partition(id)
 		if conf.Primary == "" || len(conf.Replicas) < w.settings.ReplicationFactor {
-			w.addReplica(m, conf)
+			if !w.kind.ephemeral {
+				w.addReplica(w.seed.dice("repair"), m, conf)
+			}
 			return fmt.Sprintf("%v lacks replicas: %+v, moves %v", conf.ID, *conf, m.Moves)
+		}
+		if owner := w.checkOwners(id); owner == nil || owner.id != conf.Primary {
+			return fmt.Sprintf("%s does not own %v", conf.Primary, id)
 		}
 		for _, node := range w.nodes() {
 			p := w.process(node)

@@ -2,9 +2,9 @@ package simulation
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
-	"math/rand/v2"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -21,16 +21,23 @@ const partitions, keys = 3, 8
 
 // kind is the kind of a cluster.
 type kind struct {
-	name      string
-	hasStores bool // the servers keep their data in a restart
-	ephemeral bool
-	replicate bool // the servers replicate their data themselves: Config.ManagesReplication
+	name       string
+	hasStores  bool // the servers keep their data in a restart
+	ephemeral  bool
+	replicate  bool // the servers replicate their data themselves: Config.ManagesReplication
+	endsLeases bool // faults may last longer than a lease
+	isIdle     bool // no client writes
 }
+
+// counts say how much a schedule has tested.
+type counts struct{ writes, drops, ownerships int }
 
 // world is a cluster of servers under load, with simulated coordinators and network.
 type world struct {
 	t        *testing.T
 	kind     kind
+	seed     seed
+	trace    *trace
 	settings partition.Settings
 	c        *coordinators
 	ctx      context.Context // ends with the schedule
@@ -42,13 +49,14 @@ type world struct {
 	mu         sync.Mutex
 	disks      map[partition.NodeID]*disk
 	running    map[partition.NodeID]*process
-	replaced   []*process // other processes have taken their places, but they still run
-	links      map[*process]*link
+	joined     []*process // all that have not ended, also those whose places other processes have taken
 	acked      map[partition.ID][]ack
-	writes     int // acknowledged ones, also of partitions whose data was given up
+	owners     map[partition.ID][]owner // all so far, oldest first
+	givenUp    [partitions]time.Time    // when each partition was last recovered with loss
+	openWrites int
 	starts     uint64
 	violations []string
-	drops      int
+	counts     counts
 }
 
 // ack is an acknowledged write.
@@ -58,14 +66,14 @@ type ack struct {
 	at       time.Time
 }
 
-func newWorld(t *testing.T, k kind, factor int) *world {
+func newWorld(t *testing.T, k kind, s seed, factor, minInSync int) *world {
 	w := &world{
-		t: t, kind: k, settings: partition.Settings{Partitions: partitions, ReplicationFactor: factor, MinInSync: 1, ExpectNodes: factor, Ephemeral: k.ephemeral},
-		disks: map[partition.NodeID]*disk{}, running: map[partition.NodeID]*process{}, links: map[*process]*link{},
-		acked: map[partition.ID][]ack{},
+		t: t, kind: k, seed: s, trace: &trace{start: time.Now()},
+		settings: partition.Settings{Partitions: partitions, ReplicationFactor: factor, MinInSync: minInSync, ExpectNodes: factor, Ephemeral: k.ephemeral},
+		disks:    map[partition.NodeID]*disk{}, running: map[partition.NodeID]*process{},
+		acked: map[partition.ID][]ack{}, owners: map[partition.ID][]owner{},
 	}
-	w.c = newCoordinators(w.settings)
-	w.c.live = w.liveNodes
+	w.c = newCoordinators(w)
 	return w
 }
 
@@ -89,6 +97,13 @@ func (w *world) process(id partition.NodeID) *process {
 	return w.running[id]
 }
 
+// processes returns all processes that have joined and not ended.
+func (w *world) processes() []*process {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return slices.Clone(w.joined)
+}
+
 // start starts a server with the disk of its node, or with an empty one.
 func (w *world) start(id partition.NodeID) {
 	w.mu.Lock()
@@ -103,9 +118,10 @@ func (w *world) start(id partition.NodeID) {
 		d.later = append(d.later, d.incarnation)
 	}
 	d.incarnation = partition.Incarnation{Number: d.incarnation.Number + 1, ID: partition.IncarnationID(start)}
-	p := &process{w: w, id: id, disk: d}
+	p := &process{w: w, id: id, name: fmt.Sprintf("%s#%d", id, start), disk: d}
+	dice := w.seed.dice("start", p.name)
 	config := cluster.Config{
-		NodeID: id, Coordinators: []string{"c1:1"}, Application: "simulation", PeerAddr: string(id) + ":1", Network: network{w.c, w, p},
+		NodeID: id, Coordinators: []string{"c1:1", "c2:1", "c3:1"}, Application: "simulation", PeerAddr: string(id) + ":1", Network: network{p}, Clock: newClock(dice),
 		OnMap: p.handleMap, ManagesReplication: w.kind.replicate, Logger: coordinatortest.Logger(w.t).With("self", id),
 	}
 	if w.kind.hasStores {
@@ -115,12 +131,21 @@ func (w *world) start(id partition.NodeID) {
 		config.OnAccepted = func(uint64) error { d.accepted, d.later = config.Incarnation, nil; return nil }
 	}
 	client, err := cluster.Join(w.ctx, config)
-	if err != nil {
-		if w.ctx.Err() == nil {
-			w.t.Errorf("%s: %v", id, err)
+	pause(dice.upTo(time.Millisecond))
+	switch {
+	case w.ctx.Err() != nil:
+		if err == nil {
+			_ = client.Close(context.Background())
 		}
 		return
+	case w.kind.ephemeral && errors.Is(err, cluster.ErrFenced): // the lease has run out before Join returned
+		w.startLater(dice, id, true)
+		return
+	case err != nil:
+		w.report("%s: %v", p.name, err)
+		return
 	}
+	w.trace.add("%s has joined", p.name)
 	p.client = client
 	client.OnDrop(p.dropPartition)
 	if w.kind.replicate {
@@ -130,11 +155,45 @@ func (w *world) start(id partition.NodeID) {
 		client.OnPartitionEvent(p.copyPartition)
 	}
 	w.mu.Lock()
-	w.running[id] = p
+	w.running[id], w.joined = p, append(w.joined, p)
 	w.mu.Unlock()
+	for id := range partition.ID(partitions) {
+		w.wg.Go(func() { p.own(id) })
+	}
+	if w.kind.ephemeral {
+		w.wg.Go(p.restartWhenFenced)
+	}
 }
 
-// stop ends a process as a crash does.
+// startLater starts a node's next process after a delay.
+func (w *world) startLater(d dice, id partition.NodeID, losesDisk bool) {
+	if losesDisk {
+		w.mu.Lock()
+		delete(w.disks, id)
+		w.mu.Unlock()
+	}
+	delay := d.upTo(5 * time.Second)
+	w.wg.Go(func() {
+		pause(delay)
+		w.start(id)
+	})
+}
+
+// restartWhenFenced restarts a server that an ephemeral cluster has removed.
+func (p *process) restartWhenFenced() {
+	for p.client.Fenced() == nil {
+		if m := p.client.Map(); p.client.Fenced() == nil && p.client.WaitMap(p.w.ctx, m.Version) != nil {
+			return
+		}
+	}
+	d := p.w.seed.dice("fenced", p.name)
+	if pause(d.upTo(time.Second)); !p.hasEnded() {
+		p.w.stop(p)
+		p.w.startLater(d, p.id, true)
+	}
+}
+
+// stop ends a process. It stores nothing any more. Unless its links are cut, it releases its leases.
 func (w *world) stop(p *process) {
 	p.disk.mu.Lock()
 	p.ended = true
@@ -143,62 +202,68 @@ func (w *world) stop(p *process) {
 	if w.running[p.id] == p {
 		delete(w.running, p.id)
 	}
+	w.joined = slices.DeleteFunc(w.joined, func(other *process) bool { return other == p })
 	w.mu.Unlock()
+	w.trace.add("%s ends", p.name)
 	if err := p.client.Close(context.Background()); err != nil {
-		w.t.Error(err)
+		w.report("%s: %v", p.name, err)
 	}
 }
 
 // send runs f at another process, like a request. It may fail, or arrive after the failure.
-func (w *world) send(to *cluster.Node, f func(*process) error) error {
-	pause(upTo(10 * time.Millisecond))
+func (w *world) send(d dice, to *cluster.Node, f func(*process) error) error {
+	pause(d.upTo(10 * time.Millisecond))
 	p := w.process(to.ID)
 	if p == nil || p.client.CheckReceiver(cluster.Receiver(to)) != nil {
 		return errUnreachable
 	}
-	if rand.IntN(100) == 0 && !w.calm.Load() {
-		if rand.IntN(2) == 0 {
+	if d.oneIn(100) && !w.calm.Load() {
+		if delay := d.upTo(3 * time.Second); d.oneIn(2) {
 			w.wg.Go(func() {
-				pause(upTo(3 * time.Second))
+				pause(delay)
 				_ = f(p)
 			})
 		}
 		return errUnreachable
 	}
 	err := f(p)
-	pause(upTo(10 * time.Millisecond))
+	pause(d.upTo(10 * time.Millisecond))
 	return err
 }
 
-// load writes random keys until the schedule ends.
-func (w *world) load() {
-	for w.ctx.Err() == nil {
-		pause(upTo(40 * time.Millisecond))
-		id, key := partition.ID(rand.IntN(partitions)), rand.IntN(keys)
-		conf, placed := w.c.currentMap().Partition(id)
-		if !placed {
-			continue
-		}
-		p := w.process(conf.Primary)
-		if p == nil {
-			continue
-		}
-		ctx, cancel := context.WithTimeout(w.ctx, 5*time.Second)
-		sequence, err := p.write(ctx, id, key)
-		cancel()
-		if err == nil {
-			w.mu.Lock()
-			w.acked[id] = append(w.acked[id], ack{key, sequence, time.Now()})
-			w.writes++
-			w.mu.Unlock()
+// maxOpenWrites limits the writes of all clients that have no answer yet.
+const maxOpenWrites = 4
+
+// load begins a write at a partition's primary. In an ephemeral cluster, that may be a server with an old map.
+func (w *world) load(d dice) {
+	id := partition.ID(d.IntN(partitions))
+	conf, _ := w.c.currentMap().Partition(id)
+	p := w.process(conf.Primary)
+	if other := pick(d, w.processes()); w.kind.ephemeral && other != nil {
+		if part, err := other.client.GetPartitionByID(id); err == nil && part.Configuration.Primary == other.id {
+			p = other
 		}
 	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if p == nil || w.openWrites == maxOpenWrites {
+		return
+	}
+	w.openWrites++
+	w.wg.Go(func() {
+		if written, err := p.write(id); err == nil {
+			w.acknowledge(p, id, written)
+		}
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		w.openWrites--
+	})
 }
 
 // place makes the first placement.
 func (w *world) place() {
-	m := w.c.currentMap()
-	list, err := partition.Place(m.Nodes, m.Settings, func() uint32 { return 1 + rand.Uint32N(1<<30) })
+	m, d := w.c.currentMap(), w.seed.dice("placement")
+	list, err := partition.Place(m.Nodes, m.Settings, func() uint32 { return 1 + d.Uint32N(1<<30) })
 	if err != nil {
 		w.t.Fatal(err)
 	}

@@ -1,0 +1,191 @@
+package simulation
+
+import (
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/liveness"
+	"github.com/holdfast-io/holdfast/coordinator/ownership"
+	"github.com/holdfast-io/holdfast/coordinator/protocol"
+	"github.com/holdfast-io/holdfast/coordinator/rebalance"
+	"github.com/holdfast-io/holdfast/coordinator/state"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+const leaderTick = 100 * time.Millisecond
+
+// coordinator is one of the three coordinators. coordinators.mu guards it.
+type coordinator struct {
+	name string
+	now  func() time.Duration
+
+	lessor     *ownership.Lessor
+	detector   *liveness.Detector    // only ephemeral clusters use it
+	rebalancer *rebalance.Rebalancer // only ephemeral clusters use it
+
+	term  uint64
+	leads bool // the coordinator takes itself for the leader
+	// isCutOff means that Raft's messages do not reach the coordinator. It commits nothing, and keeps its
+	// term, its map and its owners.
+	isCutOff bool
+	m        *partition.Map
+	owners   []state.Owner
+}
+
+// restart begins another process of the coordinator.
+func (k *coordinator) restart() {
+	k.leads, k.isCutOff = false, false
+	k.lessor = ownership.NewLessor(k.now() + ownership.Expiry)
+	k.detector = liveness.New(liveness.Config{TickInterval: leaderTick})
+	k.rebalancer = rebalance.New(rebalance.Config{PlanInterval: leaderTick})
+}
+
+// catchUp gives the committed state to all coordinators that are not cut off. The caller holds mu.
+func (c *coordinators) catchUp() {
+	for _, k := range c.members {
+		if !k.isCutOff {
+			k.term, k.m, k.owners = c.term, c.machine.Map(), c.machine.Owners()
+			k.leads = k == c.leader
+		}
+	}
+}
+
+// elect begins a term, unless there is a leader. The caller holds mu.
+func (c *coordinators) elect(d dice) {
+	if c.leader != nil {
+		return
+	}
+	for c.leader == nil || c.leader.isCutOff {
+		c.leader = pick(d, c.members)
+	}
+	c.term++
+	c.catchUp()
+	c.leader.lessor.BecameLeader(c.leader.now(), c.term)
+	c.leader.detector.BecameLeader(c.leader.now())
+	c.trace.add("%s leads in term %d", c.leader.name, c.term)
+}
+
+// replaceLeader deposes the leader, and elects one after the vacancy. The old leader steps down, or restarts,
+// or is cut off and does not notice that it was deposed.
+func (c *coordinators) replaceLeader(d dice, vacancy time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	old := c.leader
+	if old == nil {
+		return
+	}
+	c.leader = nil
+	switch {
+	case d.oneIn(3):
+		old.restart()
+	case d.oneIn(2) && c.cutOff() == nil:
+		old.isCutOff = true
+		c.after(d.upTo(8*time.Second), func() {
+			old.isCutOff = false
+			c.catchUp()
+		})
+	}
+	c.catchUp()
+	c.trace.add("%s is deposed; cut off: %t", old.name, old.isCutOff)
+	c.after(vacancy, func() { c.elect(c.seed.dice("election")) })
+}
+
+// cutOff returns the coordinator that is cut off, or nil. The caller holds mu.
+func (c *coordinators) cutOff() *coordinator {
+	for _, k := range c.members {
+		if k.isCutOff {
+			return k
+		}
+	}
+	return nil
+}
+
+// after calls f with mu held, after a delay.
+func (c *coordinators) after(delay time.Duration, f func()) {
+	time.AfterFunc(delay, func() {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		f()
+	})
+}
+
+// wait lets time pass. The caller holds mu, and wait gives it up meanwhile.
+func (c *coordinators) wait(d time.Duration) {
+	c.mu.Unlock()
+	defer c.mu.Lock()
+	pause(d)
+}
+
+// stall delays all commits.
+func (c *coordinators) stall(d time.Duration) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.stalledUntil = time.Now().Add(d)
+}
+
+// commit applies a coordinator's command after a delay, if the same process leads then. It may lead in a later
+// term. The caller holds mu.
+func (c *coordinators) commit(d dice, k *coordinator, command state.Command) (r state.Result, isCommitted bool) {
+	process := k.lessor
+	c.wait(max(0, time.Until(c.stalledUntil)) + d.upTo(5*time.Millisecond))
+	if c.leader != k || k.lessor != process {
+		return r, false
+	}
+	return c.applyLocked(command), true
+}
+
+// renew answers a node's renewal, as coordinator k does if it takes itself for the leader. The caller holds mu.
+func (c *coordinators) renew(d dice, k *coordinator, r *ownership.Renewal) protocol.Reply {
+	lessor, term, isChanged := k.lessor, k.lessor.Term(), true
+	if needed, any := c.machine.NeededOwnerChanges(lessor.Changes(k.now(), r, uint64(time.Now().UnixMicro()))); any {
+		result, isCommitted := c.commit(d, k, needed)
+		isChanged = isCommitted && result.Err == nil
+	}
+	votes, isConfirmed := ownership.NewTermVotes(term, len(c.members)), false
+	for _, voter := range c.members {
+		if voter == k || !k.isCutOff && !voter.isCutOff || d.oneIn(2) { // the question has its own connection
+			isConfirmed = votes.Add(voter.name, voter.term)
+		}
+	}
+	c.wait(d.upTo(5 * time.Millisecond))
+	if !isConfirmed || !k.leads || k.lessor.Term() != term {
+		return noLeader
+	}
+	reply := protocol.Reply{Code: protocol.OK, Ownership: lessor.Answer(k.now(), k.m, k.owners, r)}
+	reply.Ownership.Changed = isChanged
+	return reply
+}
+
+// endLeases is a leader's loop that ends what has run out. The later commands may be old when they are committed.
+func (c *coordinators) endLeases(d dice, k *coordinator) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !k.leads || c.machine.FrozenMap().Since != 0 {
+		return
+	}
+	var commands []state.Command
+	if command, any := k.lessor.Expired(k.now(), k.owners); any {
+		commands = append(commands, command)
+	}
+	if k.m.Settings.Ephemeral {
+		live := k.detector.Live(k.now(), k.m)
+		for _, command := range k.lessor.ExpiredNodes(k.now(), k.m, live) {
+			commands = append(commands, command)
+		}
+		commands = append(commands, k.lessor.LostPartitions(k.now(), k.m, live, d.Uint32)...)
+	}
+	for _, command := range commands {
+		c.commit(d, k, command)
+	}
+}
+
+// repair is a leader's loop for failovers and moves. In other clusters than ephemeral ones, world.operate does this.
+func (c *coordinators) repair(d dice, k *coordinator) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !k.leads {
+		return
+	}
+	for _, command := range append(k.detector.Tick(k.now(), k.m), k.rebalancer.Tick(k.now(), k.m, k.detector.Survey(k.now(), k.m))...) {
+		c.commit(d, k, command)
+	}
+}

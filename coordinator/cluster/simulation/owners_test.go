@@ -1,0 +1,102 @@
+package simulation
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/cluster"
+	"github.com/holdfast-io/holdfast/coordinator/ownership"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// owner is a process with an ownership that it has not released.
+type owner struct {
+	p *process
+	*cluster.Ownership
+}
+
+// own owns a partition again and again, until the process ends. The work may end by itself, and may go on for a while
+// after its context has ended.
+func (p *process) own(id partition.ID) {
+	d := p.w.seed.dice("owner", p.name, id)
+	for {
+		pause(d.upTo(300 * time.Millisecond))
+		part, err := p.client.GetPartitionByID(id)
+		if errors.Is(err, cluster.ErrNotPlaced) && p.w.ctx.Err() == nil {
+			continue
+		}
+		ctx, cancel := context.WithCancel(p.w.ctx)
+		o, err := p.client.Own(ctx, part)
+		if err != nil {
+			cancel()
+			return // the client is closed or fenced
+		}
+		p.w.addOwner(owner{p, o})
+		select {
+		case <-o.Context().Done():
+		case <-time.After(d.upTo(30 * time.Second)):
+		}
+		if d.oneIn(3) && !p.w.calm.Load() {
+			cancel()
+			pause(d.upTo(2 * ownership.Lease))
+		}
+		pause(d.upTo(50 * time.Millisecond))
+		o.Release()
+		cancel()
+	}
+}
+
+// addOwner checks an ownership that has just begun.
+func (w *world) addOwner(o owner) {
+	id := o.Partition()
+	w.trace.add("%s owns %v with token %d", o.p.name, id, o.Token())
+	w.mu.Lock()
+	earlier := w.owners[id]
+	w.owners[id] = append(earlier, o)
+	w.counts.ownerships++
+	w.mu.Unlock()
+	if n := len(earlier); n > 0 && earlier[n-1].Token() >= o.Token() {
+		w.report("%s owns %v with token %d after an owner with token %d", o.p.name, id, o.Token(), earlier[n-1].Token())
+	}
+	w.checkOwners(id)
+}
+
+// checkOwners checks that at most one process could act as the partition's owner. It returns this process, or nil.
+func (w *world) checkOwners(id partition.ID) (only *process) {
+	w.mu.Lock()
+	owners := w.owners[id]
+	w.mu.Unlock()
+	for _, o := range owners {
+		if o.Context().Err() != nil || o.p.hasEnded() {
+			continue
+		}
+		if only != nil {
+			w.report("%v has two owners, %s and %s", id, only.name, o.p.name)
+		}
+		only = o.p
+	}
+	return only
+}
+
+// checkLeases runs after each answer and each commit. It also checks that an ephemeral cluster has not removed a
+// server whose lease lasts.
+func (w *world) checkLeases(m *partition.Map) {
+	for id := range partition.ID(partitions) {
+		w.checkOwners(id)
+	}
+	if !w.kind.ephemeral {
+		return
+	}
+	for _, p := range w.processes() {
+		if n, known := m.Node(p.id); (!known || n.Store != p.client.Store()) && p.mayAct() {
+			w.report("%s may still act as a node, but the coordinators have removed it", p.name)
+		}
+	}
+}
+
+// mayAct reports whether the process has the lease of a node. Accept checks the lease before the epoch.
+func (p *process) mayAct() bool {
+	part, err := p.client.GetPartitionByID(0)
+	return err == nil && !p.hasEnded() && errors.Is(p.client.Accept(part, 0), cluster.ErrStaleEpoch)
+}
