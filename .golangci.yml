@@ -390,7 +390,6 @@ linters:
             - github.com/holdfast-io/holdfast/coordinator/liveness$
             - github.com/holdfast-io/holdfast/coordinator/rebalance$
             - github.com/holdfast-io/holdfast/coordinator/protocol$
-            - github.com/holdfast-io/holdfast/coordinator/ownership$
         simulation-users:
           list-mode: lax
           files: ["!**/dataplane/simulation/*.go", "!**/scripts/simulate/*.go", "!$test"]

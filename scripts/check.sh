@@ -196,6 +196,7 @@ nightly() {
   stage "race detector" scripts/test.sh race
   stage "fuzz tests" scripts/test.sh fuzz # by day only their seeds run: the instrumented build alone takes minutes
   stage "simulation" go run ./scripts/simulate -minutes 8
+  stage "simulation of the library" env HOLDFAST_TEST_SCHEDULES=100 go test -count=1 -run 'Drops|Leases' ./coordinator/cluster/simulation
   stage "whole nodes" whole_nodes 15
   stage "whole nodes with certificates" whole_nodes 5 -secure
   stage "process tests" scripts/test.sh process

@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/liveness"
-	"github.com/holdfast-io/holdfast/coordinator/ownership"
 	"github.com/holdfast-io/holdfast/coordinator/rebalance"
 	"github.com/holdfast-io/holdfast/coordinator/state"
 	"github.com/holdfast-io/holdfast/partition"
@@ -25,13 +24,11 @@ type coordinator struct {
 	pid   uint64 // counts its processes
 	raftMember
 	isLeading   bool               // it is Raft's leader, and has applied all earlier entries
-	endsLeases  bool               // commands of endLeases are not committed yet
 	isVerifying bool               // it checks that it still leads, to compare a node's map
 	restoreMark state.RaftPosition // the last entry of a restored and marked directory; zero: not marked
 	clock       clock
 	detector    *liveness.Detector
 	rebalancer  *rebalance.Rebalancer
-	lessor      *ownership.Lessor
 	// snapshotInterval is the number of entries between two snapshots of the state machine.
 	snapshotInterval int
 }
@@ -54,8 +51,7 @@ func (c *coordinator) start() {
 	c.up = true
 	c.detector = liveness.New(liveness.Config{TickInterval: leaderTickInterval})
 	c.rebalancer = rebalance.New(rebalance.Config{ReplaceAfter: c.w.profile.replaceAfter, PlanInterval: 100 * time.Millisecond})
-	c.lessor = ownership.NewLessor(c.now() + ownership.Expiry)
-	c.committed, c.applyPausedUntil, c.writesDoneAt, c.isVerifying, c.endsLeases = 0, 0, 0, false, false
+	c.committed, c.applyPausedUntil, c.writesDoneAt, c.isVerifying = 0, 0, 0, false
 	c.restoreSnapshot(c.snapshot, c.snapshotIndex)
 	c.resetElectionTimer()
 }
@@ -83,7 +79,7 @@ func (c *coordinator) runLeader(term uint64) {
 	m := c.machine.Map()
 	switch {
 	case m.ClusterID == "":
-		propose(state.CreateCluster{ClusterID: "simulated", Application: w.application(), Settings: w.settings})
+		propose(state.CreateCluster{ClusterID: "simulated", Application: "holdfast", Settings: w.settings})
 	case !m.Placed():
 		w.proposePlacement(m)
 	case c.machine.FrozenMap().Since != 0: // a frozen map must not change
@@ -92,10 +88,7 @@ func (c *coordinator) runLeader(term uint64) {
 			w.coverage[nodesSuspected]++
 			propose(command)
 		}
-		if !c.endsLeases {
-			c.endLeases(c.expiredLeases(m))
-		}
-		if w.profile.rebalancing || w.profile.ephemeral {
+		if w.profile.rebalancing {
 			for _, command := range c.rebalancer.Tick(c.now(), m, c.detector.Survey(c.now(), m)) {
 				propose(command)
 			}
@@ -106,31 +99,6 @@ func (c *coordinator) runLeader(term uint64) {
 		d = w.between(100*time.Millisecond, 900*time.Millisecond)
 	}
 	w.after(d, func() { c.runLeader(term) })
-}
-
-// expiredLeases returns what the leader must do about leases that have run out.
-func (c *coordinator) expiredLeases(m *partition.Map) (commands []state.Command) {
-	w := c.w
-	if command, any := c.lessor.Expired(c.now(), c.machine.Owners()); any {
-		w.coverage[ownershipsExpired] += uint64(len(command.Tokens))
-		commands = append(commands, command)
-	}
-	if !w.profile.ephemeral {
-		return commands
-	}
-	live := c.detector.Live(c.now(), m)
-	for _, command := range c.lessor.ExpiredNodes(c.now(), m, live) {
-		commands = append(commands, command)
-	}
-	return append(commands, c.lessor.LostPartitions(c.now(), m, live, w.random.Uint32)...)
-}
-
-// endLeases proposes commands one after another, as the coordinator does. So the later ones may be
-// old when they come into the log.
-func (c *coordinator) endLeases(commands []state.Command) {
-	if c.endsLeases = len(commands) > 0; c.endsLeases {
-		c.propose(commands[0], func(*state.Result) { c.endLeases(commands[1:]) })
-	}
 }
 
 // proposePlacement proposes the first placement when enough nodes have registered.

@@ -48,10 +48,6 @@ var counterNames = [counters]string{
 	faultCoordinatorsRecreated:  "restores with empty directories",
 	faultHistoryOvertaken:       "restores whose map overtook the earlier version",
 	faultRestoredMarked:         "restores with marked directories",
-	faultProgramCrash:           "crashes of programs without stores",
-	faultProgramPause:           "pauses of programs without stores",
-	faultProgramCut:             "programs without stores cut off from coordinators",
-	faultAllProgramsCrash:       "crashes of all programs without stores at once",
 
 	faultMovePrimary:    "unneeded moves of a primary",
 	faultFalseSuspicion: "unneeded removals of a replica",
@@ -190,17 +186,6 @@ var counterNames = [counters]string{
 	nodesReplaced:      "nodes replaced",
 	nodesReinstated:    "replaced nodes that returned",
 	nodesRemoved:       "nodes removed",
-
-	ownershipsBegun:    "ownerships begun",
-	ownershipsLost:     "ownerships lost to a lease or a new primary",
-	ownershipsReleased: "ownerships given back",
-	ownershipsRevoked:  "ownerships ended while their work may run",
-	ownershipsExpired:  "ownerships that the leader proposed to end",
-	termsNotConfirmed:  "renewals of a replaced leader not answered",
-	programsExpired:    "programs removed because their lease ran out",
-	programsStopped:    "programs stopped in good order",
-
-	partitionsStartedEmpty: "partitions that started empty",
 
 	adminCommands:     "admin commands",
 	adminRepeated:     "admin commands repeated",

@@ -53,10 +53,6 @@ const (
 	faultCoordinatorsRecreated
 	faultHistoryOvertaken
 	faultRestoredMarked
-	faultProgramCrash
-	faultProgramPause
-	faultProgramCut
-	faultAllProgramsCrash
 
 	// Unneeded changes.
 	faultMovePrimary
@@ -206,17 +202,6 @@ const (
 	nodesReplaced
 	nodesReinstated
 	nodesRemoved
-
-	// Owners.
-	ownershipsBegun
-	ownershipsLost
-	ownershipsReleased
-	ownershipsRevoked
-	ownershipsExpired
-	termsNotConfirmed
-	programsExpired
-	programsStopped
-	partitionsStartedEmpty
 
 	// Admin commands.
 	adminCommands

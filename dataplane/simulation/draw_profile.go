@@ -1,7 +1,6 @@
 package simulation
 
 import (
-	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/replica"
@@ -10,7 +9,7 @@ import (
 
 // drawProfile draws the schedule's profile and settings. Another order of the draws would give
 // every seed another schedule.
-func (w *world) drawProfile(mayBeEphemeral bool) {
+func (w *world) drawProfile() {
 	p := &w.profile
 	p.nodes = 3 + w.pick(5)
 	p.keys = 2 + w.pick(5)
@@ -24,33 +23,11 @@ func (w *world) drawProfile(mayBeEphemeral bool) {
 	if p.restoredCoordinators = w.chance(0.2) && !p.unsafeRecovery; p.restoredCoordinators {
 		p.faultWeights[kindCoordinatorsRestored] = max(1, p.faultWeights[kindCoordinatorsRestored])
 	}
-	if p.ephemeral = w.chance(0.15) && mayBeEphemeral; p.ephemeral {
-		w.drawEphemeral()
-	}
 	p.dropImpossibleFaults()
-	p.owners, p.lateAnswers = w.chance(0.5), w.oneOf(0, 0.05, 0.3)
 	p.historyBytes = int64(w.oneOf(1000, 10_000, 1<<20, 1<<20))
 	w.timings = replica.DefaultTimings()
 	w.timings.HashCheckInterval = time.Duration(w.oneOf(1, 3) * float64(time.Second))
 	w.timings.SlowReplicaAfter, w.timings.SteadyAfter = 3*time.Second, 4*time.Second
-}
-
-// drawEphemeral changes the profile for an ephemeral cluster. Its programs have faults of their own
-// instead of those of data nodes.
-func (w *world) drawEphemeral() {
-	p := &w.profile
-	for kind := range p.faultWeights {
-		if faultTable[kind].atNode != nil || !slices.Contains(ephemeralFaults, kind) {
-			p.faultWeights[kind] = 0
-		}
-	}
-	p.faultWeights[kindProgram] = 12
-	p.unsafeRecovery, p.restoredCoordinators = false, false
-	rf := min(p.nodes, int(w.oneOf(1, 1, 2, 3)))
-	w.settings.ReplicationFactor, w.settings.MinInSync, w.settings.ExpectNodes, w.settings.Ephemeral = rf, rf/2+1, p.nodes, true
-	if w.chance(0.3) {
-		w.settings.MinInSync = 1
-	}
 }
 
 // oneOf draws one of the values.

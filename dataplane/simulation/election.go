@@ -175,7 +175,6 @@ func (c *coordinator) startLeading(term uint64, caughtUp *state.Result) {
 		return
 	}
 	c.detector.BecameLeader(c.now())
-	c.lessor.BecameLeader(c.now(), term)
 	if last := c.restoreMark; last.Index != 0 {
 		c.propose(state.ReportRestore{LastEntry: last}, func(done *state.Result) {
 			if done != nil && c.restoreMark == last {

@@ -51,7 +51,6 @@ const (
 	kindAllCoordinatorsCrash
 	kindSlowLearner
 	kindSlowNode
-	kindProgram
 	faultKinds
 )
 
@@ -107,7 +106,6 @@ var faultTable = [faultKinds]faultKind{
 	kindCoordinatorCutOneWay:   {name: "one-way cut between coordinators", anywhere: func(w *world) { w.cutCoordinators(kindCoordinatorCutOneWay) }},
 	kindCoordinatorCutBothWays: {name: "two-way cut between coordinators", anywhere: func(w *world) { w.cutCoordinators(kindCoordinatorCutBothWays) }},
 	kindCoordinatorIsolated:    {name: "isolated coordinator", anywhere: func(w *world) { w.cutCoordinators(kindCoordinatorIsolated) }},
-	kindProgram:                {name: "fault of a program without a store", anywhere: (*world).injectProgramFault},
 
 	kindStaleLeader:          {name: "isolated leader with a stalled disk", anywhere: (*world).isolateStalledLeader},
 	kindFollowerStalled:      {name: "stalled disk of a follower", anywhere: func(w *world) { w.stallCoordinator(false) }},

@@ -181,10 +181,6 @@ func (w *world) heal() {
 	w.healed, w.healedAt = true, w.now
 	w.net.heal()
 	w.healCoordinators()
-	if w.profile.ephemeral {
-		w.healPrograms()
-		return
-	}
 	for _, n := range w.nodes {
 		n.restoreOriginalDisk()
 		if n == w.spare() {

@@ -17,11 +17,6 @@ func (w *world) probeKey(n *node, k *key) {
 // checkFinalState runs at the end of the schedule. The cluster must serve every key through
 // every node, and what the clients saw must be linearizable.
 func (w *world) checkFinalState() {
-	if w.profile.ephemeral {
-		w.checkPrograms()
-		w.checkCoordinatorsEqual()
-		return
-	}
 	if w.isRestoredBeforeData() {
 		return
 	}
@@ -33,7 +28,6 @@ func (w *world) checkFinalState() {
 	}
 	w.checkFullyReplicated()
 	w.checkCorruptRemoved()
-	w.checkOwned()
 	w.checkCoordinatorsEqual()
 	w.checkRestoreReported()
 	w.checkExpiredRemoved()

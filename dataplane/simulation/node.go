@@ -85,9 +85,6 @@ func (n *node) start() {
 	p.later(w.between(0, heartbeatInterval), p.heartbeat)
 	p.later(0, p.feedWatches)
 	p.later(scrubInterval, p.scrub)
-	if w.profile.owners {
-		p.later(w.between(0, ownershipInterval), p.manageOwnerships)
-	}
 }
 
 // crash ends the process. The disk keeps what was synced, and maybe more.

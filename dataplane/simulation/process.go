@@ -4,7 +4,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/holdfast-io/holdfast/coordinator/ownership"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -25,7 +24,6 @@ type process struct {
 	incoming      []*incomingSnapshot
 	requests      []*request
 	waitingForMap []*request // waiting for a newer map
-	owner         owner
 	watches       watchFeeds
 	lastRequest   uint64 // counter of the latest request ID
 
@@ -47,8 +45,6 @@ func (n *node) newProcess() *process {
 		registrationState: registrationState{accepted: starts.accepted, acceptedVersion: starts.acceptedVersion, unaccepted: slices.Clone(starts.unaccepted)},
 	}
 	p.watches = w.newWatchFeeds()
-	p.owner.ignoresMap = w.chance(0.3)
-	p.owner.holder = ownership.NewHolder(n.id, p.self.Incarnation, w.random.Uint64)
 	heldPromise := n.disk.heldPromise
 	n.disk.heldPromise = max(heldPromise, w.timings.Promise) // synced before the first promise
 	for number := range w.profile.shards {

@@ -11,10 +11,6 @@ type profile struct {
 	nodes     int
 	keys      int
 	clockSkew bool // the nodes' clocks run at different rates
-	ephemeral bool // programs without stores run in place of data nodes
-	owners    bool // each node owns the partitions whose primary it is
-	// lateAnswers is the share of answers to renewals that take up to 3 s.
-	lateAnswers float64
 	networkProfile
 	processProfile
 	replicationProfile

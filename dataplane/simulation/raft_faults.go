@@ -88,19 +88,10 @@ func (w *world) isolateStalledLeader() {
 	}
 	w.coverage[faultStaleLeader]++
 	d := w.between(500*time.Millisecond, 4*time.Second)
-	var owner *node // reaches only this leader; nil: none
-	if w.profile.owners && w.chance(0.3) {
-		d, owner = w.between(5*time.Second, 8*time.Second), w.pickNode()
-	}
 	w.stallDisk(leader, d)
 	for _, o := range w.coordinators {
-		if o == leader {
-			continue
-		}
-		w.disconnectCoordinators(leader, o, w.between(d/2, d+d/2))
-		if owner != nil {
-			w.net.cut(owner.index, o.index, d)
-			w.net.cut(o.index, owner.index, d)
+		if o != leader {
+			w.disconnectCoordinators(leader, o, w.between(d/2, d+d/2))
 		}
 	}
 }

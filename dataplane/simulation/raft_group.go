@@ -112,7 +112,6 @@ func (r *raftGroup) applyCommitted(e *logEntry) {
 	if after == before {
 		return
 	}
-	w.checkExpired(before, after)
 	_, recovers := c.(state.RecoverMap)
 	if recovers {
 		w.recordMapRecovered(after)
@@ -144,11 +143,6 @@ func (w *world) checkPartitionChange(old, now *partition.Configuration, recovers
 		w.fail("the epoch of %s goes back from %d to %d", now.ID, old.Epoch, now.Epoch)
 	case now.Epoch > old.Epoch+1 && !recovers:
 		w.fail("one command raises the epoch of %s from %d to %d, want by 1", now.ID, old.Epoch, now.Epoch)
-	case w.profile.ephemeral:
-		if now.Lineage != old.Lineage {
-			w.coverage[partitionsStartedEmpty]++
-		}
-		return
 	case now.Lineage != old.Lineage && w.profile.faultWeights[kindNewLineage] > 0: // nothing may be lost
 		w.coverage[faultNewLineage]++
 	case now.Lineage != old.Lineage && !w.profile.unsafeRecovery && !recovers:
@@ -161,7 +155,6 @@ func (w *world) checkPartitionChange(old, now *partition.Configuration, recovers
 	switch {
 	case now.Primary != old.Primary:
 		w.coverage[primariesMoved]++
-		w.primarySince[now.ID] = w.now
 	case len(now.Replicas) < len(old.Replicas):
 		w.coverage[replicasRemoved]++
 	case len(now.Replicas) > len(old.Replicas):

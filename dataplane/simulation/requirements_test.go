@@ -37,9 +37,6 @@ func TestEveryFaultKindCanBeInjected(t *testing.T) {
 			t.Errorf("fault kind %d has no name", kind)
 		}
 		r := run(Options{Seed: 3}, func(w *world) {
-			if w.profile.ephemeral = kind == kindProgram; w.profile.ephemeral {
-				w.drawEphemeral()
-			}
 			w.profile.faultWeights = [faultKinds]float64{}
 			w.profile.faultWeights[kind] = 1
 			w.profile.rebalancing, w.profile.clockSkew, w.profile.newLineages = true, true, true

@@ -75,13 +75,6 @@ func run(o Options, adjust func(w *world)) Result {
 }
 
 func (w *world) start() {
-	if w.profile.ephemeral {
-		w.after(raftTick, w.tickRaft)
-		w.after(faultsStart, w.startFaults)
-		w.after(faultsEnd, w.heal)
-		w.startPrograms()
-		return
-	}
 	for _, n := range w.regularNodes() {
 		w.after(w.between(0, 300*time.Millisecond), n.start)
 	}

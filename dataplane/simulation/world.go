@@ -20,8 +20,7 @@ type world struct {
 	timings  replica.Timings
 
 	net          *network
-	nodes        []*node    // one machine for each node, and the spare machine
-	programs     []*program // of an ephemeral cluster, one on each node's machine
+	nodes        []*node // one machine for each node, and the spare machine
 	coordinators []*coordinator
 	raft         *raftGroup
 	restore      coordinatorRestore
@@ -76,8 +75,6 @@ type checkState struct {
 	corruptAt      []instant             // when a copy was last found corrupt, by partition
 	configuredAt   []instant             // when the epoch changed last, by partition
 	removals       map[removal]int       // how often each replica was removed from an in-sync set
-	ownerTokens    []uint64              // the last owner's, by partition
-	primarySince   []instant             // when the primary changed last, by partition
 	// mapNamesMissingProcess: the map names a process that does not exist in the schedule.
 	mapNamesMissingProcess bool
 
@@ -90,7 +87,7 @@ func newWorld(o Options, adjust func(w *world)) *world {
 	w.callsByRequest, w.commands = map[entry.RequestID]*call{}, map[string]*adminCommand{}
 	w.removals, w.droppedCorrupt = map[removal]int{}, map[partition.ID]bool{}
 	w.trace.text = o.Trace
-	w.drawProfile(adjust == nil) // tests expect nodes with disks, whatever the seed
+	w.drawProfile()
 	w.startFaults, w.recoveryPeriod = w.scheduleFaults, recoveryTime
 	if w.profile.faultWeights[kindHashCorruption]+w.profile.faultWeights[kindDamagedFile] > 0 {
 		w.recoveryPeriod += replacementTime
@@ -100,7 +97,6 @@ func newWorld(o Options, adjust func(w *world)) *world {
 	}
 	w.checkRequirements()
 	w.corruptAt, w.configuredAt = make([]instant, w.settings.Partitions), make([]instant, w.settings.Partitions)
-	w.ownerTokens, w.primarySince = make([]uint64, w.settings.Partitions), make([]instant, w.settings.Partitions)
 	w.profile.shards = max(1, w.profile.shards)
 	w.net = newNetwork(w, w.profile.nodes+1+coordinatorCount)
 	w.raft = newRaftGroup(w)

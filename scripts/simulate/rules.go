@@ -49,10 +49,14 @@ func (c *ruleCheck) run() error {
 	program := filepath.Join(dir, "simulate")
 	var unnoticed []string
 	for _, r := range selected {
-		if err := r.buildWithout(program); err != nil {
+		build, search := []string{"build", "./scripts/simulate"}, c.search
+		if slices.ContainsFunc(ownerRules, func(o rule) bool { return o.name == r.name }) {
+			build, search = []string{"test", "-c", "./coordinator/cluster/simulation"}, c.searchOwners
+		}
+		if err := r.buildWithout(program, build); err != nil {
 			return fmt.Errorf("rule %q: %w", r.name, err)
 		}
-		schedules, isNoticed := c.search(program)
+		schedules, isNoticed := search(program)
 		result := strconv.FormatUint(schedules, 10)
 		if !isNoticed {
 			result = "NOT NOTICED"
@@ -79,11 +83,12 @@ func (c *ruleCheck) selectRules() ([]rule, error) {
 	return rules, nil
 }
 
-// buildWithout builds the simulator without the rule.
-func (r *rule) buildWithout(program string) error {
+// buildWithout builds a simulator without the rule. build has the arguments of the go command.
+func (r *rule) buildWithout(program string, build []string) error {
 	m := r.mutation()
 	return m.WithOverlay(func(flag string) error {
-		if out, err := exec.CommandContext(context.Background(), "go", "build", flag, "-o", program, "./scripts/simulate").CombinedOutput(); err != nil {
+		args := slices.Concat(build[:1], []string{flag, "-o", program}, build[1:])
+		if out, err := exec.CommandContext(context.Background(), "go", args...).CombinedOutput(); err != nil {
 			return fmt.Errorf("build the simulator: %w\n%s", err, out)
 		}
 		return nil
@@ -105,4 +110,16 @@ func (c *ruleCheck) search(program string) (schedules uint64, isNoticed bool) {
 	}
 	var exit *exec.ExitError
 	return 1, errors.As(err, &exit) && exit.ExitCode() == 2 // a panic names no seed
+}
+
+// searchOwners is search for the simulation of the cluster library, which is a test.
+func (c *ruleCheck) searchOwners(program string) (schedules uint64, isNoticed bool) {
+	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Minute)
+	defer cancel()
+	test := exec.CommandContext(ctx, program, "-test.run", "^TestLeasesNeverOverlap$/^owners$")
+	test.Env = append(os.Environ(), fmt.Sprint("HOLDFAST_TEST_SCHEDULES=", c.maxSchedules))
+	out, _ := test.Output() // the test fails if a schedule notices
+	_, found, _ := strings.Cut(string(out), "found by schedule ")
+	n, _ := fmt.Sscanf(found, "%d", &schedules)
+	return schedules, n == 1
 }

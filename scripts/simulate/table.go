@@ -24,7 +24,7 @@ const (
 	ownershipDir = "coordinator/ownership/"
 )
 
-func allRules() []rule { return slices.Concat(nodeRules, coordinatorRules) }
+func allRules() []rule { return slices.Concat(nodeRules, coordinatorRules, ownerRules) }
 
 // nodeRules has the rules of data nodes. Without one of them the cluster loses a write, returns an
 // old value, applies a write twice, or blocks a partition. The DESIGN.md beside each file explains them.

@@ -59,8 +59,11 @@ var coordinatorRules = []rule{
 		"c.Change.ApplyTo(t.old.Rebalance)", "c.Change.ApplyTo(partition.DefaultRebalance)"}}},
 	{"4 admin: a move begins after rebalancing was paused", []edit{{stateDir + "moves.go",
 		"if c.Version < t.bookkeeping.PlanInputsVersion {", "if false {"}}},
+}
 
-	// A partition has one owner at a time.
+// ownerRules has the rules by which a partition has one owner at a time. The simulation of the cluster
+// library checks them.
+var ownerRules = []rule{
 	{"9 the leader ends an ownership as soon as its own clock shows the end of the lease", []edit{{ownershipDir + "messages.go",
 		"Expiry = Lease + Lease/4", "Expiry = Lease"}}},
 	{"9 a new leader does not wait for leases that others have renewed", []edit{{ownershipDir + "lessor.go",
