@@ -32,7 +32,7 @@ func renewalOf(id partition.NodeID) *Renewal {
 
 func newLessor(now time.Duration) *Lessor {
 	l := NewLessor(0)
-	l.BecameLeader(now, 1)
+	l.BecameLeader(now, 1, nil)
 	return l
 }
 
@@ -57,7 +57,7 @@ func TestNodeExpiresAfterItsLease(t *testing.T) {
 	if l.Answer(start+Expiry, m, nil, renewalOf("n3")).NodeRenewed {
 		t.Error("a node has a lease after its removal was proposed")
 	}
-	l.BecameLeader(start+Expiry, 2)
+	l.BecameLeader(start+Expiry, 2, nil)
 	if got := expired(start + Expiry); got != "0" {
 		t.Errorf("a new leader does not wait: got %s expired", got)
 	}

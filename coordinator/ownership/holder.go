@@ -169,11 +169,12 @@ func (h *Holder) Take(now time.Duration, r *SentRenewal, a *Answer) (gained, los
 	if a.Matches {
 		return nil, lost
 	}
-	return h.adopt(a.Owned, lost)
+	return h.adopt(a, lost)
 }
 
 // adopt replaces what the node owns by the leader's list.
-func (h *Holder) adopt(list []partition.OwnerToken, lost []*Ownership) (gained, allLost []*Ownership) {
+func (h *Holder) adopt(a *Answer, lost []*Ownership) (gained, allLost []*Ownership) {
+	list := a.Owned
 	listed := make(tokenSet, len(list))
 	for _, t := range list {
 		listed[t] = struct{}{}
@@ -189,7 +190,7 @@ func (h *Holder) adopt(list []partition.OwnerToken, lost []*Ownership) (gained, 
 			continue
 		}
 		_, wanted := h.wanted[t.Partition]
-		if !wanted || t.Token <= h.highest[t.Partition] {
+		if !wanted || t.Token <= h.highest[t.Partition] || t.Token < a.FirstToken {
 			h.releases[t] = struct{}{} // no work of this token has begun
 			continue
 		}

@@ -15,6 +15,8 @@ type Lessor struct {
 
 	term    uint64
 	leadsAt time.Duration
+	// firstToken is above the tokens of all owners of earlier terms, and at most the first one of this term.
+	firstToken uint64
 	// renewed has the time of each session's last renewal or answer, by the session's ID.
 	renewed map[uint64]time.Duration
 	// revoked has the time since which no answer has listed a revoked token.
@@ -36,12 +38,15 @@ func NewLessor(grantsFrom time.Duration) *Lessor { return &Lessor{grantsFrom: gr
 //
 // A leader whose disk had stalled may call it again in the same term. Then nothing is forgotten:
 // commands of this term may still be on their way into the log.
-func (l *Lessor) BecameLeader(now time.Duration, term uint64) {
+func (l *Lessor) BecameLeader(now time.Duration, term uint64, owners []state.Owner) {
 	if term == l.term {
 		return
 	}
 	first := nodeLeases{renewed: map[process]time.Duration{}, ended: map[process]struct{}{}}
 	*l = Lessor{nodes: first, grantsFrom: l.grantsFrom, term: term, leadsAt: now, renewed: map[uint64]time.Duration{}, revoked: map[uint64]time.Duration{}, ended: map[uint64]struct{}{}}
+	for i := range owners {
+		l.firstToken = max(l.firstToken, owners[i].Token+1)
+	}
 }
 
 // Term returns the term that the Lessor works in, 0 before the first one.
@@ -78,7 +83,7 @@ func (l *Lessor) Answer(now time.Duration, m *partition.Map, owners []state.Owne
 	}
 	a := Answer{NodeRenewed: l.renewNode(now, m, r), Matches: digest == r.Digest}
 	if !a.Matches {
-		a.Owned = owned
+		a.Owned, a.FirstToken = owned, l.firstToken
 	}
 	return a
 }

@@ -29,7 +29,7 @@ func TestLeaderRemembersWhatItProposedInItsTerm(t *testing.T) {
 	r := p.holder.Renew(p.now)
 	p.now += Expiry
 	p.expired()
-	p.lessor.BecameLeader(p.now, 1)
+	p.lessor.BecameLeader(p.now, 1, p.state.Owners())
 	if a := p.answer(&r); len(a.Owned) != 0 || a.Matches {
 		t.Errorf("got %+v, want no ownership: the command to end it may still be applied", a)
 	}

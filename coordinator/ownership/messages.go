@@ -37,6 +37,9 @@ type Answer struct {
 	// NodeRenewed means that the node may act in an ephemeral cluster until the lease runs
 	// out.
 	NodeRenewed bool
+	// FirstToken is the lowest token of Owned with which an ownership may begin. Earlier leaders have granted
+	// the lower ones. If the coordinators were restored from a backup, other owners may have followed those.
+	FirstToken uint64
 }
 
 // Digest returns a number that almost certainly differs for two different sets of tokens. The

@@ -31,7 +31,7 @@ func newPair(t *testing.T) *pair {
 	p := &pair{t: t, now: start, lessor: NewLessor(0), state: state.New()}
 	session := uint64(0)
 	p.holder = NewHolder("n1", incarnation, func() uint64 { session++; return session })
-	p.lessor.BecameLeader(start, 1)
+	p.lessor.BecameLeader(start, 1, p.state.Owners())
 	n := partition.Node{ID: "n1", Store: 9, IncarnationNumber: incarnation.Number, IncarnationID: incarnation.ID, PeerAddr: "a:1", Weight: 1}
 	in := []partition.Replica{{Node: "n1", Store: 9}}
 	p.apply(state.CreateCluster{ClusterID: "c", Application: "a", Settings: partition.Settings{Partitions: 2, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 1}})
@@ -217,7 +217,7 @@ func TestNewProcessGrantsLater(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
 	p.lessor = NewLessor(start + Expiry)
-	p.lessor.BecameLeader(start, 1)
+	p.lessor.BecameLeader(start, 1, p.state.Owners())
 	p.want(0)
 	p.now += Expiry - tick
 	if gained, _ := p.renew(); len(gained) != 0 {
@@ -229,12 +229,33 @@ func TestNewProcessGrantsLater(t *testing.T) {
 	}
 }
 
+// A backup may have a grant whose answer never reached the node. Another node may have owned the partition since.
+func TestGrantOfEarlierLeaderBeginsNoOwnership(t *testing.T) {
+	t.Parallel()
+	p := newPair(t)
+	p.want(0)
+	unanswered := p.holder.Renew(p.now)
+	inBackup := p.answer(&unanswered).Owned[0].Token
+	p.lessor = NewLessor(p.now + Expiry)
+	p.lessor.BecameLeader(p.now, 2, p.state.Owners())
+	for range 2 {
+		if gained, _ := p.renew(); len(gained) != 0 {
+			t.Fatalf("an ownership begins with token %d, while the lease of another owner may last", gained[0].Token)
+		}
+	}
+	p.now += Expiry
+	p.holder.Expire(p.now)
+	if o := p.own(0); o.Token <= inBackup {
+		t.Errorf("got token %d, want one above %d", o.Token, inBackup)
+	}
+}
+
 func TestNewLeaderWaitsForLeases(t *testing.T) {
 	t.Parallel()
 	p := newPair(t)
 	p.own(0)
 	p.now += Expiry
-	p.lessor.BecameLeader(p.now, 2) // an earlier leader may have renewed the lease just now
+	p.lessor.BecameLeader(p.now, 2, p.state.Owners()) // an earlier leader may have renewed the lease just now
 	if p.expired() != 0 {
 		t.Error("the new leader does not wait")
 	}

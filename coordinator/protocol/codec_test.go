@@ -96,7 +96,7 @@ func sampleMessages() []Message {
 		Reply{Code: OK},
 		Reply{Code: Wait, Text: "later", HighestIncarnation: 3},
 		Reply{Code: OK, Ownership: ownership.Answer{Changed: true, Owned: []partition.OwnerToken{{Partition: 3, Token: 1 << 50}}}},
-		Reply{Code: OK, Ownership: ownership.Answer{Matches: true, NodeRenewed: true}, Term: 7},
+		Reply{Code: OK, Ownership: ownership.Answer{Matches: true, NodeRenewed: true, FirstToken: 9}, Term: 7},
 		RenewOwnership{ownership.Renewal{
 			Session: partition.OwnerSession{ID: 1 << 60, Node: "n1", Incarnation: incarnation}, Digest: 1 << 63, Acquire: []partition.ID{0, 9},
 			Release: []partition.OwnerToken{{Partition: 1, Token: 2}}, Revoke: []partition.OwnerToken{{Partition: 3, Token: 4}}, Resign: true,

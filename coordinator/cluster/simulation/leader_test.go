@@ -59,7 +59,7 @@ func (c *coordinators) elect(d dice) {
 	}
 	c.term++
 	c.catchUp()
-	c.leader.lessor.BecameLeader(c.leader.now(), c.term)
+	c.leader.lessor.BecameLeader(c.leader.now(), c.term, c.leader.owners)
 	c.leader.detector.BecameLeader(c.leader.now())
 	c.trace.add("%s leads in term %d", c.leader.name, c.term)
 }

@@ -39,10 +39,10 @@ func (o *Leases) Init(isNew bool) {
 }
 
 // BecameLeader forgets the leases of earlier terms.
-func (o *Leases) BecameLeader(term uint64) {
+func (o *Leases) BecameLeader(term uint64, owners []state.Owner) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	o.lessor.BecameLeader(o.scope.Now(), term)
+	o.lessor.BecameLeader(o.scope.Now(), term, owners)
 }
 
 // changes returns the command for what a renewal asks for, and the term in which it arrived.

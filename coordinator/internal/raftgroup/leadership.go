@@ -113,7 +113,7 @@ func (mb *Member) becomeLeader(g *runningRaft) {
 		if g.raft.State() != raft.Leader || g.raft.CurrentTerm() != term {
 			continue // it was elected again, and other leaders may have led in between
 		}
-		mb.leases.BecameLeader(term)
+		mb.leases.BecameLeader(term, mb.fsm.Owners())
 		mb.metrics.Elections.Inc()
 		mb.leadership.ready.Store(true)
 		return

@@ -19,6 +19,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/internal/fsm"
 	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
 	"github.com/holdfast-io/holdfast/coordinator/internal/metrics"
+	"github.com/holdfast-io/holdfast/coordinator/state"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/certs"
@@ -70,7 +71,7 @@ type Leases interface {
 	// Init is called before Raft starts. isNew means that no earlier leader can have given a lease.
 	Init(isNew bool)
 	// BecameLeader is called just before Leading returns true.
-	BecameLeader(term uint64)
+	BecameLeader(term uint64, owners []state.Owner)
 }
 
 // Member is this coordinator as a member of the Raft group. Call OpenDir, Connect, Join and Start in
