@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"slices"
 	"testing"
 	"time"
 
@@ -66,9 +67,14 @@ func TestRollingRestartCausesNoPause(t *testing.T) {
 }
 
 // restartInTurn shuts one node after another down, every 4 s, until the faults of other
-// schedules end. Each node starts again by itself.
+// schedules end. Each node starts again by itself. As an operator does, restartInTurn waits until the
+// last node is in sync again.
 func (w *world) restartInTurn(index int) {
 	if w.healed {
+		return
+	}
+	if slices.ContainsFunc(w.raft.machine.Map().Partitions, func(c partition.Configuration) bool { return len(c.Replicas) < w.settings.ReplicationFactor }) {
+		w.after(100*time.Millisecond, func() { w.restartInTurn(index) })
 		return
 	}
 	w.regularNodes()[index%w.profile.nodes].shutDown()
