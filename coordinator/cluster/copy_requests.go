@@ -44,7 +44,9 @@ func (r *copyRequests) run() {
 		case <-r.c.ctx.Done():
 			return
 		case <-r.wake:
-			r.c.gather(r.wake)
+			if !r.c.gather(r.wake) {
+				return
+			}
 			wait = requestRetryMin
 		case <-again:
 		}

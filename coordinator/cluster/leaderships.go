@@ -132,7 +132,9 @@ func (l *leaderships) run() {
 		case <-l.wake:
 		case <-again:
 		}
-		l.c.gather(l.wake)
+		if !l.c.gather(l.wake) {
+			return
+		}
 	}
 }
 

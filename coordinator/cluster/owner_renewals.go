@@ -50,6 +50,7 @@ func (r *renewals) dueAt(hasRequests bool) time.Duration {
 func (o *owners) run() {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
+	defer o.endAll(func(partition.ID) error { return errClosed })
 	var last *partition.Map
 	isWoken := false // by an event, not by the timer
 	for {
@@ -58,8 +59,8 @@ func (o *owners) run() {
 			last = m
 			o.endMoved(m)
 		}
-		if isWoken {
-			o.c.gather(o.wake)
+		if isWoken && !o.c.gather(o.wake) {
+			return
 		}
 		wait, watchesMap := o.renewIfDue()
 		if !watchesMap {
@@ -68,7 +69,6 @@ func (o *owners) run() {
 		timer.Reset(wait)
 		select {
 		case <-o.c.ctx.Done():
-			o.endAll(func(partition.ID) error { return errClosed })
 			return
 		case <-o.wake:
 			isWoken = true

@@ -228,11 +228,12 @@ const gatherTime = time.Millisecond
 // gather waits for gatherTime, and takes the signals that came meanwhile. One event, such as a new map,
 // often concerns many partitions and wakes several goroutines. After the pause, one message carries all
 // that the event has caused, in whatever order these goroutines ran. The simulation relies on this to
-// replay a seed.
-func (c *Client) gather(wake <-chan struct{}) {
+// replay a seed. gather returns false if the client is closed.
+func (c *Client) gather(wake <-chan struct{}) bool {
 	c.pause(gatherTime)
 	select {
 	case <-wake:
 	default:
 	}
+	return c.ctx.Err() == nil
 }

@@ -22,7 +22,7 @@ func (w *world) report(format string, args ...any) {
 // acknowledge records a write, unless the cluster has given up the partition's data since the write began. The
 // answer of a server with an old map may come that late.
 func (w *world) acknowledge(p *process, id partition.ID, a attempt) {
-	w.trace.add("%s acknowledges write %d.%d of %v", p.name, a.sequence>>32, a.sequence&(1<<32-1), id)
+	w.trace.add("%s acknowledges a write of key %d of %v in epoch %d", p.name, a.key, id, a.sequence>>32)
 	if w.kind.ephemeral && a.lineage != a.newestLineage {
 		w.report("%s acknowledges a write of %v that began after the partition had started empty", p.name, id)
 	}

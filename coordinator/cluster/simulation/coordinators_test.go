@@ -139,6 +139,7 @@ func (c *coordinators) message(from *link, body []byte) {
 	defer c.mu.Unlock()
 	switch m := m.(type) {
 	case protocol.Follow:
+		c.trace.add("%s follows: %t", from.name, !m.Stop)
 		from.follows, from.stamp = !m.Stop, m.Stamp
 		c.sendMap(from)
 	case protocol.Heartbeat:
@@ -147,6 +148,7 @@ func (c *coordinators) message(from *link, body []byte) {
 		}
 	case protocol.CopyHints:
 		first := slices.MinFunc(m.List, func(a, b protocol.CopyHint) int { return cmp.Compare(a.Partition, b.Partition) })
+		c.trace.add("%s sends %d hints to %s, the first one %+v", from.name, len(m.List), m.To.Node, first)
 		d := c.seed.dice("hints", from.name, m.To.Node, first.Partition)
 		for _, to := range c.links {
 			if to.to == from.to && to.client == m.To && !d.oneIn(20) {

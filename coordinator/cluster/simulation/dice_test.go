@@ -24,6 +24,9 @@ func (s seed) dice(name ...any) dice {
 	return dice{rand.New(rand.NewPCG(uint64(s)*0x9e3779b97f4a7c15+uint64(time.Now().UnixNano()), h.Sum64()))}
 }
 
+// split returns a random source for another goroutine.
+func (d dice) split() dice { return dice{rand.New(rand.NewPCG(d.Uint64(), d.Uint64()))} }
+
 // upTo returns a random duration. It has nanoseconds, so two activities almost never go on at the same time.
 func (d dice) upTo(limit time.Duration) time.Duration {
 	return 1 + time.Duration(d.Int64N(int64(limit)))

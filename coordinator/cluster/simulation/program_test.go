@@ -197,27 +197,23 @@ type attempt struct {
 	newestLineage uint32 // in the coordinators' map
 }
 
-// write writes a key as the primary. Writes that have waited together get their sequences in any order. So the
-// sequence decides all else, also the key and the timeout.
-func (p *process) write(id partition.ID) (last attempt, err error) {
+// write writes a key as the primary.
+func (p *process) write(d dice, id partition.ID) (last attempt, err error) {
 	part, err := p.client.GetPartitionByID(id)
 	if err != nil {
 		return last, err
 	}
-	ctx, cancel := context.WithCancel(p.w.ctx)
+	ctx, cancel := context.WithTimeout(p.w.ctx, 5*time.Second+d.upTo(time.Millisecond))
 	defer cancel()
-	timeout := time.AfterFunc(time.Hour, cancel)
-	defer timeout.Stop()
+	key := d.IntN(keys)
 	err = p.client.Write(ctx, part, func(ctx context.Context, w *cluster.Write) error {
 		defer p.use(id)()
-		d := p.w.seed.dice("write", id, w.Sequence)
-		timeout.Reset(4*time.Second + d.upTo(time.Second))
-		last = attempt{began: time.Now(), key: d.IntN(keys), sequence: w.Sequence, lineage: w.Partition.Configuration.Lineage}
+		last = attempt{began: time.Now(), key: key, sequence: w.Sequence, lineage: w.Partition.Configuration.Lineage}
 		if newest, placed := p.w.c.currentMap().Partition(id); placed {
 			last.newestLineage = newest.Lineage
 		}
 		pause(d.upTo(time.Millisecond))
-		if err := p.sendToAll(ctx, w, put(last.key, w.Sequence)); err != nil {
+		if err := p.sendToAll(ctx, d, w, put(last.key, w.Sequence)); err != nil {
 			return err
 		}
 		return p.store(id, w.Epoch, put(last.key, w.Sequence))
@@ -228,20 +224,21 @@ func (p *process) write(id partition.ID) (last attempt, err error) {
 // takeOver is the hook of a new primary. It may be slow, and does not notice the end of its context.
 func (p *process) takeOver(ctx context.Context, w *cluster.Write) error {
 	defer p.use(w.Partition.Number)()
-	d := p.w.seed.dice("takeover", w.Partition.Number, w.Sequence)
+	d := p.w.seed.dice("takeover", p.name, w.Partition.Number)
 	if pause(d.upTo(time.Millisecond)); d.oneIn(4) {
 		pause(d.upTo(5 * time.Second))
 	}
-	return p.sendToAll(ctx, w, p.replace(p.content(w.Partition.Number), w.Sequence))
+	return p.sendToAll(ctx, d, w, p.replace(p.content(w.Partition.Number), w.Sequence))
 }
 
 // sendToAll changes the data at all targets.
-func (p *process) sendToAll(ctx context.Context, w *cluster.Write, change func(r *replica) error) error {
+func (p *process) sendToAll(ctx context.Context, d dice, w *cluster.Write, change func(r *replica) error) error {
 	results := make([]error, len(w.Targets()))
 	var sending sync.WaitGroup
 	for i, n := range w.Targets() {
+		own := d.split()
 		sending.Go(func() {
-			results[i] = p.w.send(p.w.seed.dice("send", w.Partition.Number, w.Sequence, n.ID), n, func(to *process) error { return to.store(w.Partition.Number, w.Epoch, change) })
+			results[i] = p.w.send(own, n, func(to *process) error { return to.store(w.Partition.Number, w.Epoch, change) })
 			if errors.Is(results[i], errUnreachable) && ctx.Err() == nil {
 				w.MarkFailed(n)
 				results[i] = nil

@@ -250,8 +250,9 @@ func (w *world) load(d dice) {
 		return
 	}
 	w.openWrites++
+	own := d.split()
 	w.wg.Go(func() {
-		if written, err := p.write(id); err == nil {
+		if written, err := p.write(own, id); err == nil {
 			w.acknowledge(p, id, written)
 		}
 		w.mu.Lock()
