@@ -233,6 +233,26 @@ linters:
             - github.com/holdfast-io/holdfast/dataplane/history$
             - github.com/holdfast-io/holdfast/dataplane/metrics$
             - github.com/holdfast-io/holdfast/dataplane/storage
+        storage-engine:
+          list-mode: lax
+          files: ["**/dataplane/storage/*.go", "!$test"]
+          deny:
+            - pkg: go.etcd.io/bbolt
+              desc: only partitionfile knows bbolt
+        sharedlog:
+          list-mode: lax
+          files: ["**/dataplane/storage/sharedlog/*.go", "!$test"]
+          deny: *project
+          allow: [github.com/holdfast-io/holdfast/dataplane/storage/internal/disk$]
+        partitionfile:
+          list-mode: lax
+          files: ["**/dataplane/storage/partitionfile/*.go", "!$test"]
+          deny: *project
+          allow:
+            - github.com/holdfast-io/holdfast/partition$
+            - github.com/holdfast-io/holdfast/dataplane/codec$
+            - github.com/holdfast-io/holdfast/dataplane/entry$
+            - github.com/holdfast-io/holdfast/dataplane/storage/internal/disk$
         routing:
           list-mode: lax
           files: ["**/dataplane/routing/*.go", "!$test"]

@@ -110,7 +110,7 @@ type Config struct {
 	FreeSpace func(dir string) (int64, error)
 	// LogFiles is the file system of the shared log. Default: the operating system's. Tests use a file
 	// system with faults.
-	LogFiles sharedlog.FS
+	LogFiles sharedlog.FileSystem
 	// Clock reads the steady clock for leases, promises, grants, logged time and deadlines. It never
 	// goes back, and never returns 0. Default: clock.Now. Tests use clocks that run fast or slow, or
 	// stop.

@@ -6,6 +6,7 @@ package entry
 import (
 	"bytes"
 	"time"
+	"unsafe"
 
 	"github.com/holdfast-io/holdfast/dataplane/codec"
 	"github.com/holdfast-io/holdfast/partition"
@@ -213,3 +214,6 @@ type Record struct {
 	Adopted       partition.Epoch
 	Configuration *partition.Configuration
 }
+
+// KeyString returns the entry's key as a string, without a copy. That is safe because entries never change.
+func (e *Entry) KeyString() string { return unsafe.String(unsafe.SliceData(e.Key), len(e.Key)) }

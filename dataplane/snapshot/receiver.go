@@ -47,7 +47,7 @@ type Learners interface {
 type Destination interface {
 	DiskFull() bool
 	// Receive creates the files of a new replica.
-	Receive(id partition.ID, lineage uint32, applied entry.Position) (*storage.Receiver, error)
+	Receive(id partition.ID, lineage uint32, applied entry.Position) (*storage.Installer, error)
 }
 
 // Receiver receives the snapshots that primaries send to the learners on this node. Each transfer
@@ -260,7 +260,7 @@ type incoming struct {
 
 	// Only the transfer's goroutine uses the fields below.
 	received uint64            // parts that were handled without an error
-	files    *storage.Receiver // the field is nil before the first part, and after the last
+	files    *storage.Installer // the field is nil before the first part, and after the last
 }
 
 // incomingPart is a part with the function that answers it.

@@ -27,8 +27,8 @@ type noFiles struct{ isFull bool }
 
 func (d noFiles) DiskFull() bool { return d.isFull }
 
-func (noFiles) Receive(partition.ID, uint32, entry.Position) (*storage.Receiver, error) {
-	return &storage.Receiver{}, nil
+func (noFiles) Receive(partition.ID, uint32, entry.Position) (*storage.Installer, error) {
+	return &storage.Installer{}, nil
 }
 
 func TestFullDiskReceivesNoSnapshot(t *testing.T) {
@@ -185,9 +185,9 @@ func (s *slowInstaller) StartSnapshotInstall(replica.SnapshotMeta) bool {
 	return false
 }
 
-func (s *slowInstaller) Receive(partition.ID, uint32, entry.Position) (*storage.Receiver, error) {
+func (s *slowInstaller) Receive(partition.ID, uint32, entry.Position) (*storage.Installer, error) {
 	s.events = append(s.events, "created")
-	return &storage.Receiver{}, nil
+	return &storage.Installer{}, nil
 }
 
 // The connection breaks while the receiver installs a snapshot, and another snapshot of the

@@ -2,7 +2,6 @@ package storage
 
 import (
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -12,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/dataplane/storage/partitionfile"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -20,7 +20,7 @@ import (
 type busyPartition struct {
 	*fixture
 	state             *Partition
-	file              *partitionFile
+	file              *partitionfile.File
 	random            *rand.Rand
 	next              uint64
 	registry          *prometheus.Registry
@@ -90,53 +90,14 @@ func (b *busyPartition) flushSome() {
 	}
 }
 
-// scrub begins a scrub of the file that reads one leaf in each step.
-func (b *busyPartition) scrub() *fileScrub {
-	b.t.Helper()
-	h, _, err := b.lookup(1)
-	if err != nil {
-		b.t.Fatal(err)
-	}
-	h.fileMu.Lock()
-	s, err := b.file.beginScrub(1, b.state.generation)
-	h.fileMu.Unlock()
-	if err != nil {
-		b.t.Fatal(err)
-	}
-	s.batch = 1
-	return s
-}
-
-// pass scrubs the whole file, and calls between before each step.
-func (b *busyPartition) pass(between func(step int)) (steps int, err error) {
-	s := b.scrub()
-	defer s.close()
-	for done := false; !done; steps++ {
-		between(steps)
-		if _, done, err = s.step(); err != nil {
-			return steps, err
-		}
-	}
-	return steps, nil
-}
-
-// flushAllowingCorruption flushes one key. The flush may fail because the file is corrupt.
-func (b *busyPartition) flushAllowingCorruption() {
-	e := b.nextEntry("m-00", 0)
-	b.write(1, b.state, e)
-	if err := b.flush(1, false); err != nil && !errors.Is(err, ErrCorrupt) {
-		b.t.Error(err)
-	}
-}
-
 func (b *busyPartition) page(id int) []byte {
 	b.t.Helper()
-	return readFile(b.t, b.file.path)[id*pageSize:][:pageSize]
+	return readFile(b.t, partitionPath(b.partitionsDir(), 1))[id*pageSize:][:pageSize]
 }
 
 func (b *busyPartition) writeBytes(id, at int, content ...byte) {
 	b.t.Helper()
-	file, err := os.OpenFile(b.file.path, os.O_RDWR, 0)
+	file, err := os.OpenFile(partitionPath(b.partitionsDir(), 1), os.O_RDWR, 0)
 	if err != nil {
 		b.t.Fatal(err)
 	}
@@ -146,44 +107,5 @@ func (b *busyPartition) writeBytes(id, at int, content ...byte) {
 	}
 }
 
-// pagesOf returns the page IDs of a bucket's tree.
-func (b *busyPartition) pagesOf(kind bucketKind) (branches, leaves []int) {
-	b.t.Helper()
-	r := pageReader{file: b.file.handle, pageSize: pageSize}
-	var newest boltMeta
-	for which := range uint64(2) {
-		m, ok, err := r.readMetaPage(which)
-		if err != nil || !ok {
-			b.t.Fatal(ok, err)
-		}
-		if m.txID > newest.txID {
-			newest = m
-		}
-	}
-	r.pageCount = newest.pageCount
-	buckets, err := r.readBuckets(newest.root)
-	if err != nil {
-		b.t.Fatal(err)
-	}
-	var visit func(id uint64, level int)
-	visit = func(id uint64, level int) {
-		p, err := r.readPage(id, level, 1)
-		if err != nil {
-			b.t.Fatal(err)
-		}
-		if p.flags == leafPage {
-			leaves = append(leaves, int(id))
-			return
-		}
-		branches = append(branches, int(id))
-		all, err := p.elements(pageSize)
-		if err != nil {
-			b.t.Fatal(err)
-		}
-		for _, e := range all {
-			visit(e.child, level+1)
-		}
-	}
-	visit(buckets[string(bucketNames[kind])].root, 0)
-	return branches, leaves
-}
+// leafPage is byte 8 of a leaf of bbolt. The number of the leaf's items is at byte 10.
+const leafPage = 2

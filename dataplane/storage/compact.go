@@ -4,23 +4,19 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"time"
 
-	"go.etcd.io/bbolt"
-
+	"github.com/holdfast-io/holdfast/dataplane/storage/partitionfile"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// compaction copies a partition's file without its free space and replaces it by the copy.
-// Flushes go on meanwhile and report the keys that they change. The compaction copies those keys
-// again, the last of them while flushes are blocked.
+// compaction replaces a partition's file by a copy without free space.
 type compaction struct {
 	engine    *Engine
 	handle    *partitionHandle
 	partition *Partition
-	source    *partitionFile
-	target    *fileBuilder
-	position  scanPosition // everything before it was copied
-	changed   *changedKeys
+	source    *partitionfile.File
+	copy      *partitionfile.Compaction
 }
 
 // errReplaced is the error of a compaction whose replica or file was replaced meanwhile.
@@ -50,46 +46,32 @@ func (e *Engine) newCompaction(id partition.ID) (*compaction, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &compaction{engine: e, handle: h, partition: p, changed: &changedKeys{}}
-	if p.currentFile() == nil {
-		return nil, errReplaced
-	}
-	if c.target, err = newFileBuilder(compactingPath(e.partitionsDir(), id), e.mapSize()); err != nil {
-		return nil, withoutCorruption(err)
-	}
-	// fileMu excludes a running flush, which would not report its changes.
 	h.fileMu.Lock()
 	defer h.fileMu.Unlock()
-	if c.source = p.currentFile(); c.source == nil {
-		return nil, errors.Join(errReplaced, c.discard())
+	c := &compaction{engine: e, handle: h, partition: p, source: p.currentFile()}
+	if c.source == nil {
+		return nil, errReplaced
 	}
-	c.source.compactionChanges.Store(c.changed)
+	if c.copy, err = c.source.BeginCompaction(compactingPath(e.partitionsDir(), id), e.mapSize()); err != nil {
+		return nil, err
+	}
 	return c, nil
 }
 
 func (c *compaction) run(throttle func(size int64) error) error {
-	defer c.source.compactionChanges.Store(nil)
-	err := c.copy(throttle)
+	err := c.copy.Copy(throttle)
 	if err == nil {
 		err = c.install()
 	}
 	if err != nil {
-		return errors.Join(c.partition.reportError("compact", err), c.discard())
+		return errors.Join(c.partition.reportError("compact", err), c.copy.Abort())
 	}
 	c.engine.closeCompacted(c.source, c.partition.id)
 	return nil
 }
 
-// discard removes the new file, unless it has replaced the old one.
-func (c *compaction) discard() error {
-	if c.target.file == nil {
-		return nil
-	}
-	return errors.Join(withoutCorruption(c.target.close()), os.Remove(c.target.path))
-}
-
 // install copies the last changes, verifies the new file and replaces the old one. It blocks
-// flushes until the new name is durable. A crash before that can give the name back to the old
+// flushes until the new name is durable. An earlier crash can give the name back to the old
 // file, which would lack everything that was flushed to the new one.
 func (c *compaction) install() error {
 	c.handle.fileMu.Lock()
@@ -97,55 +79,95 @@ func (c *compaction) install() error {
 	if c.handle.fileGeneration != c.partition.generation || c.partition.currentFile() != c.source {
 		return errReplaced
 	}
-	if err := c.catchUp(); err != nil {
-		return err
-	}
-	var meta fileMeta
-	err := c.source.view(func(tx *bbolt.Tx) (err error) {
-		meta, err = decodeFileMeta(tx.Bucket(metaBucket).Get(metaKey))
-		return err
-	})
+	f, err := c.copy.Finish()
 	if err != nil {
 		return err
 	}
-	for kind := range numBuckets {
-		if err := meta.sums.verify(kind, c.target.sums[kind]); err != nil {
-			return err
-		}
-	}
-	if err := c.target.finish(&meta); err != nil {
-		return withoutCorruption(err)
-	}
-	return c.rename()
-}
-
-// rename gives the new file the partition's path. The caller holds the handle's fileMu.
-func (c *compaction) rename() error {
 	path := partitionPath(c.engine.partitionsDir(), c.partition.id)
-	if err := os.Rename(c.target.path, path); err != nil {
-		if old, statErr := c.source.handle.Stat(); statErr == nil {
-			if now, statErr := os.Stat(path); statErr == nil && os.SameFile(old, now) {
-				return err // the old file still has its name
-			}
+	old, _ := os.Stat(path) // after an error old is nil, and SameFile returns false
+	if err := f.Rename(path); err != nil {
+		if now, _ := os.Stat(path); os.SameFile(old, now) {
+			return err // the old file still has its name
 		}
 		return c.failRename(err)
 	}
 	if err := c.engine.syncPartitions(); err != nil {
 		return c.failRename(err)
 	}
-	f := c.target.file
-	f.path, c.target.file = path, nil
 	if !c.partition.replaceFile(f) {
-		return errors.Join(errReplaced, f.Close()) // the replica was dropped, and its file will be removed
+		return errReplaced // the replica was dropped, and the drop removes the file
 	}
 	return nil
 }
 
 // failRename ends the engine: either file may have the name after a crash, so no flush may write
-// to one of them. Both have the same content now.
+// to either file. Both have the same content now.
 func (c *compaction) failRename(err error) error {
 	err = fmt.Errorf("compact %s: %w", c.partition.id, err)
 	c.partition.disableFlush(err)
 	c.engine.fail(err)
 	return err
+}
+
+// closeCompacted closes a file that a compaction has replaced. A snapshot that reads from the
+// file keeps the file open, and keeps its disk space, until the snapshot ends.
+func (e *Engine) closeCompacted(f *partitionfile.File, id partition.ID) {
+	if !f.HasSnapshots() {
+		e.closeReplaced(f, id)
+		return
+	}
+	e.tasks.Go(func() {
+		tick := time.NewTicker(replacedFilePollInterval)
+		defer tick.Stop()
+		for f.HasSnapshots() {
+			select {
+			case <-tick.C:
+			case <-e.flusher.quit:
+				e.closeReplaced(f, id)
+				return
+			}
+		}
+		e.closeReplaced(f, id)
+	})
+}
+
+// CompactionStatus is the progress of the last compaction that Compact requested.
+type CompactionStatus struct {
+	Number      uint64 // how many compactions were requested since the start
+	Running     bool
+	Files       int   // compacted files
+	Candidates  int   // files that were worth a compaction
+	Skipped     int   // files that failed, or for which the disk was too full
+	BytesBefore int64 // size of the compacted files before
+	BytesAfter  int64 // size of the compacted files now
+	Reclaimable int64 // estimate of what more compactions would free, in bytes
+}
+
+// Compact requests a compaction of all partition files with enough free space, and returns at once. If
+// a compaction is running, Compact requests no other.
+func (e *Engine) Compact() CompactionStatus {
+	c := e.compactor
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if !c.status.Running {
+		c.status = CompactionStatus{Number: c.status.Number + 1, Running: true}
+		c.requests <- struct{}{}
+	}
+	return c.status
+}
+
+// CompactionStatus returns the progress of the last requested compaction.
+func (e *Engine) CompactionStatus() CompactionStatus {
+	c := e.compactor
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	status := c.status
+	status.Reclaimable = c.reclaimable.Load()
+	return status
+}
+
+func (c *compactor) updateStatus(change func(*CompactionStatus)) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	change(&c.status)
 }

@@ -50,8 +50,8 @@ func TestPowerLossDuringCompaction(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p.watch(c.target.file)
-	written := p.content[c.target.path]
+	p.watch(boltOf(c.copy, "target", "file"))
+	written := p.content[compactingPath(f.partitionsDir(), 1)]
 	batches := 0
 	err = c.run(func(int64) error {
 		if batches++; batches < 4 {
@@ -99,7 +99,7 @@ func TestFailedCompactionKeepsOldFile(t *testing.T) {
 		}
 		count := 0
 		fault := []error{syscall.ENOSPC, syscall.EIO}[n%2]
-		newFaultyDB(c.target.file.db).failWrite(n*n, fault, &count)
+		newFaultyDB(boltOf(c.copy, "target", "file")).failWrite(n*n, fault, &count)
 		err = c.run(func(int64) error { b.flushSome(); return nil })
 		if count < n*n {
 			if err != nil || n < 5 {
@@ -107,13 +107,13 @@ func TestFailedCompactionKeepsOldFile(t *testing.T) {
 			}
 			break
 		}
-		if !errors.Is(err, fault) || isCorruption(err) {
+		if !errors.Is(err, fault) || disk.IsCorrupt(err) {
 			t.Errorf("write %d fails: compaction returns %v, want %v without ErrCorrupt", n*n, err, fault)
 		}
 		if b.state.currentFile() != b.file {
 			t.Fatal("the old file was replaced")
 		}
-		if _, err := os.Stat(c.target.path); !errors.Is(err, os.ErrNotExist) {
+		if _, err := os.Stat(compactingPath(b.partitionsDir(), 1)); !errors.Is(err, os.ErrNotExist) {
 			t.Errorf("stat of the new file: %v, want ErrNotExist", err)
 		}
 	}

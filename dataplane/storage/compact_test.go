@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/dataplane/storage/partitionfile"
 	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
@@ -63,7 +64,7 @@ func TestCompactionFreesSpace(t *testing.T) {
 		t.Fatal(err)
 	}
 	before := f.fileSize()
-	u, ok, err := p.file.usage()
+	u, ok, err := p.file.Usage()
 	if !ok || err != nil {
 		t.Fatal(ok, err)
 	}
@@ -71,8 +72,8 @@ func TestCompactionFreesSpace(t *testing.T) {
 		t.Fatal(err)
 	}
 	after := f.fileSize()
-	if after > before/5 || after > u.compactedSize*5/4+2*fileGrowStep {
-		t.Errorf("file has %d bytes after the compaction and %d before; estimate was %d", after, before, u.compactedSize)
+	if after > before/5 || after > u.CompactedSize*5/4+2*partitionfile.GrowStep {
+		t.Errorf("file has %d bytes after the compaction and %d before; estimate was %d", after, before, u.CompactedSize)
 	}
 	next := uint64(n + n*9/10 + 1)
 	check := func(p *Partition) {
@@ -90,7 +91,7 @@ func TestCompactionFreesSpace(t *testing.T) {
 	if err := f.flush(1, true); err != nil {
 		t.Fatal(err)
 	}
-	if !f.scrubber().scrubPartition(1) || p.file.corrupt.Load() {
+	if !f.scrubber().scrubPartition(1) || p.file.IsCorrupt() {
 		t.Error("the scrub of the compacted file finds corruption, or did not end")
 	}
 	if err := f.compactFile(1, unthrottled); err != nil {
@@ -159,20 +160,18 @@ func TestSnapshotSurvivesCompaction(t *testing.T) {
 	old := p.file
 	read := func(s *Snapshot, err error) {
 		t.Helper()
-		values := 0
+		var all [][]byte
 		for err == nil {
 			var chunk []byte
 			if chunk, err = s.Next(); err == nil {
-				err = decodeChunk(chunk, s.nextChunk-1, func(i *chunkItem) error {
-					if i.kind == itemValue {
-						values++
-					}
-					return nil
-				})
+				all = append(all, chunk)
 			}
 		}
-		if !errors.Is(err, io.EOF) || values != n {
-			t.Errorf("snapshot has %d values and ends with %v, want %d and EOF", values, err, n)
+		if !errors.Is(err, io.EOF) {
+			t.Fatalf("snapshot ends with %v, want EOF", err)
+		}
+		if keys := receive(t, open(t, smallOptions(t.TempDir())).Engine, 1, s, all).file.Meta().Stats.Keys; keys != n {
+			t.Errorf("snapshot has %d values, want %d", keys, n)
 		}
 		if err := s.Close(); err != nil {
 			t.Error(err)
@@ -198,49 +197,10 @@ func TestSnapshotSurvivesCompaction(t *testing.T) {
 	read(before, nil)
 	read(during, nil)
 	waittest.Eventually(t, "the old file is closed", func() bool {
-		_, err := old.size()
-		return isClosed(err)
+		_, err := old.Size()
+		return partitionfile.IsClosed(err)
 	})
 	read(f.Snapshot(1))
-}
-
-// TestCompactionDetectsCorruption corrupts a page of each bucket. The compaction must report that
-// and keep the old file. Only a corrupt branch may have no effect, because it has no items; then
-// the new file must be complete.
-func TestCompactionDetectsCorruption(t *testing.T) {
-	t.Parallel()
-	for kind := range numBuckets {
-		for _, h := range corruptions {
-			t.Run(fmt.Sprintf("%s %s", bucketNames[kind], h.what), func(t *testing.T) {
-				t.Parallel()
-				b := newBusyPartition(t, smallOptions(t.TempDir()), uint64(kind))
-				branches, leaves := b.pagesOf(kind)
-				pages := leaves
-				if h.onBranch {
-					pages = branches
-				}
-				id := pages[len(pages)/2]
-				h.apply(b, kind, b.page(id), id)
-				err := b.compactFile(1, unthrottled)
-				if _, left := os.Stat(compactingPath(b.partitionsDir(), 1)); !errors.Is(left, os.ErrNotExist) {
-					t.Errorf("stat of the new file: %v, want ErrNotExist", left)
-				}
-				if err == nil && h.onBranch {
-					b.file = b.state.currentFile()
-					if _, err := b.pass(func(int) {}); err != nil {
-						t.Errorf("scrub of the new file: %v", err)
-					}
-					return
-				}
-				if !isCorruption(err) || b.corruptionReports.Load() == 0 {
-					t.Errorf("compaction returns %v with %d reports, want ErrCorrupt and a report", err, b.corruptionReports.Load())
-				}
-				if b.state.currentFile() != b.file {
-					t.Error("the corrupt file was replaced")
-				}
-			})
-		}
-	}
 }
 
 // TestReplicaReplacedDuringCompaction drops or recreates a replica while its file is compacted.
@@ -263,7 +223,7 @@ func TestReplicaReplacedDuringCompaction(t *testing.T) {
 				done = true
 				return replace(f)
 			})
-			if !errors.Is(err, errReplaced) && !isClosed(err) {
+			if !errors.Is(err, errReplaced) && !partitionfile.IsClosed(err) {
 				t.Errorf("compaction returns %v, want errReplaced or a closed file", err)
 			}
 			f.close()
@@ -287,7 +247,7 @@ func TestReadRetriesAfterCompaction(t *testing.T) {
 	}
 	var err error
 	waittest.Eventually(t, "the old file is closed", func() bool {
-		_, _, _, _, err = old.getUpTo([]byte("key-000001"), 0)
+		_, _, _, _, err = old.Get([]byte("key-000001"), 0)
 		return err != nil
 	})
 	if !p.wasCompacted(old, err) {
@@ -338,4 +298,42 @@ func TestLookupsSucceedDuringCompactions(t *testing.T) {
 	}
 	close(compacted)
 	lookups.Wait()
+}
+
+// TestDataStats checks the counts of keys and bytes after flushes, a compaction and a restart.
+func TestDataStats(t *testing.T) {
+	t.Parallel()
+	o := smallOptions(t.TempDir())
+	f := open(t, o)
+	p := f.CreatePartition(1, lineage)
+	want := func(f *fixture, when string, keys, bytes int64) {
+		t.Helper()
+		if got := f.dataStats(); got != (partitionfile.DataStats{Keys: keys, Bytes: bytes}) {
+			t.Errorf("%s: got %+v, want %d keys and %d bytes", when, got, keys, bytes)
+		}
+	}
+	flush := func() {
+		t.Helper()
+		if err := f.flush(1, true); err != nil {
+			t.Fatal(err)
+		}
+	}
+	want(f, "before the first flush", 0, 0)
+	expiring := put(3, "ccc", "three")
+	expiring.Expires = 1 << 40
+	f.write(1, p, put(1, "a", "one"), put(2, "bb", "two"), expiring, put(4, "dddd", ""))
+	flush()
+	want(f, "after puts", 4, 1+3+2+3+3+5+4)
+	f.write(1, p, put(5, "a", "longer"), remove(6, "bb"), put(7, "ccc", "x"), remove(8, "never"))
+	flush()
+	want(f, "after replacing and deleting", 3, 1+6+3+1+4)
+	if err := f.compactFile(1, unthrottled); err != nil {
+		t.Fatal(err)
+	}
+	want(f, "after a compaction", 3, 15)
+	f.write(1, p, remove(9, "dddd"))
+	flush()
+	want(f, "after another delete", 2, 11)
+	f.close()
+	want(open(t, o), "after a restart", 2, 11)
 }

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/storage/partitionfile"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -38,12 +39,12 @@ var errNoSpace = errors.New("the disk became too full")
 type compactor struct {
 	engine    *Engine
 	rate      int64 // bytes written a second
-	automatic bool  // false: only on request
+	automatic bool  // if false, only Compact starts compactions
 	quit      <-chan struct{}
 
 	candidates    map[partition.ID]*compactionCandidate
 	lastFlush     time.Time // when flushAll last ended
-	warnedNoSpace bool      // it was logged that the disk is too full for compactions
+	warnedNoSpace bool      // the compactor has logged that the disk is too full for compactions
 	keepFree      int64     // disk space that compactions leave for the log and for flushes, in bytes
 
 	unfinishedBytes atomic.Int64 // size of the file that is being written
@@ -111,7 +112,7 @@ func (c *compactor) flushAll() {
 		if c.isStopped() || bytes[id] > c.freeSpace() {
 			return
 		}
-		_ = c.engine.flush(id, false) // the flusher retries and logs it
+		_ = c.engine.flush(id, false) // the flusher retries and logs a failed flush
 	}
 }
 
@@ -134,7 +135,7 @@ func (c *compactor) freeSpace() int64 {
 }
 
 // chooseKeepFree sets keepFree to a quarter of the disk reserve. If the disk is full and need
-// bytes do not fit, it is a sixteenth, which is four files of the log by default. Flushes of accepted
+// bytes do not fit, keepFree is a sixteenth, which is four files of the log by default. Flushes of accepted
 // writes may have used the rest, and only a compaction can free space then.
 func (c *compactor) chooseKeepFree(need int64) {
 	c.keepFree = c.engine.options.DiskReserve / 4
@@ -143,8 +144,8 @@ func (c *compactor) chooseKeepFree(need int64) {
 	}
 }
 
-// compactFiles compacts the files that are worth it. It begins with the smallest, which frees
-// space for the next one. report takes the progress of a requested compaction; it is nil
+// compactFiles compacts the files above a threshold. It begins with the smallest, which frees
+// space for the next one. report takes the progress of a requested compaction; report is nil
 // otherwise.
 func (c *compactor) compactFiles(threshold compactionThreshold, report func(func(*CompactionStatus))) {
 	files, requested := c.findCandidates(threshold), report != nil
@@ -161,7 +162,7 @@ func (c *compactor) compactFiles(threshold compactionThreshold, report func(func
 			c.flushAll()
 		}
 		candidate := c.candidates[id]
-		need := candidate.compactedSize + candidate.compactedSize/8 + fileGrowStep
+		need := candidate.CompactedSize + candidate.CompactedSize/8 + partitionfile.GrowStep
 		if i == 0 {
 			c.chooseKeepFree(need)
 		}
@@ -219,15 +220,15 @@ func (c *compactor) compact(id partition.ID, candidate *compactionCandidate, req
 	})
 	if err != nil {
 		candidate.notBefore = time.Now().Add(compactRetryDelay)
-		if !errors.Is(err, errReplaced) && !errors.Is(err, ErrClosed) && !isClosed(err) {
+		if !errors.Is(err, errReplaced) && !errors.Is(err, ErrClosed) && !partitionfile.IsClosed(err) {
 			c.engine.options.Logger.Warn("partition file not compacted; retrying in a minute or later", "partition", id.String(), "err", err)
 		}
 		return 0, 0, err
 	}
-	before = candidate.size
+	before = candidate.Size
 	if now := c.inspect(id); now != nil {
-		now.unreclaimableShare = now.reclaimableShare()
-		after = now.size
+		now.unreclaimableShare = now.ReclaimableShare()
+		after = now.Size
 	}
 	c.updateReclaimable()
 	c.engine.metrics.compactions.Inc()
@@ -248,24 +249,100 @@ func (c *compactor) throttle(began time.Time, bytes, rate int64) bool {
 	}
 }
 
-// closeCompacted closes a file that a compaction has replaced. A snapshot that reads from it
-// keeps it open, and keeps its disk space, until the snapshot ends.
-func (e *Engine) closeCompacted(f *partitionFile, id partition.ID) {
-	if f.hasNoSnapshots() {
-		e.closeReplaced(f, id)
-		return
+// compactionThreshold is how much a compaction must free: both in bytes and as a
+// share of the file.
+type compactionThreshold struct {
+	bytes int64
+	share float64
+}
+
+var (
+	// normalThreshold has a share of more than a third, because pages with keys in random order are
+	// always about a third empty.
+	normalThreshold = compactionThreshold{4 << 20, 0.5}
+	// urgentThreshold is for a full disk and for requested compactions.
+	urgentThreshold = compactionThreshold{64 << 10, 0.2}
+)
+
+// compactionCandidate has the measured usage of a partition's file.
+type compactionCandidate struct {
+	file       *partitionfile.File
+	measuredAt *partitionfile.Meta // the file's meta record when Usage was measured; nil before
+	partitionfile.Usage
+	unreclaimableShare float64   // this share was free right after the last compaction: values do not fill their pages
+	notBefore          time.Time // the file is not compacted before this time
+}
+
+// reclaimableBytes returns how many bytes a compaction would free.
+func (c *compactionCandidate) reclaimableBytes() int64 {
+	return max(0, int64((c.ReclaimableShare()-c.unreclaimableShare)*float64(c.Size)))
+}
+
+// updateReclaimable updates the sum over all candidates.
+func (c *compactor) updateReclaimable() {
+	total := int64(0)
+	for _, candidate := range c.candidates {
+		total += candidate.reclaimableBytes()
 	}
-	e.tasks.Go(func() {
-		tick := time.NewTicker(replacedFilePollInterval)
-		defer tick.Stop()
-		for !f.hasNoSnapshots() {
-			select {
-			case <-tick.C:
-			case <-e.flusher.quit:
-				e.closeReplaced(f, id)
-				return
-			}
+	c.reclaimable.Store(total)
+}
+
+// findCandidates measures the files that have changed, and returns those that are worth a
+// compaction, the smallest first.
+func (c *compactor) findCandidates(threshold compactionThreshold) (files []partition.ID) {
+	ids := c.engine.partitionIDs()
+	present := make(map[partition.ID]bool, len(ids))
+	for _, id := range ids {
+		if c.isStopped() {
+			return nil
 		}
-		e.closeReplaced(f, id)
+		present[id] = true
+		candidate := c.inspect(id)
+		if candidate == nil {
+			continue
+		}
+		gain := candidate.reclaimableBytes()
+		if gain >= threshold.bytes && float64(gain) >= threshold.share*float64(candidate.Size) && time.Now().After(candidate.notBefore) && !candidate.file.HasSnapshots() {
+			files = append(files, id)
+		}
+	}
+	maps.DeleteFunc(c.candidates, func(id partition.ID, _ *compactionCandidate) bool { return !present[id] })
+	c.updateReclaimable()
+	slices.SortStableFunc(files, func(a, b partition.ID) int {
+		return cmp.Compare(c.candidates[a].CompactedSize, c.candidates[b].CompactedSize)
 	})
+	return files
+}
+
+// inspect returns the candidate for a partition's file, and measures the file if the file has changed.
+// inspect returns nil if there is no file, or if the file is corrupt.
+func (c *compactor) inspect(id partition.ID) *compactionCandidate {
+	_, p, err := c.engine.lookup(id)
+	if err != nil {
+		return nil
+	}
+	f := p.currentFile()
+	if f == nil || f.IsCorrupt() {
+		return nil
+	}
+	candidate := c.candidates[id]
+	if candidate == nil || candidate.file != f {
+		candidate = &compactionCandidate{file: f}
+		c.candidates[id] = candidate
+	}
+	meta := f.Meta()
+	if candidate.measuredAt != nil && *candidate.measuredAt == meta {
+		return candidate
+	}
+	began := time.Now()
+	u, ok, err := f.Usage()
+	if err != nil {
+		_ = p.reportError("measure", err) // corruption goes to Options.OnCorruption
+		return nil
+	}
+	if ok {
+		candidate.Usage, candidate.measuredAt = u, &meta
+		c.throttle(began, u.BytesRead, c.rate*urgentRateFactor)
+	}
+	return candidate
 }

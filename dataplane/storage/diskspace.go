@@ -19,7 +19,7 @@ const (
 	// 200 MB/s fills a twentieth of the default reserve in that time.
 	diskCheckInterval = 100 * time.Millisecond
 	// noSpaceDuration is how long the disk counts as full after a write failed for lack of space,
-	// whatever the measured free space is: it does not include quotas. Failed writes are retried
+	// whatever the measured free space is: the measurement does not include quotas. Failed writes are retried
 	// more often, so a disk that stays full keeps counting as full.
 	noSpaceDuration = 3 * flushRetryDelay
 	// minFreeInodes is the number of free inodes below which the disk counts as full.
@@ -28,19 +28,19 @@ const (
 
 // diskMonitor has the measured state of the data directory's disk.
 type diskMonitor struct {
-	space        diskSpace                 // used by Open, then by watchDisk
-	free         atomic.Int64              // bytes
+	space        diskSpace                 // Open uses space, and then watchDisk does
+	free         atomic.Int64              // free bytes
 	files        atomic.Int64              // bytes of all partition files
 	full         atomic.Bool               // the last result of space
 	lastNoSpace  atomic.Pointer[time.Time] // when a write last failed for lack of space
-	reserveMu    sync.Mutex                // held while the reserve file is created or removed
+	reserveMu    sync.Mutex                // the engine holds reserveMu while it creates or removes the reserve file
 	watchedPaths []watchedPath
 }
 
 // diskSpace decides whether the disk is nearly full: from below reserve until resume is free
 // again. Without the gap, a temporary file could switch writes on and off.
 type diskSpace struct {
-	reserve, resume int64 // bytes
+	reserve, resume int64 // both thresholds are bytes
 	full            bool
 }
 
@@ -71,18 +71,10 @@ func availableBytes(s *unix.Statfs_t) int64 {
 	return int64(s.Bavail * uint64(s.Bsize))
 }
 
-// DiskFull reports whether the disk has less free space than Options.DiskReserve. The caller
-// should refuse writes. It may accept deletes: they take little space, and compactions then free
-// more.
-func (e *Engine) DiskFull() bool {
-	lastNoSpace := e.disk.lastNoSpace.Load()
-	return e.disk.full.Load() || lastNoSpace != nil && time.Since(*lastNoSpace) < noSpaceDuration
-}
-
 // DiskFree returns the free bytes on the disk of the data directory, as last measured.
 func (e *Engine) DiskFree() int64 { return e.disk.free.Load() }
 
-// FileBytes returns the size of all partition files. It is measured every fileBytesInterval.
+// FileBytes returns the size of all partition files. The engine measures the size every fileBytesInterval.
 func (e *Engine) FileBytes() int64 { return e.disk.files.Load() }
 
 const fileBytesInterval = 5 * time.Second
@@ -139,7 +131,7 @@ func (e *Engine) recordWatchedPaths() error {
 }
 
 // checkWatchedPaths returns an error if the data directory was removed, moved or replaced. Open
-// files would still work, but the next start would not find what was written to them.
+// files would still work, but the next start would not find what was written to these files.
 func (e *Engine) checkWatchedPaths() error {
 	for _, f := range e.disk.watchedPaths {
 		info, err := os.Stat(f.path)
@@ -151,7 +143,7 @@ func (e *Engine) checkWatchedPaths() error {
 }
 
 // onLogBlocked handles a log write that failed for lack of space or another resource. The log
-// writer retries it after wait. On a full disk the reserve makes room for it.
+// writer retries the write after wait. On a full disk the reserve makes room.
 func (e *Engine) onLogBlocked(wait time.Duration, err error) {
 	if disk.IsFull(err) {
 		e.noteDiskFull()
@@ -179,4 +171,37 @@ func (e *Engine) measureDisk() {
 	} else {
 		e.options.Logger.Info("disk has free space again; writes are accepted", "free", free)
 	}
+}
+
+// reserveFile takes disk space that is freed when the disk is full: enough for one file of the log and
+// the other files that a start writes. So a node can start on a full disk, and deletes still work.
+const reserveFile = "reserve"
+
+func (o *Options) reservePath() string { return filepath.Join(o.Dir, reserveFile) }
+
+// ensureReserve creates the reserve if the reserve does not exist.
+func (e *Engine) ensureReserve() error {
+	e.disk.reserveMu.Lock()
+	defer e.disk.reserveMu.Unlock()
+	path := e.options.reservePath()
+	if _, err := os.Stat(path); err == nil {
+		return nil
+	}
+	f, err := disk.Create(path, e.options.reserveFileBytes)
+	if err != nil {
+		return err
+	}
+	return f.Close()
+}
+
+// releaseReserve removes the reserve. It returns false if there was none.
+func (e *Engine) releaseReserve() bool {
+	e.disk.reserveMu.Lock()
+	defer e.disk.reserveMu.Unlock()
+	if err := os.Remove(e.options.reservePath()); err != nil {
+		return false
+	}
+	_ = disk.SyncDir(e.options.Dir) // some file systems free the blocks only then
+	e.options.Logger.Warn("disk full: reserve file removed to make room for the log", "file", e.options.reservePath())
+	return true
 }

@@ -1,5 +1,6 @@
 // Package storage keeps the replicas of one data node in one directory: a log that all partitions
-// share, a memtable for each partition, and a bbolt file for each partition. The data node calls
+// share (package sharedlog), a memtable for each partition, and a file for each partition (package
+// partitionfile). This package is the engine that puts them together. The data node calls
 // Engine; replicas read and apply through their Partition. The package knows no replication
 // protocol: its callers decide which entries are committed and which epoch is valid. DESIGN.md
 // describes the formats and mechanisms.
@@ -7,7 +8,6 @@ package storage
 
 import (
 	"errors"
-	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -15,8 +15,28 @@ import (
 	"github.com/gofrs/flock"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/dataplane/storage/sharedlog"
 	"github.com/holdfast-io/holdfast/partition"
+)
+
+var (
+	// ErrCorrupt marks data that is not what was written, on disk or in a received snapshot. The
+	// error that wraps ErrCorrupt names the file.
+	ErrCorrupt = disk.ErrCorrupt
+	// ErrNoReplica is the error for a partition that has no replica in the data directory.
+	ErrNoReplica = errors.New("no replica of the partition here")
+	// ErrClosed is the error after Close and after a failed log write, and of a Snapshot that has
+	// ended.
+	ErrClosed = disk.ErrClosed
+	// ErrLocked is the error of Open while another process uses the data directory.
+	ErrLocked = errors.New("in use by another process")
+	// ErrUnsupportedFormat marks data that a version of Holdfast with another format wrote.
+	ErrUnsupportedFormat = disk.ErrUnsupportedFormat
+	// ErrWrongNode is the error of Open for the data directory of another node.
+	ErrWrongNode = errors.New("belongs to another node")
+	// ErrWrongCluster is the error of BindCluster for the data directory of another cluster.
+	ErrWrongCluster = errors.New("belongs to another cluster")
 )
 
 // Engine is an open data directory. All methods are safe for concurrent use.
@@ -36,7 +56,7 @@ type Engine struct {
 	memtableBytes atomic.Int64 // size of all memtables
 	onFlushed     atomic.Pointer[func(id partition.ID, sequence uint64)]
 	failOnce      sync.Once
-	tasks         sync.WaitGroup // all goroutines of the engine; Close waits for them
+	tasks         sync.WaitGroup // all goroutines of the engine; Close waits for each
 
 	mu        sync.Mutex // guards the fields below
 	handles   map[partition.ID]*partitionHandle
@@ -45,24 +65,12 @@ type Engine struct {
 	closed    bool
 }
 
-// partitionHandle has a partition's present replica, and guards the partition's file. It stays the
-// same when the replica is dropped or replaced.
-type partitionHandle struct {
-	current    *Partition // guarded by Engine.mu; nil if there is no replica
-	generation uint64     // guarded by Engine.mu: the highest generation given to a replica
-
-	// fileMu is held during I/O. Flush, drop, compaction and snapshot installation take it before
-	// they write or replace the partition's file.
-	fileMu         sync.Mutex
-	fileGeneration uint64 // guarded by fileMu: generation of the partition's file; 0 if no replica can use it
-}
-
 // RecoveredReplica is a replica that Open found in the data directory.
 type RecoveredReplica struct {
 	Partition     partition.ID
 	Lineage       uint32
 	AdoptedEpoch  partition.Epoch
-	Configuration *partition.Configuration // of AdoptedEpoch; nil if the replica has adopted none
+	Configuration *partition.Configuration // the configuration of AdoptedEpoch; nil if the replica has adopted none
 	Applied       entry.Position           // the last entry in State
 	Logged        entry.LoggedTime         // logged time of State
 	Log           []*entry.Entry           // the entries after Applied, without gaps; all are synced
@@ -70,14 +78,14 @@ type RecoveredReplica struct {
 }
 
 // LostReplica is a replica that was in the data directory and cannot be used. The coordinators
-// treat it like a replica on a lost disk.
+// treat a lost replica like a replica on a lost disk.
 type LostReplica struct {
 	Partition partition.ID
 	Lineage   uint32
 	Reason    error
 }
 
-// TakeRecovered returns the replicas that Open found. Only the first call returns them: the
+// TakeRecovered returns the replicas that Open found. Only the first call returns any: the
 // engine does not keep their logs in memory.
 func (e *Engine) TakeRecovered() []RecoveredReplica {
 	e.mu.Lock()
@@ -99,91 +107,32 @@ func (e *Engine) LostReplicas() []LostReplica {
 // goroutine once all records are synced, and must not block. For one partition, done calls have
 // the order of the Append calls; small records may overtake large values of other partitions.
 // Once Close has returned or a log write has failed, done is never called. The engine keeps the
-// records and never changes them; the caller must not change them either.
+// records and never changes a record; nor may the caller.
 func (e *Engine) Append(records []entry.Record, done func()) {
 	e.writer.append(appendRequest{records: records, done: done})
 }
 
-// CreatePartition creates an empty replica, in place of any that exists. It does not wait for the
-// disk. Records that are appended for the replica later never become durable before it.
-func (e *Engine) CreatePartition(id partition.ID, lineage uint32) *Partition {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	h := e.handleLocked(id)
-	p := e.newPartitionLocked(h, id)
-	e.writer.append(appendRequest{internal: &record{kind: createdRecord, partition: id, lineage: lineage, generation: p.generation}})
-	return p
-}
-
-// newPartitionLocked gives the handle an empty partition of the next generation. The previous
-// file is closed in the background; the first flush of the new partition removes it. The caller
-// holds mu.
-func (e *Engine) newPartitionLocked(h *partitionHandle, id partition.ID) *Partition {
-	h.generation++
-	e.retireLocked(h)
-	h.current = newPartition(id, h.generation, &e.memtableBytes, &e.options)
-	return h.current
-}
-
-// retireLocked removes the handle's partition and closes its file in the background. The caller
-// holds mu.
-func (e *Engine) retireLocked(h *partitionHandle) {
-	if h.current == nil {
-		return
-	}
-	old := h.current
-	h.current = nil
-	if f := old.retire(); f != nil && !e.closed {
-		e.tasks.Go(func() { e.closeReplaced(f, old.id) })
-	}
-}
-
-// handleLocked returns the partition's handle, and creates it if there is none. The caller holds
-// mu.
-func (e *Engine) handleLocked(id partition.ID) *partitionHandle {
-	h := e.handles[id]
-	if h == nil {
-		h = &partitionHandle{}
-		e.handles[id] = h
-	}
-	return h
-}
-
-// lookup returns the partition and its handle, or ErrNoReplica.
-func (e *Engine) lookup(id partition.ID) (*partitionHandle, *Partition, error) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	if e.closed {
-		return nil, nil, ErrClosed
-	}
-	h := e.handles[id]
-	if h == nil || h.current == nil {
-		return nil, nil, fmt.Errorf("%s: %w", id, ErrNoReplica)
-	}
-	return h, h.current, nil
-}
-
 // SetOnFlushed sets a callback for flushed entries: the partition's file has all entries up to
-// sequence, and the log need not keep them. The flusher's goroutine calls it.
+// sequence, and the log need not keep these entries. The flusher's goroutine calls f.
 func (e *Engine) SetOnFlushed(f func(id partition.ID, sequence uint64)) { e.onFlushed.Store(&f) }
 
 // LogQueueAge returns how long the oldest append has waited for its fsync; 0 if none waits.
 func (e *Engine) LogQueueAge() time.Duration { return e.writer.queueAge() }
 
-// LogStall returns how long the disk seems to hang. It is the larger of two times: the age of the
-// running group commit, and the age of the oldest append minus 3 s. It is 0 if nothing waits.
+// LogStall returns how long the disk seems to hang. The result is the larger of two times: the age of the
+// running group commit, and the age of the oldest append minus 3 s. The result is 0 if nothing waits.
 func (e *Engine) LogStall() time.Duration { return e.writer.stall() }
 
 // MemtableBytes returns the size of all memtables.
 func (e *Engine) MemtableBytes() int64 { return e.memtableBytes.Load() }
 
 // MemoryFull reports whether flushes fall behind writes, so that too many unflushed entries are
-// in memory. The caller should refuse writes until it returns false.
+// in memory. The caller should refuse writes until MemoryFull returns false.
 func (e *Engine) MemoryFull() bool {
 	return e.backpressure.all.update(e.retention.unflushedBytes.Load())
 }
 
-// MemoryNearlyFull reports whether the caller should refuse large values. It returns true earlier
+// MemoryNearlyFull reports whether the caller should refuse large values. The method returns true earlier
 // than MemoryFull.
 func (e *Engine) MemoryNearlyFull() bool {
 	return e.backpressure.large.update(e.retention.unflushedBytes.Load())
@@ -197,14 +146,8 @@ func (e *Engine) fail(err error) {
 	})
 }
 
-func (e *Engine) closeReplaced(f *partitionFile, id partition.ID) {
-	if err := f.Close(); err != nil {
-		e.options.Logger.Warn("replaced partition file not closed; its disk space is freed when the process ends", "partition", id.String(), "err", err)
-	}
-}
-
 // Close writes the queued appends to the log, unless the log waits for disk space, and closes the
-// directory. It flushes no memtable: the next Open recovers them from the log.
+// directory. It flushes no memtable: the next Open recovers the entries from the log.
 func (e *Engine) Close() error {
 	e.mu.Lock()
 	if e.closed {
@@ -226,17 +169,41 @@ func (e *Engine) Close() error {
 	return errors.Join(append(errs, e.log.Close(), e.lock.Unlock())...)
 }
 
-func (e *Engine) closeFiles() error {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	var errs []error
-	for _, h := range e.handles {
-		if h.current == nil {
-			continue
-		}
-		if f := h.current.retire(); f != nil {
-			errs = append(errs, f.Close())
-		}
+// DiskFull reports whether the disk has less free space than Options.DiskReserve. The caller
+// should refuse writes. The caller may accept deletes, which take little space, and compactions then free
+// more.
+func (e *Engine) DiskFull() bool {
+	lastNoSpace := e.disk.lastNoSpace.Load()
+	return e.disk.full.Load() || lastNoSpace != nil && time.Since(*lastNoSpace) < noSpaceDuration
+}
+
+// backpressure decides when to refuse writes because of unflushed entries in memory. Large values
+// are refused first, which leaves room for small ones. Writes resume well below the limit, so
+// that the flusher can catch up.
+type backpressure struct{ large, all hysteresis }
+
+// hysteresis turns on above high and off below low. It is safe for concurrent use.
+type hysteresis struct {
+	high, low int64 // both thresholds are bytes
+	exceeded  atomic.Bool
+}
+
+// minHeadroom is the smallest distance between the flush limit and backpressure.all.high, in
+// bytes. With small limits one burst of large values would exceed the limits otherwise.
+const minHeadroom = 64 << 20
+
+// setLimit sets the thresholds for a limit that flushes normally keep.
+func (b *backpressure) setLimit(limit int64) {
+	b.all.high, b.all.low = limit+max(limit/2, minHeadroom), limit+max(limit/4, minHeadroom/2)
+	b.large.high, b.large.low = b.all.low, limit+max(limit/8, minHeadroom/4)
+}
+
+// update takes the current size and reports whether the limit is exceeded.
+func (h *hysteresis) update(bytes int64) bool {
+	exceeded := h.exceeded.Load()
+	if exceeded && bytes < h.low || !exceeded && bytes > h.high {
+		exceeded = !exceeded
+		h.exceeded.Store(exceeded)
 	}
-	return errors.Join(errs...)
+	return exceeded
 }

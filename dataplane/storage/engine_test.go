@@ -155,8 +155,8 @@ func wantFormatRefused(t *testing.T, version string) {
 	if err := os.WriteFile(path, []byte(newer), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Open(o); !errors.Is(err, ErrUnsupportedFormat) {
-		t.Fatalf("open with format version %s: %v, want ErrUnsupportedFormat", version, err)
+	if _, err := Open(o); !errors.Is(err, ErrUnsupportedFormat) || !strings.Contains(err.Error(), "version "+version+", this program knows ") {
+		t.Fatalf("open with format version %s: %v, want ErrUnsupportedFormat with both versions", version, err)
 	}
 }
 
@@ -266,5 +266,23 @@ func TestIdentityAfterClose(t *testing.T) {
 	}
 	if s := id.get(); s.HeldPromise != 5*time.Second || s.LogEnd != f.log.LastIndex() {
 		t.Errorf("identity %+v, want promise 5s and log end %d", s, f.log.LastIndex())
+	}
+}
+
+// TestBitFlipsInStoreFile flips every bit of store.json. The file must be refused each time.
+func TestBitFlipsInStoreFile(t *testing.T) {
+	t.Parallel()
+	f := open(t, smallOptions(t.TempDir()))
+	f.close()
+	path := filepath.Join(f.dir, storeFile)
+	whole := readFile(t, path)
+	for at := range whole {
+		for bit := range 8 {
+			writeByte(t, path, at, whole[at]^1<<bit)
+			if _, _, err := readIdentity(f.dir, "n1"); err == nil || !strings.Contains(err.Error(), f.dir) {
+				t.Fatalf("flip of bit %d in byte %d (%q): %v, want an error with the path", bit, at, whole[at], err)
+			}
+		}
+		writeByte(t, path, at, whole[at])
 	}
 }

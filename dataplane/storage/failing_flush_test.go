@@ -1,6 +1,7 @@
 package storage
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -122,7 +123,7 @@ func checkFailedFlush(t *testing.T, random *rand.Rand, size int, what string, in
 	path := partitionPath(filepath.Join(f.dir, "partitions"), 1)
 	before := readFile(t, path)
 	f.write(1, p, puts(41, 120, size)...)
-	db := newFaultyDB(p.file.db)
+	db := newFaultyDB(boltOf(p.file))
 	if writes != nil {
 		db.failWrite(1<<30, nil, writes)
 	}
@@ -167,4 +168,62 @@ func checkFailedFlush(t *testing.T, random *rand.Rand, size int, what string, in
 		check(fmt.Sprintf("%s, %v of the pages %v on disk", what, written, pages), r.State)
 		reopened.close()
 	}
+}
+
+// diffPages returns the pages that differ between two states of a file, and the meta page that
+// differs.
+func diffPages(before, after []byte) (pages []int, meta int) {
+	for p := range len(after) / pageSize {
+		at := p * pageSize
+		same := at+pageSize <= len(before) && bytes.Equal(before[at:at+pageSize], after[at:at+pageSize])
+		switch {
+		case same:
+		case p < 2:
+			meta = p
+		default:
+			pages = append(pages, p)
+		}
+	}
+	return pages, meta
+}
+
+func selectIndexes(n int, is func(int) bool) (out []int) {
+	for i := range n {
+		if is(i) {
+			out = append(out, i)
+		}
+	}
+	return out
+}
+
+func selectPages(pages, indexes []int) (out []int) {
+	for _, i := range indexes {
+		out = append(out, pages[i])
+	}
+	return out
+}
+
+// mixPages returns the file before the flush, with the size and some pages of the file after it.
+func mixPages(before, after []byte, pages []int) []byte {
+	b := make([]byte, len(after))
+	copy(b, before)
+	for _, p := range pages {
+		copy(b[p*pageSize:(p+1)*pageSize], after[p*pageSize:])
+	}
+	return b
+}
+
+// field returns an unexported field of a struct, or a field of that field, and so on.
+func field(pointer any, names ...string) reflect.Value {
+	v := reflect.ValueOf(pointer)
+	for _, name := range names {
+		v = reflect.Indirect(v).FieldByName(name)
+	}
+	return v
+}
+
+// boltOf returns the bbolt file of a partition's file, so that a test can damage it. names lead from another
+// type of package partitionfile to its file.
+func boltOf(file any, names ...string) *bbolt.DB {
+	return (*bbolt.DB)(field(file, append(names, "db")...).UnsafePointer())
 }

@@ -4,12 +4,21 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/dataplane/storage/partitionfile"
 	"github.com/holdfast-io/holdfast/partition"
 )
+
+// flushBatch is a running flush.
+type flushBatch struct {
+	partitionfile.Flush
+	keys       int              // how many keys the entries change
+	retry      bool             // an earlier attempt has failed
+	nextExpiry entry.LoggedTime // the earliest expiry in the file after the flush
+}
 
 // flush writes a partition's memtable to its file, in synced transactions. force creates the
 // file even if nothing was applied. After an error that wraps disk.ErrTransient the same flush must be
@@ -40,7 +49,7 @@ func (e *Engine) flush(id partition.ID, force bool) error {
 // writeFlush writes the content of a flush. The caller holds the handle's fileMu.
 func (e *Engine) writeFlush(h *partitionHandle, p *Partition, b *flushBatch) (err error) {
 	start := time.Now()
-	f := p.file // fileMu guards changes of it
+	f := p.file // fileMu guards changes of p.file
 	created := f == nil
 	if created {
 		if f, err = e.createFile(h, p.id); err != nil {
@@ -48,8 +57,8 @@ func (e *Engine) writeFlush(h *partitionHandle, p *Partition, b *flushBatch) (er
 		}
 	}
 	meta, _ := e.manifest.get(p.id)
-	b.meta.store, b.meta.lineage, b.meta.logEnd = e.identity.get().StoreID, meta.lineage, e.log.LastIndex()
-	err = f.write(b, e.options.flushStepBytes)
+	b.Meta.Store, b.Meta.Lineage, b.Meta.LogEnd = e.identity.get().StoreID, meta.lineage, e.log.LastIndex()
+	b.nextExpiry, err = f.Write(&b.Flush, e.options.flushStepBytes)
 	if err == nil && created {
 		err = e.syncPartitions()
 	}
@@ -64,9 +73,9 @@ func (e *Engine) writeFlush(h *partitionHandle, p *Partition, b *flushBatch) (er
 		return f.Close()
 	}
 	e.metrics.flushDone(b.keys, time.Since(start))
-	done := flushDone{id: p.id, generation: p.generation, sequence: b.meta.applied.Sequence}
+	done := flushDone{id: p.id, generation: p.generation, sequence: b.Meta.Applied.Sequence}
 	e.writer.append(appendRequest{
-		internal: &record{kind: flushedRecord, partition: p.id, generation: p.generation, applied: b.meta.applied},
+		internal: &record{kind: flushedRecord, partition: p.id, generation: p.generation, applied: b.Meta.Applied},
 		done:     func() { e.notifyFlushDone(done) },
 	})
 	return nil
@@ -79,7 +88,7 @@ func (e *Engine) flushFailed(p *Partition, b *flushBatch, err error) error {
 		return retired
 	case errors.Is(err, ErrClosed):
 		return err
-	case isCorruption(err):
+	case disk.IsCorrupt(err):
 		err = p.reportError("flush", err)
 		p.disableFlush(err)
 		return err
@@ -107,13 +116,13 @@ func (e *Engine) notifyFlushDone(n flushDone) {
 	f.mu.Unlock()
 	select {
 	case f.wake <- struct{}{}:
-	default: // it has a token already
+	default: // the channel has a token already
 	}
 }
 
-// createFile creates the partition's file and removes that of an earlier generation. The caller
+// createFile creates the partition's file and removes the file of an earlier generation. The caller
 // holds the handle's fileMu.
-func (e *Engine) createFile(h *partitionHandle, id partition.ID) (*partitionFile, error) {
+func (e *Engine) createFile(h *partitionHandle, id partition.ID) (*partitionfile.File, error) {
 	// The record that replaced the earlier replica must be synced before that replica's file is
 	// removed.
 	if !e.writer.barrier() {
@@ -123,12 +132,118 @@ func (e *Engine) createFile(h *partitionHandle, id partition.ID) (*partitionFile
 	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err
 	}
-	h.fileGeneration = 0
-	f, err := openFile(path, e.mapSize())
-	return f, withoutCorruption(err)
+	h.fileGeneration = noFile
+	return partitionfile.Create(path, e.mapSize())
 }
 
-// syncPartitions makes the names in partitions/ durable.
-func (e *Engine) syncPartitions() error { return e.options.syncPartitionsDir(e.partitionsDir()) }
+// beginFlush makes the mutable memtable immutable and returns what the flush must write. After a
+// failed flush beginFlush returns the same content again; the memtable has stayed immutable and readable.
+// ok is false if there is nothing to flush, or if a flush has found the file corrupt. force makes
+// a flush create the partition's file even if nothing was applied.
+func (p *Partition) beginFlush(force bool) (b flushBatch, ok bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.flushErr != nil {
+		return flushBatch{}, false
+	}
+	if p.postponed != nil && !p.retired {
+		b := *p.postponed
+		p.postponed = nil
+		return b, true
+	}
+	if createsFile := force && p.file == nil; p.retired || p.immutable.entries != nil || p.applied == p.flushed && !createsFile {
+		return flushBatch{}, false
+	}
+	p.immutable, p.mutable = p.mutable, memtable{entries: map[string]*entry.Entry{}}
+	return flushBatch{keys: len(p.immutable.entries), Flush: partitionfile.Flush{
+		Meta:     partitionfile.Meta{Partition: p.id, Generation: p.generation, Applied: p.applied, LoggedTime: p.loggedTime, Hash: p.hash},
+		Entries:  p.immutable.log,
+		Sessions: p.requests.TakeChanged(),
+	}}, true
+}
 
-func (e *Engine) partitionsDir() string { return filepath.Join(e.options.Dir, "partitions") }
+// finishFlush ends a flush whose content is durable in f. It reports whether the partition was
+// retired meanwhile. Then the caller must close f, if the flush has created f.
+func (p *Partition) finishFlush(f *partitionfile.File, b *flushBatch) (retired bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.file, p.flushed = f, b.Meta.Applied
+	p.fileExpiries, p.flushCount = partitionfile.ExpiryScan{Next: b.nextExpiry}, p.flushCount+1
+	if !p.retired {
+		p.total.Add(-p.immutable.bytes)
+	}
+	p.immutable = memtable{}
+	return p.retired
+}
+
+// postponeFlush ends a failed flush that is to be retried.
+func (p *Partition) postponeFlush(b *flushBatch) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.postponed = b
+}
+
+// disableFlush makes all later flushes fail with err. The memtables stay readable until another
+// replica replaces this one.
+func (p *Partition) disableFlush(err error) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.flushErr = err
+}
+
+// flushFault returns why no flush is possible any more, or nil.
+func (p *Partition) flushFault() error {
+	p.mu.RLock()
+	defer p.mu.RUnlock()
+	if p.retired {
+		return fmt.Errorf("%s: %w", p.id, ErrNoReplica)
+	}
+	return p.flushErr
+}
+
+// unflushedSize returns the memory that a flush would free. unflushed is false if there is
+// nothing to flush, or if a flush is running or has found the file corrupt.
+func (p *Partition) unflushedSize() (bytes int64, unflushed bool) {
+	p.mu.RLock()
+	defer p.mu.RUnlock()
+	if p.postponed != nil {
+		return p.immutable.bytes, true
+	}
+	return p.mutable.bytes, p.applied != p.flushed && p.immutable.entries == nil
+}
+
+// load initializes the partition from a file and the file's meta record.
+func (p *Partition) load(f *partitionfile.File, o *Options) (err error) {
+	m := f.Meta()
+	p.applied, p.flushed, p.loggedTime, p.hash, p.file = m.Applied, m.Applied, m.LoggedTime, m.Hash, f
+	if p.requests, err = f.Requests(); err != nil {
+		return err
+	}
+	p.loggedSince, p.history = time.Now(), o.History.Begin(m.Applied.Sequence)
+	p.fileExpiries.Next, err = f.NextExpiry()
+	return err
+}
+
+// replaceFile sets the compacted file. It returns false if the partition is retired. The caller
+// holds the handle's fileMu.
+func (p *Partition) replaceFile(f *partitionfile.File) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.retired {
+		return false
+	}
+	p.file = f
+	return true
+}
+
+// retire takes the partition out of use and returns its file, if there is a file, for closing. The
+// memtables stay readable for callers that still have the partition.
+func (p *Partition) retire() *partitionfile.File {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if !p.retired {
+		p.retired = true
+		p.total.Add(-p.mutable.bytes - p.immutable.bytes)
+	}
+	return p.file
+}

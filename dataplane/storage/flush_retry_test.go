@@ -8,15 +8,14 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"go.etcd.io/bbolt"
-	bboltErrors "go.etcd.io/bbolt/errors"
-
+	"github.com/holdfast-io/holdfast/dataplane/storage/partitionfile"
+	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 // failWritesWithNoSpace makes all writes to an open file fail with ENOSPC, until undo is called.
-func failWritesWithNoSpace(f *partitionFile) (undo func()) {
-	db, count := newFaultyDB(f.db), 0
+func failWritesWithNoSpace(f *partitionfile.File) (undo func()) {
+	db, count := newFaultyDB(boltOf(f)), 0
 	write := *db.writeAt
 	db.failWrite(1, syscall.ENOSPC, &count)
 	return func() { *db.writeAt = write }
@@ -34,12 +33,11 @@ func TestFlushRetryAfterFullDisk(t *testing.T) {
 	if err := f.flush(1, true); err != nil {
 		t.Fatal(err)
 	}
-	scrub, err := p.file.beginScrub(1, p.generation)
+	scrub, err := p.file.BeginScrub(1, p.generation)
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer scrub.close()
-	scrub.batch = 1
+	defer scrub.Close()
 
 	undo := failWritesWithNoSpace(p.file)
 	f.write(1, p, puts(50, 149, 40)[51:]...)
@@ -47,7 +45,7 @@ func TestFlushRetryAfterFullDisk(t *testing.T) {
 		if _, err := f.Snapshot(1); !errors.Is(err, syscall.ENOSPC) {
 			t.Fatalf("snapshot on a full disk: %v, want ENOSPC", err)
 		}
-		if _, _, err := scrub.step(); err != nil {
+		if _, _, err := scrub.Step(1); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -71,7 +69,7 @@ func TestFlushRetryAfterFullDisk(t *testing.T) {
 		t.Errorf("snapshot ends with %v, Close returns %v; want EOF and nil", err, closed)
 	}
 	for done := false; !done; {
-		if _, done, err = scrub.step(); err != nil {
+		if _, done, err = scrub.Step(1); err != nil {
 			t.Fatalf("scrub: %v", err)
 		}
 	}
@@ -146,8 +144,8 @@ func TestReplicaReplacedDuringFlush(t *testing.T) {
 		f.mu.Unlock()
 		if hasFile {
 			waittest.Eventually(t, "the file is closed", func() bool {
-				err := p.file.view(func(*bbolt.Tx) error { return nil })
-				return errors.Is(err, bboltErrors.ErrDatabaseNotOpen)
+				_, _, err := p.file.Lookup([]byte("key"))
+				return partitionfile.IsClosed(err)
 			})
 		}
 		f.manifest.mu.Unlock()
@@ -155,4 +153,31 @@ func TestReplicaReplacedDuringFlush(t *testing.T) {
 			t.Errorf("flush returns %v, with a file before: %v", err, hasFile)
 		}
 	}
+}
+
+// When the log has waited for disk space, the records of many flushes are synced at once. The log must not keep the
+// entries of any of them.
+func TestNoFlushIsForgotten(t *testing.T) {
+	t.Parallel()
+	f := open(t, smallOptions(t.TempDir()))
+	flush := func() {
+		t.Helper()
+		f.write(1, f.CreatePartition(1, lineage), put(1, "a", "x"))
+		if err := f.flush(1, true); err != nil || !f.writer.barrier() {
+			t.Fatal("not flushed:", err)
+		}
+	}
+	called, resume := make(chan struct{}, 10), make(chan struct{})
+	f.SetOnFlushed(func(partition.ID, uint64) { called <- struct{}{}; <-resume })
+	flush()
+	<-called // the flusher is busy
+	for range 16_384 {
+		f.notifyFlushDone(flushDone{id: 2})
+	}
+	flush()
+	close(resume)
+	waittest.Eventually(t, "all entries are flushed", func() bool {
+		entries, _ := f.retention.unflushedEntries(1)
+		return len(entries) == 0
+	})
 }

@@ -9,10 +9,9 @@ import (
 	"syscall"
 	"testing"
 
-	"go.etcd.io/bbolt"
-
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/dataplane/storage/partitionfile"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -46,22 +45,22 @@ func TestFlushStepsAreConsistent(t *testing.T) {
 	t.Parallel()
 	const first, last = 20, 100
 	entries := mixedEntries(last)
-	whole, want := open(t, smallOptions(t.TempDir())), map[uint64]fileMeta{}
+	whole, want := open(t, smallOptions(t.TempDir())), map[uint64]partitionfile.Meta{}
 	reference := whole.CreatePartition(1, lineage)
 	for _, e := range entries {
 		reference.Apply([]*entry.Entry{e})
 		if err := whole.flush(1, false); err != nil {
 			t.Fatal(err)
 		}
-		want[e.Sequence] = reference.file.meta
+		want[e.Sequence] = reference.file.Meta()
 	}
-	check := func(what string, f *partitionFile) {
+	check := func(what string, f *partitionfile.File) {
 		t.Helper()
-		got, want := f.meta, want[f.meta.applied.Sequence]
-		if got.store, got.logEnd = want.store, want.logEnd; got != want {
+		got, want := f.Meta(), want[f.Meta().Applied.Sequence]
+		if got.Store, got.LogEnd = want.Store, want.LogEnd; got != want {
 			t.Fatalf("%s: the file has %+v, want %+v", what, got, want)
 		}
-		if err := scrubOnce(f, 1, got.generation); err != nil {
+		if err := scrubOnce(f, 1, got.Generation); err != nil {
 			t.Fatalf("%s: %v", what, err)
 		}
 	}
@@ -77,7 +76,7 @@ func TestFlushStepsAreConsistent(t *testing.T) {
 			t.Fatal(err)
 		}
 		f.write(1, p, entries[first:]...)
-		db, count := newFaultyDB(p.file.db), 0
+		db, count := newFaultyDB(boltOf(p.file)), 0
 		write := *db.writeAt
 		*db.writeAt = func(b []byte, offset int64) (int, error) {
 			if count++; count >= n {
@@ -90,7 +89,7 @@ func TestFlushStepsAreConsistent(t *testing.T) {
 			t.Fatal(err)
 		}
 		*db.writeAt = write
-		positions[p.file.meta.applied.Sequence] = true
+		positions[p.file.Meta().Applied.Sequence] = true
 		wantSameState(t, fmt.Sprintf("write %d fails", n), p, reference)
 
 		f.flusher.stop() // files must not change while they are copied
@@ -103,8 +102,8 @@ func TestFlushStepsAreConsistent(t *testing.T) {
 		wantSameState(t, what, r.State, reference)
 		crashed.close()
 
-		if err := f.flush(1, false); err != nil || p.file.meta.applied.Sequence != last {
-			t.Fatalf("retry after write %d: %v, the file ends at %v", n, err, p.file.meta.applied)
+		if err := f.flush(1, false); err != nil || p.file.Meta().Applied.Sequence != last {
+			t.Fatalf("retry after write %d: %v, the file ends at %v", n, err, p.file.Meta().Applied)
 		}
 		check(fmt.Sprintf("retry after write %d", n), p.file)
 		f.close()
@@ -129,7 +128,11 @@ func wantSameState(t *testing.T, what string, got, want *Partition) {
 		}
 		return append(items, fmt.Sprint(err))
 	}
-	if got.Hash() != want.Hash() || !reflect.DeepEqual(got.dedup.sessions, want.dedup.sessions) || !slices.Equal(list(got), list(want)) {
+	sessions := func(p *Partition) partitionfile.Requests {
+		p.requests.TakeChanged() // both partitions have begun a flush of all entries, or will not flush again
+		return p.requests
+	}
+	if got.Hash() != want.Hash() || !reflect.DeepEqual(sessions(got), sessions(want)) || !slices.Equal(list(got), list(want)) {
 		t.Fatalf("%s: the hash, the request results or the values differ from those of a whole flush", what)
 	}
 }
@@ -150,10 +153,10 @@ func TestFlushStepsAreBounded(t *testing.T) {
 		for i := range keys / 4 {
 			p.Apply([]*entry.Entry{put(keys+1+i, fmt.Sprintf("key-%06d", 1+i*148%keys), "new")})
 		}
-		db, written := newFaultyDB(p.file.db), map[int64]int64{} // by the transaction before
+		db, written := newFaultyDB(boltOf(p.file)), map[uint64]int64{} // by the last entry of the transaction before
 		write := *db.writeAt
 		*db.writeAt = func(b []byte, offset int64) (int, error) {
-			written[p.file.committedTx.Load()] += int64(len(b))
+			written[p.file.Meta().Applied.Sequence] += int64(len(b))
 			return write(b, offset)
 		}
 		if err := f.flush(1, false); err != nil || len(written) == 0 {
@@ -186,33 +189,5 @@ func TestFirstFlushIsRetriedFromItsStart(t *testing.T) {
 	}
 	for _, e := range entries {
 		wantValue(t, p, string(e.Key), string(e.Value), e.Sequence)
-	}
-}
-
-// bbolt splits pages only at the commit, so items that are not in order take quadratic time.
-func TestFlushWritesResultsInOrder(t *testing.T) {
-	t.Parallel()
-	o := smallOptions(t.TempDir())
-	o.ScrubRate = -1
-	f := open(t, o)
-	p := f.CreatePartition(1, lineage)
-	if err := f.flush(1, true); err != nil {
-		t.Fatal(err)
-	}
-	var results idempotencyResults
-	for _, e := range mixedEntries(200) {
-		e.LoggedAt = 200 - e.LoggedAt
-		results.remember(e)
-	}
-	w := &bucketWriter{recordChanges: true}
-	if err := p.file.update(func(tx *bbolt.Tx) error { w.tx = tx; return putIdempotency(w, results, 0) }); err != nil {
-		t.Fatal(err)
-	}
-	var last [numBuckets]string
-	for _, c := range w.changes {
-		if c.key <= last[c.kind] {
-			t.Fatalf("bucket %s gets key %x after %x", bucketNames[c.kind], c.key, last[c.kind])
-		}
-		last[c.kind] = c.key
 	}
 }

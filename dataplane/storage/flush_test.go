@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -12,7 +11,6 @@ import (
 	"testing/synctest"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"go.etcd.io/bbolt"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/dataplane/storage/faultfiles"
@@ -327,59 +325,6 @@ func TestFlushReleasesOnlyItsGeneration(t *testing.T) {
 	f.flusher.handleFlushDone(flushDone{id: 1, generation: old.generation, sequence: 10})
 	if kept, _ := f.retention.unflushedEntries(1); len(kept) != 3 {
 		t.Errorf("the log keeps %d entries of the new replica, want 3", len(kept))
-	}
-}
-
-// Each flush deletes at least as many forgotten results as the one before has added. A snapshot with many results
-// is written in small transactions.
-func TestManyIdempotencyResults(t *testing.T) {
-	t.Parallel()
-	o := smallOptions(t.TempDir())
-	o.ScrubRate = -1
-	f := open(t, o)
-	p, n := f.CreatePartition(1, lineage), fullOrShort[uint64](maxForgottenPerFlush+1000, 500)
-	for round := range uint64(2) {
-		for s := round*n + 1; s <= (round+1)*n; s++ {
-			e := put(s, "key", "value")
-			e.LoggedAt, e.Idempotency = entry.LoggedTime(round+1)*11*60*1000, &entry.Idempotency{}
-			binary.BigEndian.PutUint64(e.Idempotency.ID[:], s)
-			p.Apply([]*entry.Entry{e})
-		}
-		if err := f.flush(1, false); err != nil {
-			t.Fatal(err)
-		}
-	}
-	err := p.currentFile().view(func(tx *bbolt.Tx) error {
-		if got := tx.Bucket(idempotencyBucket).Stats().KeyN; got != int(n) {
-			t.Errorf("the file has %d results, want the last %d", got, n)
-		}
-		return nil
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if testing.Short() {
-		return // too few results for several chunks
-	}
-	s, err := f.Snapshot(1)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer s.Close()
-	r, err := open(t, smallOptions(t.TempDir())).Receive(1, s.Lineage, s.Applied)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer r.Abort()
-	first := r.file.committedTx.Load()
-	for range 6 {
-		chunk, err := s.Next()
-		if err = errors.Join(err, r.Write(chunk)); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if r.file.committedTx.Load() == first {
-		t.Error("six chunks of results are in one transaction, want at most 256 KiB")
 	}
 }
 

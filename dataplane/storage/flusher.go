@@ -25,22 +25,24 @@ const (
 	rewriteInterval = 100 * time.Millisecond
 	// flushRetryDelay is the time before a flush that failed for lack of space is retried.
 	flushRetryDelay = time.Second
+	// noRepair is flusher.repairBefore while no log repair runs. No batch has this index.
+	noRepair = 0
 )
 
 // flusher flushes memtables, one at a time, and truncates the log. It has one goroutine.
 type flusher struct {
 	engine       *Engine
-	wake         chan struct{}              // has a token if there may be something in flushesDone
-	notBefore    time.Time                  // no flush of any partition before
-	retryAt      map[partition.ID]time.Time // no flush of the partition before
-	logCorrupt   chan struct{}              // has a token if a log repair was requested
-	repairBefore uint64                     // a log repair removes the batches before this one; 0: none is running
+	wake         chan struct{}              // wake has a token if there may be something in flushesDone
+	notBefore    time.Time                  // the flusher flushes no partition before this time
+	retryAt      map[partition.ID]time.Time // the flusher does not flush a partition before its time
+	logCorrupt   chan struct{}              // logCorrupt has a token if a log repair was requested
+	repairBefore uint64                     // a log repair removes the batches before this one; or noRepair
 
 	mu          sync.Mutex
-	flushesDone []flushDone // not handled yet
+	flushesDone []flushDone // the flusher has not handled these yet
 
 	stopping sync.Once
-	quit     chan struct{} // closed in stop; other goroutines of the engine end with it too
+	quit     chan struct{} // stop closes quit, which also ends other goroutines of the engine
 	done     chan struct{}
 }
 
@@ -51,7 +53,7 @@ func newFlusher(e *Engine) *flusher {
 	}
 }
 
-// stop ends the flusher after the running flush, and waits for that.
+// stop ends the flusher after the running flush, and waits for the end.
 func (f *flusher) stop() {
 	f.stopping.Do(func() { close(f.quit) })
 	<-f.done
@@ -80,7 +82,7 @@ func (f *flusher) run() {
 		case now := <-tick.C:
 			f.engine.writer.writeIdleRecord(now)
 			err := f.flushUntilIdle()
-			if err == nil && f.repairBefore != 0 && !now.Before(f.notBefore) {
+			if err == nil && f.repairBefore != noRepair && !now.Before(f.notBefore) {
 				err = f.continueLogRepair()
 			}
 			if err != nil {
@@ -94,13 +96,13 @@ func (f *flusher) run() {
 
 // nextTick returns the time until the next look at the pressure.
 func (f *flusher) nextTick() time.Duration {
-	if memory, log := f.pressure(); max(memory, log) < minFlushPressure && f.repairBefore == 0 {
+	if memory, log := f.pressure(); max(memory, log) < minFlushPressure && f.repairBefore == noRepair {
 		return idleFlushTick
 	}
 	return flushTick
 }
 
-// pressure returns how full the memory for unflushed entries and the log are. At 1 they are as large as
+// pressure returns how full the memory for unflushed entries and the log are. At 1 the two are as large as
 // MemtableSize and LogRetention.
 func (f *flusher) pressure() (memory, log float64) {
 	return float64(f.engine.retention.unflushedBytes.Load()) / float64(f.engine.options.MemtableSize),
@@ -124,7 +126,7 @@ func (f *flusher) flushUntilIdle() error {
 	return nil
 }
 
-// flushNext flushes one partition if the pressure is high enough, and sets the rest after it.
+// flushNext flushes one partition if the pressure is high enough, and sets the rest after the flush.
 func (f *flusher) flushNext() (flushed bool, err error) {
 	memory, log := f.pressure()
 	pressure := max(memory, log)
@@ -164,7 +166,7 @@ func (f *flusher) flush(id partition.ID) (flushed bool, err error) {
 		f.retryAt[id] = time.Now().Add(flushRetryDelay)
 		f.restFor(rewriteInterval) // a smaller partition may fit
 		return false, nil
-	case errors.Is(err, ErrClosed), errors.Is(err, ErrNoReplica), isCorruption(err):
+	case errors.Is(err, ErrClosed), errors.Is(err, ErrNoReplica), disk.IsCorrupt(err):
 		return false, nil // corruption was reported already
 	case err != nil:
 		return false, err
@@ -208,8 +210,8 @@ func (f *flusher) largestWhere(eligible func(partition.ID, *Partition) bool) (be
 	return best, found
 }
 
-// handleFlushesDone releases the entries of all flushes that are done, and truncates the log if it can
-// be shorter now.
+// handleFlushesDone releases the entries of all flushes that are done, and truncates the log if the log
+// can be shorter now.
 func (f *flusher) handleFlushesDone() {
 	f.mu.Lock()
 	done := f.flushesDone

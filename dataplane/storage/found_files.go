@@ -10,11 +10,12 @@ import (
 	"strings"
 
 	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/dataplane/storage/partitionfile"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// foundFiles are the files that Open finds in partitions/. Only the log says which of them are
-// valid, and it is read after them.
+// foundFiles are the files that Open finds in partitions/. Only the log says which files are
+// valid, and Open reads the log after the files.
 type foundFiles struct {
 	main      map[partition.ID]*foundFile
 	receiving map[partition.ID][]*foundFile
@@ -23,9 +24,8 @@ type foundFiles struct {
 }
 
 type foundFile struct {
-	file *partitionFile
-	meta fileMeta
-	path string
+	file *partitionfile.File
+	meta partitionfile.Meta
 }
 
 var errFileMissing = errors.New("the file is missing")
@@ -58,20 +58,20 @@ func (f *foundFiles) read(path string, mapSize int64) error {
 	if !ok {
 		return nil
 	}
-	opened, meta, err := openExistingFile(path, mapSize)
+	opened, err := partitionfile.Open(path, mapSize)
 	switch {
 	case errors.Is(err, ErrUnsupportedFormat):
 		return err
 	case errors.Is(err, disk.ErrTransient):
 		return fmt.Errorf("%w; the file is not corrupt and its replica is not lost: remove the cause and start again", err)
 	case err != nil && receiving:
-		// An unfinished snapshot: removeUnclaimed removes it.
+		// The snapshot is unfinished, and removeUnclaimed removes its file.
 	case err != nil:
 		f.errs[id] = err
 	case receiving:
-		f.receiving[id] = append(f.receiving[id], &foundFile{opened, meta, path})
+		f.receiving[id] = append(f.receiving[id], &foundFile{opened, opened.Meta()})
 	default:
-		f.main[id] = &foundFile{opened, meta, path}
+		f.main[id] = &foundFile{opened, opened.Meta()}
 	}
 	return nil
 }
@@ -93,17 +93,17 @@ func parseFileName(name string) (id partition.ID, receiving, ok bool) {
 // applied returns the last sequence in the file of a generation; 0 if there is no such file.
 func (f *foundFiles) applied(id partition.ID, generation uint64) uint64 {
 	if found := f.find(id, generation); found != nil {
-		return found.meta.applied.Sequence
+		return found.meta.Applied.Sequence
 	}
 	return 0
 }
 
 func (f *foundFiles) find(id partition.ID, generation uint64) *foundFile {
-	if m := f.main[id]; m != nil && m.meta.generation == generation {
+	if m := f.main[id]; m != nil && m.meta.Generation == generation {
 		return m
 	}
 	for _, r := range f.receiving[id] {
-		if r.meta.generation == generation {
+		if r.meta.Generation == generation {
 			return r
 		}
 	}
@@ -113,14 +113,14 @@ func (f *foundFiles) find(id partition.ID, generation uint64) *foundFile {
 // logEnd returns the highest log index that a file of this store records.
 func (f *foundFiles) logEnd(store partition.StoreID) (end uint64) {
 	for _, m := range f.main {
-		if m.meta.store == store {
-			end = max(end, m.meta.logEnd)
+		if m.meta.Store == store {
+			end = max(end, m.meta.LogEnd)
 		}
 	}
 	return end
 }
 
-// claim syncs and returns the file of a replica; nil if it has none. It finishes an installation
+// claim syncs and returns the file of a replica; nil if the replica has none. claim finishes an installation
 // that a crash interrupted: if the log has the installed record, the received file gets its final
 // name.
 func (f *foundFiles) claim(dir string, meta replicaMeta) (*foundFile, error) {
@@ -129,11 +129,11 @@ func (f *foundFiles) claim(dir string, meta replicaMeta) (*foundFile, error) {
 		return nil, nil
 	}
 	// A transaction of a process that crashed may be in the file and not on disk.
-	if err := syncFile(found.path); err != nil {
+	if err := found.file.Sync(); err != nil {
 		return nil, err
 	}
-	if found.meta.applied.Sequence > meta.flushed.Sequence { // the log does not say that the last flush was synced
-		if err := rewrite(found.path, 0, 2*int64(found.file.pageSize)); err != nil { // bbolt's meta pages: it has synced the others before
+	if found.meta.Applied.Sequence > meta.flushed.Sequence { // the log does not say that the last flush was synced
+		if err := found.file.RewriteMetaPages(); err != nil {
 			return nil, err
 		}
 	}
@@ -150,16 +150,14 @@ func (f *foundFiles) claim(dir string, meta replicaMeta) (*foundFile, error) {
 	return found, nil
 }
 
-// install renames a received file to the partition's path, and closes the file that it replaces.
+// install renames a received file to the partition's path, and closes the earlier file.
 func (f *foundFiles) install(dir string, id partition.ID, found *foundFile) error {
-	path := partitionPath(dir, id)
-	if err := os.Rename(found.path, path); err != nil {
+	if err := found.file.Rename(partitionPath(dir, id)); err != nil {
 		return err
 	}
 	if err := disk.SyncDir(dir); err != nil {
 		return err
 	}
-	found.path, found.file.path = path, path
 	if old := f.main[id]; old != nil {
 		delete(f.main, id)
 		if err := old.file.Close(); err != nil {
@@ -180,12 +178,12 @@ func (f *foundFiles) missingReason(id partition.ID) error {
 		return err
 	}
 	if m := f.main[id]; m != nil {
-		return fmt.Errorf("the file has generation %d, of another replica", m.meta.generation)
+		return fmt.Errorf("the file has generation %d, of another replica", m.meta.Generation)
 	}
 	return errFileMissing
 }
 
-// retain keeps the file of a lost replica for inspection. It may be a received file with an
+// retain keeps the file of a lost replica for inspection. The file may be a received file with an
 // installed record in the log.
 func (f *foundFiles) retain(id partition.ID, generation uint64) { f.retained[id] = generation }
 
@@ -207,7 +205,7 @@ func (f *foundFiles) removeUnclaimed(dir string, handles map[partition.ID]*parti
 		if generation, kept := f.retained[id]; kept && (!receiving || filepath.Join(dir, n.Name()) == receivingPath(dir, id, generation)) {
 			continue
 		}
-		if h := handles[id]; !receiving && h != nil && h.fileGeneration != 0 {
+		if h := handles[id]; !receiving && h != nil && h.fileGeneration != noFile {
 			continue
 		}
 		logger.Info("removing a partition file that no replica uses", "partition", id.String(), "file", n.Name())

@@ -14,6 +14,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/dataplane/storage/partitionfile"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -229,4 +230,40 @@ func fullOrShort[T any](full, short T) T {
 		return short
 	}
 	return full
+}
+
+// scrubOnce verifies a whole file, as the scrub does.
+func scrubOnce(f *partitionfile.File, id partition.ID, generation uint64) error {
+	s, err := f.BeginScrub(id, generation)
+	if err != nil {
+		return err
+	}
+	defer s.Close()
+	for done := false; !done && err == nil; {
+		_, done, err = s.Step(scrubBatchBytes)
+	}
+	return err
+}
+
+var pageSize = os.Getpagesize()
+
+func readFile(t *testing.T, path string) []byte {
+	t.Helper()
+	b, err := os.ReadFile(path)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return b
+}
+
+func writeByte(t *testing.T, path string, at int, b byte) {
+	t.Helper()
+	file, err := os.OpenFile(path, os.O_RDWR, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer file.Close()
+	if _, err := file.WriteAt([]byte{b}, int64(at)); err != nil {
+		t.Fatal(err)
+	}
 }

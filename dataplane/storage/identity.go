@@ -5,22 +5,24 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io/fs"
 	"os"
 	"path/filepath"
 	"slices"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Identity says which store, node and cluster a data directory belongs to.
-type Identity struct {
-	ClusterID   string // "" until BindCluster
+// StoreIdentity says which store, node and cluster a data directory belongs to.
+type StoreIdentity struct {
+	ClusterID   string // the ID is "" until BindCluster
 	NodeID      partition.NodeID
 	StoreID     partition.StoreID
-	Incarnation partition.Incarnation // of this process; Open has drawn and synced it
+	Incarnation partition.Incarnation // Open has drawn and synced the incarnation of this process
 	HeldPromise time.Duration         // the longest promise that any incarnation may have given
-	Settings    partition.Settings    // of the cluster; zero until BindCluster
+	Settings    partition.Settings    // the cluster's settings are zero until BindCluster
 
 	// Accepted is the last incarnation of this store that the coordinators accepted; zero if
 	// none.
@@ -32,9 +34,9 @@ type Identity struct {
 }
 
 // Identity returns the directory's identity.
-func (e *Engine) Identity() Identity {
+func (e *Engine) Identity() StoreIdentity {
 	s := e.identity.get()
-	return Identity{
+	return StoreIdentity{
 		ClusterID: s.ClusterID, NodeID: s.NodeID, StoreID: s.StoreID, Incarnation: s.Incarnation, HeldPromise: s.HeldPromise,
 		Accepted: s.Accepted, AcceptedMapVersion: s.AcceptedMapVersion, LaterIncarnations: slices.Clone(s.LaterIncarnations),
 		Settings: s.Settings,
@@ -42,7 +44,7 @@ func (e *Engine) Identity() Identity {
 }
 
 // AcceptIncarnation records durably that the coordinators accepted this incarnation, and the
-// version of a map that names it. The node must not act on that map before AcceptIncarnation has
+// version of a map that names the incarnation. The node must not act on that map before AcceptIncarnation has
 // returned.
 func (e *Engine) AcceptIncarnation(mapVersion uint64) error {
 	return e.identity.update(func(s *storeState) error {
@@ -52,7 +54,7 @@ func (e *Engine) AcceptIncarnation(mapVersion uint64) error {
 }
 
 // AdvanceIncarnation makes the next incarnation's number greater than number, durably. number is
-// the highest that the coordinators know of this store. It exceeds the directory's own number if
+// the highest that the coordinators know of this store. number exceeds the directory's own number if
 // the directory was restored from an old copy.
 func (e *Engine) AdvanceIncarnation(number uint64) error {
 	return e.identity.update(func(s *storeState) error {
@@ -80,7 +82,7 @@ func Fork(clusterID string, dirs []string) (settings partition.Settings, err err
 	var files []*identityFile
 	from := ""
 	for _, dir := range dirs {
-		if _, err := os.Stat(filepath.Join(dir, storeFile)); err != nil { // before lockDir creates a file
+		if _, err := os.Stat(filepath.Join(dir, storeFile)); err != nil { // the check comes before lockDir creates a file
 			return settings, fmt.Errorf("%s is not the data directory of a node; leave out those of coordinators: %w", dir, err)
 		}
 		lock, err := lockDir(dir)
@@ -135,4 +137,30 @@ func randomID() uint64 {
 			return id
 		}
 	}
+}
+
+// accessFile has the cluster's users, tokens and roles, as the node last received them.
+const accessFile = "access.json"
+
+// SaveAccessTable replaces the stored access table durably. Storage does not interpret the table.
+func (e *Engine) SaveAccessTable(encoded []byte) error {
+	content := disk.AppendChecksum(append(make([]byte, 0, len(encoded)+4), encoded...), 0)
+	if err := disk.WriteFileAtomic(filepath.Join(e.options.Dir, accessFile), content); err != nil {
+		return fmt.Errorf("write the access table: %w", err)
+	}
+	return nil
+}
+
+// AccessTable returns the stored access table, or nil if there is none. If the table is damaged, the error
+// wraps ErrCorrupt.
+func (e *Engine) AccessTable() ([]byte, error) {
+	path := filepath.Join(e.options.Dir, accessFile)
+	content, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read the access table: %w", err)
+	}
+	return disk.VerifyChecksum(content, path)
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/codec"
 	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -26,10 +27,10 @@ type replicaMeta struct {
 	// generation counts the replicas of the partition that this directory has had. A file with
 	// another generation belongs to another replica.
 	generation    uint64
-	exists        bool // false after a drop
+	exists        bool // exists is false after a drop
 	lineage       uint32
 	adoptedEpoch  partition.Epoch
-	configuration *partition.Configuration // of adoptedEpoch; nil if unknown
+	configuration *partition.Configuration // the configuration of adoptedEpoch; nil if it is unknown
 	hasFile       bool                     // the partition's file must exist
 	flushed       entry.Position           // the file has at least the entries up to here
 }
@@ -56,11 +57,11 @@ func (r *replicaMeta) appendTo(dst []byte) []byte {
 	dst = binary.LittleEndian.AppendUint32(dst, r.lineage)
 	dst = binary.AppendUvarint(dst, uint64(r.adoptedEpoch))
 	dst = appendConfiguration(dst, r.configuration)
-	return appendPosition(dst, r.flushed)
+	return disk.AppendPosition(dst, r.flushed)
 }
 
 func decodeReplicaMeta(r *codec.Reader) replicaMeta {
-	meta := replicaMeta{partition: readPartition(r), generation: r.Uvarint("generation")}
+	meta := replicaMeta{partition: disk.ReadPartition(r), generation: r.Uvarint("generation")}
 	flags := r.Byte("flags")
 	if flags&^(flagExists|flagHasFile) != 0 {
 		r.Fail("flags")
@@ -69,13 +70,13 @@ func decodeReplicaMeta(r *codec.Reader) replicaMeta {
 	meta.lineage = r.Uint32("lineage")
 	meta.adoptedEpoch = partition.Epoch(r.Uvarint("epoch"))
 	meta.configuration = readConfiguration(r, meta.partition, meta.adoptedEpoch)
-	meta.flushed = readPosition(r)
+	meta.flushed = disk.ReadPosition(r)
 	return meta
 }
 
 // manifest has the replicaMeta of all partitions as of the last record of the log. Recovery applies
-// the records that it reads, and later the log writer applies those that it writes. A checkpoint is
-// a copy of the manifest, so it replaces all earlier records except entries. manifest is safe for
+// the records that it reads, and later the log writer applies the records that it writes. A checkpoint is
+// a copy of the manifest, so a checkpoint replaces all earlier records except entries. manifest is safe for
 // concurrent use.
 type manifest struct {
 	mu       sync.Mutex
@@ -146,7 +147,7 @@ func (m *manifest) adoptLocked(r *record) {
 	}
 }
 
-// flushedLocked applies a flushedRecord, unless it is of an earlier replica. The caller holds mu.
+// flushedLocked applies a flushedRecord, unless the record is of an earlier replica. The caller holds mu.
 func (m *manifest) flushedLocked(r *record) {
 	if f := m.replicas[r.partition]; f.generation == r.generation && f.exists {
 		f.hasFile, f.flushed = true, r.applied
@@ -155,7 +156,7 @@ func (m *manifest) flushedLocked(r *record) {
 }
 
 // replaceLocked applies a record that begins or ends a replica, unless a later generation has
-// replaced it already. The caller holds mu.
+// replaced that replica. The caller holds mu.
 func (m *manifest) replaceLocked(r *record) effect {
 	f := m.replicas[r.partition]
 	if r.generation < f.generation {

@@ -57,8 +57,8 @@ func (m *storageMetrics) register(e *Engine) error {
 		read       func() float64
 	}{
 		{"memtable_bytes", "Size of all memtables: applied entries that are in no partition file.", func() float64 { return float64(e.memtableBytes.Load()) }},
-		{"keys", "Keys in partition files. Keys in memtables are counted after their flush.", func() float64 { return float64(e.dataStats().keys) }},
-		{"data_bytes", "Size of the keys and values in partition files.", func() float64 { return float64(e.dataStats().bytes) }},
+		{"keys", "Keys in partition files. Keys in memtables are counted after their flush.", func() float64 { return float64(e.dataStats().Keys) }},
+		{"data_bytes", "Size of the keys and values in partition files.", func() float64 { return float64(e.dataStats().Bytes) }},
 		{"unflushed_bytes", "Memory of log entries that are in no partition file, applied or not.", func() float64 { return float64(e.retention.unflushedBytes.Load()) }},
 		{"log_queue_seconds", "Age of the oldest append that is not synced.", func() float64 { return e.LogQueueAge().Seconds() }},
 		{"log_stall_seconds", "Duration of the running group commit, or the age of the oldest append minus 3 s if that is more.", func() float64 { return e.LogStall().Seconds() }},
@@ -76,13 +76,6 @@ func (m *storageMetrics) register(e *Engine) error {
 		return fmt.Errorf("storage metrics: %w", err)
 	}
 	return nil
-}
-
-func (m *storageMetrics) logCommitted(records, bytes int, took time.Duration) {
-	m.commits.Inc()
-	m.commitRecords.Observe(float64(records))
-	m.writtenBytes.Add(float64(bytes))
-	m.commitSeconds.Observe(took.Seconds())
 }
 
 func (m *storageMetrics) flushDone(keys int, took time.Duration) {

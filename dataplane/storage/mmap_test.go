@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -57,10 +56,12 @@ func TestFileOutgrowsMemoryMap(t *testing.T) {
 		t.Error(err)
 	}
 	r := open(t, smallOptions(crashImage(t, o.Dir))).recovered(1)
-	if size := f.fileSize(); r.Applied.Sequence != next-1 || int64(r.State.file.mapSize) < 2*size {
-		t.Errorf("after a restart the file has %d entries and a map of %d bytes, want %d and twice %d", r.Applied.Sequence, r.State.file.mapSize, next-1, size)
+	if size := f.fileSize(); r.Applied.Sequence != next-1 || mapSizeOf(r.State) < 2*size {
+		t.Errorf("after a restart the file has %d entries and a map of %d bytes, want %d and twice %d", r.Applied.Sequence, mapSizeOf(r.State), next-1, size)
 	}
 }
+
+func mapSizeOf(p *Partition) int64 { return field(p.currentFile(), "mapSize").Int() }
 
 // readMeanwhile reads the keys of entries again and again, until stop is called.
 func readMeanwhile(t *testing.T, p *Partition, entries []*entry.Entry) (stop func()) {
@@ -88,11 +89,11 @@ func TestAddressSpaceIsDivided(t *testing.T) {
 		what         string
 		addressSpace int64
 		partitions   int
-		min, max     int
+		min, max     int64
 	}{
 		{"equal shares", 1 << 30, 16, 64 << 20, 64 << 20},
-		{"smallest map", 1 << 30, 1024, minMapSize, minMapSize},
-		{"halved", 1 << 60, 1024, minMapSize, 1 << 48 / 1024}, // a process has 48 bits of addresses at most
+		{"smallest map", 1 << 30, 1024, 8 << 20, 8 << 20},
+		{"halved", 1 << 60, 1024, 8 << 20, 1 << 48 / 1024}, // a process has 48 bits of addresses at most
 	} {
 		o := smallOptions(t.TempDir())
 		o.AddressSpace = c.addressSpace
@@ -101,24 +102,12 @@ func TestAddressSpaceIsDivided(t *testing.T) {
 		if err := errors.Join(f.BindCluster("c", partition.Settings{Partitions: c.partitions}), f.flush(1, true)); err != nil {
 			t.Fatalf("%s: %v", c.what, err)
 		}
-		created := p.currentFile().mapSize
+		created := mapSizeOf(p)
 		f.close()
-		recovered := open(t, o).recovered(1).State.file.mapSize
+		recovered := mapSizeOf(open(t, o).recovered(1).State)
 		if min(created, recovered) < c.min || max(created, recovered) > c.max {
 			t.Errorf("%s: maps of %d and %d bytes, want %d to %d", c.what, created, recovered, c.min, c.max)
 		}
-	}
-}
-
-// TestRefusedMapIsHalved opens a file with a larger map than any system grants. The map
-// takes many of the process's addresses, so the test does not run in parallel.
-func TestRefusedMapIsHalved(t *testing.T) {
-	f, err := openFile(filepath.Join(t.TempDir(), "00001.db"), 1<<60)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := f.Close(); err != nil {
-		t.Error(err)
 	}
 }
 
@@ -128,7 +117,7 @@ func TestFailedSnapshotLeavesNoTransaction(t *testing.T) {
 	t.Parallel()
 	b := newBusyPartition(t, smallOptions(t.TempDir()), 1)
 	meta := 0
-	pages := len(readFile(t, b.file.path)) / pageSize
+	pages := len(readFile(t, partitionPath(b.partitionsDir(), 1))) / pageSize
 	for id := 2; id < pages; id++ { // corrupt every version of the list of buckets
 		if p := b.page(id); p[8] == leafPage && p[10] == 6 {
 			meta++
@@ -139,7 +128,7 @@ func TestFailedSnapshotLeavesNoTransaction(t *testing.T) {
 		t.Fatal("no page has the list of buckets")
 	}
 	for range 3 {
-		if s, err := b.Snapshot(1); !isCorruption(err) {
+		if s, err := b.Snapshot(1); !disk.IsCorrupt(err) {
 			t.Fatalf("snapshot %v, %v; want ErrCorrupt", s, err)
 		}
 	}

@@ -6,12 +6,13 @@ import (
 	"path/filepath"
 
 	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/dataplane/storage/partitionfile"
 	"github.com/holdfast-io/holdfast/dataplane/storage/sharedlog"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Open opens a data directory, and creates it if it is missing. Engine.TakeRecovered and
-// Engine.LostReplicas return what was in it; all of that is synced.
+// Open opens a data directory, and creates the directory if it is missing. Engine.TakeRecovered and
+// Engine.LostReplicas return the replicas that Open found; all their data is synced.
 //
 // A corrupt partition file makes one replica lost. A corrupt log, which may have lost
 // acknowledged records of any partition, is an error that wraps ErrCorrupt, names the file and
@@ -24,7 +25,7 @@ func Open(o Options) (*Engine, error) {
 	if err := disk.MakeDir(o.Dir); err != nil {
 		return nil, fmt.Errorf("open data directory: %w", err)
 	}
-	if fitted := fitAddressSpace(o.AddressSpace); fitted < o.AddressSpace {
+	if fitted := partitionfile.FitAddressSpace(o.AddressSpace); fitted < o.AddressSpace {
 		o.Logger.Info("the system limits the address space; partition files get smaller memory maps", "bytes", fitted)
 		o.AddressSpace = fitted
 	}
@@ -98,7 +99,7 @@ func (e *Engine) closeAfterFailedLoad(err error) (retry bool, _ error) {
 	return retry, errors.Join(append(errs, e.lock.Unlock())...)
 }
 
-// start starts the engine's goroutines. All of them end in Close.
+// start starts the engine's goroutines. All these goroutines end in Close.
 func (e *Engine) start() {
 	e.tasks.Go(e.writer.run)
 	e.tasks.Go(e.flusher.run)

@@ -17,13 +17,13 @@ import (
 // Options configure an Engine. A zero field means its default. Sizes are in bytes, rates in bytes
 // a second.
 type Options struct {
-	// Dir is the node's data directory. Open creates it if it is missing.
+	// Dir is the node's data directory. Open creates the directory if it is missing.
 	Dir string
 	// NodeID is the node's ID. Open refuses the directory of another node.
 	NodeID partition.NodeID
 
-	// MemtableSize limits the unflushed entries in memory. Flushes begin at half of it and run
-	// without a pause above it. Default 256 MiB.
+	// MemtableSize limits the unflushed entries in memory. Flushes begin at half of the limit, and run
+	// without a pause above the limit. Default 256 MiB.
 	MemtableSize int64
 	// LogRetention limits the size of the shared log in the same way, because the log can be
 	// truncated after flushes. Default 256 MiB.
@@ -43,7 +43,7 @@ type Options struct {
 	// Default 1 GiB.
 	QuarantineLimit int64
 	// AddressSpace is divided among the cluster's partitions, for the memory maps of their files.
-	// It takes no memory. Open halves it while the system refuses it. Default 16 TiB.
+	// Addresses take no memory. Open halves the size while the system refuses that size. Default 16 TiB.
 	AddressSpace int64
 
 	// History keeps the entries that the replicas apply, for watches. Default: they are not kept.
@@ -61,13 +61,13 @@ type Options struct {
 	// or the data directory was removed. The process must then end and restart from disk.
 	// OnFailure must not block or call the engine. Default: panic.
 	OnFailure func(error)
-	// OnCorruption is called for each operation that finds a partition's file corrupt. It must
+	// OnCorruption is called for each operation that finds a partition's file corrupt. OnCorruption must
 	// not block. Default: the operation only returns the error.
 	OnCorruption func(partition.ID, error)
 
 	// LogFiles is the file system of the shared log. Default: the operating system's. Tests
 	// inject faults with faultfiles.Files.
-	LogFiles sharedlog.FS
+	LogFiles sharedlog.FileSystem
 	// syncPartitionsDir makes the names in partitions/ durable. Default: disk.SyncDir.
 	syncPartitionsDir func(dir string) error
 	// flushStepBytes limits the pages that one transaction of a flush changes. Default 32 MiB.

@@ -3,7 +3,6 @@ package storage
 import (
 	"bytes"
 	"container/heap"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"maps"
@@ -11,17 +10,17 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-	"unsafe"
 
-	"github.com/cespare/xxhash/v2"
 	"github.com/tidwall/btree"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/dataplane/history"
+	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/dataplane/storage/partitionfile"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Partition is the applied state of one replica: memtables, and the partition's file below them.
+// Partition is the applied state of one replica: memtables, and the partition's file below the memtables.
 // It implements replica.State. One goroutine calls Apply and Expired; all other methods are safe
 // for concurrent use.
 type Partition struct {
@@ -32,28 +31,29 @@ type Partition struct {
 	history      *history.History
 
 	mu           sync.RWMutex   // guards the fields below
-	mutable      memtable       // takes what is applied
-	immutable    memtable       // of the running flush; zero if there is none
+	mutable      memtable       // Apply puts the entries here
+	immutable    memtable       // the running flush writes this memtable; it is empty between flushes
 	applied      entry.Position // the last applied entry
 	flushed      entry.Position // the last entry in the file
 	loggedTime   entry.LoggedTime
 	loggedSince  time.Time // when the partition's logged time was loggedTime
 	hash         uint64    // rolling hash of all applied entries
-	dedup        dedupTable
-	fileExpiries expiryScan
-	postponed    *flushBatch    // a failed flush that is to be retried
-	flushErr     error          // why no flush is possible any more
-	file         *partitionFile // nil until the first flush
-	retired      bool           // dropped or replaced: total does not count it
+	requests     partitionfile.Requests
+	fileExpiries partitionfile.ExpiryScan
+	flushCount   uint64              // how many flushes have ended
+	postponed    *flushBatch         // a failed flush that is to be retried
+	flushErr     error               // why no flush is possible any more
+	file         *partitionfile.File // the file is nil until the first flush
+	retired      bool                // the replica was dropped or replaced, and total does not count its memtables
 }
 
 // memtable has what was applied since a flush began.
 type memtable struct {
 	entries     map[string]*entry.Entry     // the latest entry of each key; keys alias the entries
-	sorted      *btree.BTreeG[*entry.Entry] // the same by key, for scans; nil: see sort
+	sorted      *btree.BTreeG[*entry.Entry] // the same entries by key, for scans; nil until sort is called
 	log         []*entry.Entry              // all applied entries, in order, for the steps of a flush
 	bytes       int64                       // memory of entries and idempotency results
-	idempotency idempotencyResults
+	idempotency partitionfile.IdempotencyResults
 	expiries    expiryHeap
 }
 
@@ -63,21 +63,21 @@ func (t *memtable) put(e *entry.Entry) (grown int64) {
 		grown -= memtableCost(old)
 	}
 	// Go's map replaces a string key on assignment too, so the old entry's memory is freed.
-	t.entries[sharedKey(e)] = e
+	t.entries[e.KeyString()] = e
 	if t.sorted != nil {
 		t.sorted.Set(e)
 	} else if len(t.entries) > maxUnsorted {
 		t.sort()
 	}
-	if e.Expires != 0 {
+	if e.Expires != partitionfile.Never {
 		heap.Push(&t.expiries, e)
 	}
 	return grown + memtableCost(e)
 }
 
-// maxUnsorted is how many entries a memtable leaves unsorted until a scan needs them. Sorting each entry
+// maxUnsorted is how many entries a memtable leaves unsorted until a scan needs their order. Sorting each entry
 // at once takes a tenth of the processor time of a PUT in a batch, and a flush sorts the keys itself.
-// Sorting that many for a scan takes about 1 ms, and blocks the partition.
+// Sorting maxUnsorted entries for a scan takes about 1 ms, and blocks the partition.
 const maxUnsorted = 4096
 
 // sort sorts the entries. From then on, put keeps them sorted.
@@ -102,16 +102,13 @@ func memtableCost(e *entry.Entry) int64 {
 func newPartition(id partition.ID, generation uint64, total *atomic.Int64, o *Options) *Partition {
 	return &Partition{
 		id: id, generation: generation, total: total, onCorruption: o.OnCorruption, history: o.History.Begin(0),
-		mutable: memtable{entries: map[string]*entry.Entry{}}, dedup: newDedupTable(),
+		mutable: memtable{entries: map[string]*entry.Entry{}}, requests: partitionfile.NewRequests(),
 	}
 }
 
-// sharedKey returns the entry's key as a string without copying it. Entries never change.
-func sharedKey(e *entry.Entry) string { return unsafe.String(unsafe.SliceData(e.Key), len(e.Key)) }
-
-// lookupMemory returns the latest entry of a key in the memtables. If there is none, it returns
+// lookupMemory returns the latest entry of a key in the memtables. If there is none, lookupMemory returns
 // the file to look in, which may be nil.
-func (p *Partition) lookupMemory(key []byte) (*entry.Entry, *partitionFile) {
+func (p *Partition) lookupMemory(key []byte) (*entry.Entry, *partitionfile.File) {
 	p.mu.RLock()
 	defer p.mu.RUnlock()
 	if e := p.mutable.entries[string(key)]; e != nil {
@@ -133,7 +130,7 @@ func (p *Partition) Lookup(key []byte) (entry.Version, bool, error) {
 		if f == nil {
 			return entry.Version{}, false, nil
 		}
-		version, found, err := f.lookup(key)
+		version, found, err := f.Lookup(key)
 		if p.wasCompacted(f, err) {
 			continue
 		}
@@ -150,18 +147,18 @@ func (p *Partition) IsInMemory(key []byte) bool {
 // Get returns a key's value and its version; false if the key has none. The caller must not
 // change the value.
 func (p *Partition) Get(key []byte) ([]byte, entry.Version, bool, error) {
-	value, _, version, found, err := p.GetUpTo(key, 0)
+	value, _, version, found, err := p.GetUpTo(key, partitionfile.AnySize)
 	return value, version, found, err
 }
 
-// GetUpTo is Get for a caller with memory for a value of maxSize bytes; 0 means no limit. For a
-// larger value it returns the size instead, and allocates nothing.
+// GetUpTo is Get for a caller with memory for a value of maxSize bytes, or partitionfile.AnySize. For a
+// larger value GetUpTo returns the size instead, and allocates nothing.
 func (p *Partition) GetUpTo(key []byte, maxSize int) (value []byte, size int, version entry.Version, found bool, err error) {
 	for {
 		e, f := p.lookupMemory(key)
 		if e != nil {
 			value, version = e.Value, e.Version()
-			if maxSize > 0 && len(value) > maxSize {
+			if maxSize != partitionfile.AnySize && len(value) > maxSize {
 				value, size = nil, len(value)
 			}
 			return value, size, version, e.Kind == entry.Put, nil
@@ -169,7 +166,7 @@ func (p *Partition) GetUpTo(key []byte, maxSize int) (value []byte, size int, ve
 		if f == nil {
 			return nil, 0, entry.Version{}, false, nil
 		}
-		value, size, version, found, err = f.getUpTo(key, maxSize)
+		value, size, version, found, err = f.Get(key, maxSize)
 		if p.wasCompacted(f, err) {
 			continue
 		}
@@ -178,17 +175,17 @@ func (p *Partition) GetUpTo(key []byte, maxSize int) (value []byte, size int, ve
 }
 
 // wasCompacted reports whether an operation on f failed only because a compaction has replaced f.
-// The caller repeats it with the new file.
-func (p *Partition) wasCompacted(f *partitionFile, err error) bool {
-	if err == nil || !isClosed(err) && !errors.Is(err, ErrClosed) {
+// The caller repeats the operation with the new file.
+func (p *Partition) wasCompacted(f *partitionfile.File, err error) bool {
+	if err == nil || !partitionfile.IsClosed(err) && !errors.Is(err, ErrClosed) {
 		return false
 	}
 	now := p.currentFile()
 	return now != nil && now != f
 }
 
-// currentFile returns the partition's file; nil if it has none, or if the partition is retired.
-func (p *Partition) currentFile() *partitionFile {
+// currentFile returns the partition's file; nil if the partition has none or is retired.
+func (p *Partition) currentFile() *partitionfile.File {
 	p.mu.RLock()
 	defer p.mu.RUnlock()
 	if p.retired {
@@ -197,16 +194,16 @@ func (p *Partition) currentFile() *partitionFile {
 	return p.file
 }
 
-// reportError adds the operation to an error. If the error is corruption, it calls
+// reportError adds the operation to an error. If the error is corruption, reportError calls
 // Options.OnCorruption.
 func (p *Partition) reportError(operation string, err error) error {
 	if err == nil {
 		return nil
 	}
 	err = fmt.Errorf("%s in %s: %w", operation, p.id, err)
-	if isCorruption(err) {
+	if disk.IsCorrupt(err) {
 		if f := p.currentFile(); f != nil { // otherwise the partition has another replica by now
-			f.corrupt.Store(true)
+			f.MarkCorrupt()
 			p.onCorruption(p.id, err)
 		}
 	}
@@ -218,7 +215,7 @@ func (p *Partition) reportError(operation string, err error) error {
 func (p *Partition) Request(id entry.RequestID) (result entry.Result, applied, forgotten bool) {
 	p.mu.RLock()
 	defer p.mu.RUnlock()
-	return p.dedup.lookup(id)
+	return p.requests.Lookup(id)
 }
 
 // Applied returns the position of the last applied entry, and the rolling hash of all applied
@@ -260,7 +257,7 @@ func (p *Partition) SetLoggedNow(t entry.LoggedTime) {
 	p.loggedSince = time.Now().Add(-time.Duration(max(t, p.loggedTime)-p.loggedTime) * time.Millisecond)
 }
 
-// Apply applies committed entries, in order and without gaps. Reads see them when it returns. It
+// Apply applies committed entries, in order and without gaps. Reads see the entries when Apply returns. Apply
 // panics on a gap, which is a bug of the caller that would corrupt the state.
 func (p *Partition) Apply(entries []*entry.Entry) {
 	p.apply(entries)
@@ -279,9 +276,9 @@ func (p *Partition) apply(entries []*entry.Entry) {
 			panic(fmt.Sprintf("storage: %s: entry %d applied after %d", p.id, e.Sequence, p.applied.Sequence))
 		}
 		p.applied, p.loggedTime = e.Position, max(p.loggedTime, e.LoggedAt)
-		p.hash = nextHash(p.hash, e)
-		p.dedup.record(e)
-		grown += p.mutable.idempotency.remember(e)
+		p.hash = partitionfile.NextHash(p.hash, e)
+		p.requests.Record(e)
+		grown += p.mutable.idempotency.Remember(e)
 		for i := range e.WriteCount() {
 			grown += p.mutable.put(e.Write(i))
 		}
@@ -294,35 +291,48 @@ func (p *Partition) apply(entries []*entry.Entry) {
 	}
 }
 
-// nextHash extends a partition's rolling hash by an entry.
-func nextHash(hash uint64, e *entry.Entry) uint64 {
-	var b [136]byte
-	binary.LittleEndian.PutUint64(b[0:], hash)
-	binary.LittleEndian.PutUint64(b[8:], e.Sequence)
-	binary.LittleEndian.PutUint64(b[16:], uint64(e.Epoch))
-	binary.LittleEndian.PutUint64(b[24:], uint64(e.Request.Origin))
-	binary.LittleEndian.PutUint64(b[32:], e.Request.Incarnation)
-	binary.LittleEndian.PutUint64(b[40:], e.Request.Counter)
-	binary.LittleEndian.PutUint64(b[48:], e.LowestOpen)
-	binary.LittleEndian.PutUint64(b[56:], xxhash.Sum64(e.Key))
-	binary.LittleEndian.PutUint64(b[64:], xxhash.Sum64(e.Value))
-	b[72] = byte(e.Kind)
-	binary.LittleEndian.PutUint64(b[120:], uint64(e.Request.IncarnationID))
-	if e.Existed {
-		b[73] = 1
+// IdempotencyResult returns the result of an applied request with an Idempotency-Key; false if
+// there is none, or if it is forgotten.
+func (p *Partition) IdempotencyResult(id entry.IdempotencyID) (r entry.IdempotencyResult, found bool, err error) {
+	for {
+		p.mu.RLock()
+		r, found = p.mutable.idempotency[id]
+		if !found {
+			r, found = p.immutable.idempotency[id]
+		}
+		logged, f := p.loggedTime, p.file
+		p.mu.RUnlock()
+		if !found && f != nil {
+			r, found, err = f.IdempotencyResult(id)
+			if p.wasCompacted(f, err) {
+				continue
+			}
+			if err != nil {
+				return entry.IdempotencyResult{}, false, p.reportError("look up an idempotency key", err)
+			}
+		}
+		return r, found && r.LoggedAt+entry.IdempotencyRetention > logged, nil
 	}
-	if e.Refreshed {
-		b[75] = 1
+}
+
+// NextExpiry returns a logged time before which no value expires, or partitionfile.Never.
+func (p *Partition) NextExpiry() entry.LoggedTime {
+	p.mu.RLock()
+	defer p.mu.RUnlock()
+	return earliest(earliest(p.mutable.expiries.earliest(), p.immutable.expiries.earliest()), p.fileExpiries.Next)
+}
+
+func earliest(a, b entry.LoggedTime) entry.LoggedTime {
+	if a == partitionfile.Never || b != partitionfile.Never && b < a {
+		return b
 	}
-	if e.Format != "" {
-		binary.LittleEndian.PutUint64(b[128:], xxhash.Sum64String(string(e.Format)))
+	return a
+}
+
+// earliest returns the earliest expiry, or Never if the heap is empty.
+func (h expiryHeap) earliest() entry.LoggedTime {
+	if len(h) == 0 {
+		return partitionfile.Never
 	}
-	binary.LittleEndian.PutUint64(b[80:], uint64(e.LoggedAt))
-	binary.LittleEndian.PutUint64(b[88:], uint64(e.Expires))
-	if i := e.Idempotency; i != nil {
-		b[74] = 1
-		copy(b[96:], i.ID[:])
-		binary.LittleEndian.PutUint64(b[112:], binary.LittleEndian.Uint64(i.Fingerprint[:]))
-	}
-	return xxhash.Sum64(b[:])
+	return h[0].Expires
 }

@@ -11,6 +11,8 @@ import (
 	"go.etcd.io/bbolt"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/dataplane/storage/partitionfile"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/waittest"
 )
@@ -80,8 +82,10 @@ func TestCorruptFileMakesReplicaLost(t *testing.T) {
 		"of partition 2": func(t *testing.T, path string) { overwriteWith(t, path, partitionPath(filepath.Dir(path), 2)) },
 		"meta corrupt":   func(t *testing.T, path string) { editMeta(t, path, func(m []byte) []byte { m[3] ^= 1; return m }) },
 		"meta missing":   func(t *testing.T, path string) { editMeta(t, path, func([]byte) []byte { return nil }) },
-		"another store":  func(t *testing.T, path string) { changeMeta(t, path, func(m *fileMeta) { m.store++ }) },
-		"older":          func(t *testing.T, path string) { changeMeta(t, path, func(m *fileMeta) { m.applied.Sequence = 7 }) },
+		"another store":  func(t *testing.T, path string) { changeMeta(t, path, func(m *partitionfile.Meta) { m.Store++ }) },
+		"older": func(t *testing.T, path string) {
+			changeMeta(t, path, func(m *partitionfile.Meta) { m.Applied.Sequence = 7 })
+		},
 	} {
 		t.Run(what, func(t *testing.T) {
 			t.Parallel()
@@ -130,24 +134,33 @@ func editMeta(t *testing.T, path string, change func([]byte) []byte) {
 		t.Fatal(err)
 	}
 	err = db.Update(func(tx *bbolt.Tx) error {
-		b := tx.Bucket(metaBucket)
-		return b.Put(metaKey, change(append([]byte(nil), b.Get(metaKey)...)))
+		b := tx.Bucket([]byte("meta"))
+		return b.Put([]byte("meta"), change(append([]byte(nil), b.Get([]byte("meta"))...)))
 	})
 	if err = errors.Join(err, db.Close()); err != nil {
 		t.Fatal(err)
 	}
 }
 
-func changeMeta(t *testing.T, path string, change func(*fileMeta)) {
+// changeMeta replaces a file by a valid file with another meta record.
+func changeMeta(t *testing.T, path string, change func(*partitionfile.Meta)) {
 	t.Helper()
-	editMeta(t, path, func(b []byte) []byte {
-		m, err := decodeFileMeta(b)
-		if err != nil {
-			t.Fatal(err)
-		}
-		change(&m)
-		return m.encode()
-	})
+	f, err := partitionfile.Open(path, 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	m := f.Meta()
+	change(&m)
+	if err := errors.Join(f.Close(), os.Remove(path)); err != nil {
+		t.Fatal(err)
+	}
+	if f, err = partitionfile.Create(path, 0); err != nil {
+		t.Fatal(err)
+	}
+	_, err = f.Write(&partitionfile.Flush{Meta: m, Entries: puts(1, m.Applied.Sequence, 300)}, defaultFlushStepBytes)
+	if err := errors.Join(err, f.Close()); err != nil {
+		t.Fatal(err)
+	}
 }
 
 // TestCrashBetweenFlushAndLogRecord crashes after a flush has written the partition's first file,
@@ -200,7 +213,7 @@ func TestCorruptValueIsReported(t *testing.T) {
 	if err := f.flush(1, false); err != nil {
 		t.Fatal(err)
 	}
-	err := p.file.update(func(tx *bbolt.Tx) error {
+	err := boltOf(p.file).Update(func(tx *bbolt.Tx) error {
 		b := tx.Bucket(dataBucket)
 		value, version := bytes.Clone(b.Get([]byte("corrupt value"))), bytes.Clone(b.Get([]byte("corrupt version")))
 		value[len(value)-1] ^= 4
@@ -229,5 +242,53 @@ func TestCorruptValueIsReported(t *testing.T) {
 	}
 	if err := s.Close(); err != nil {
 		t.Error(err)
+	}
+}
+
+// TestLockedFileIsNotLost opens a directory with a partition file that cannot be opened for a
+// reason outside its content. Open must fail, and the replica must be there once the reason is
+// gone.
+func TestLockedFileIsNotLost(t *testing.T) {
+	t.Parallel()
+	origin := smallOptions(t.TempDir())
+	f := open(t, origin)
+	f.write(1, f.CreatePartition(1, lineage), puts(1, 20, 40)...)
+	if err := f.flush(1, true); err != nil {
+		t.Fatal(err)
+	}
+	f.close()
+	for what, block := range map[string]func(t *testing.T, path string) (undo func() error){
+		"another process has locked it": func(t *testing.T, path string) func() error {
+			db, err := bbolt.Open(path, 0o600, &bbolt.Options{ReadOnly: true})
+			if err != nil {
+				t.Fatal(err)
+			}
+			return db.Close
+		},
+		"too many levels of symbolic links": func(t *testing.T, path string) func() error {
+			if err := errors.Join(os.Rename(path, path+".away"), os.Symlink(path, path)); err != nil {
+				t.Fatal(err)
+			}
+			return func() error { return os.Rename(path+".away", path) }
+		},
+	} {
+		t.Run(what, func(t *testing.T) {
+			t.Parallel()
+			dir := crashImage(t, origin.Dir)
+			path := partitionPath(filepath.Join(dir, "partitions"), 1)
+			undo := block(t, path)
+			if e, err := Open(smallOptions(dir)); err == nil || disk.IsCorrupt(err) {
+				t.Errorf("open returns %v, want an error that is not ErrCorrupt", err)
+				if err == nil {
+					_ = e.Close()
+				}
+			}
+			if err := undo(); err != nil {
+				t.Fatal(err)
+			}
+			if got := open(t, smallOptions(dir)).recovered(1).Applied.Sequence; got != 20 {
+				t.Errorf("recovered entries up to %d, want 20", got)
+			}
+		})
 	}
 }

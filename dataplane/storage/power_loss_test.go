@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"go.etcd.io/bbolt"
+
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/dataplane/storage/faultfiles"
 	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
@@ -182,16 +184,16 @@ type unsyncedFile struct {
 
 // watch records the writes to a partition file. It assumes that bbolt syncs at the end of each
 // commit, unless NoSync is set, and ignores other syncs.
-func (p *powerLoss) watch(f *partitionFile) {
-	info, err := os.Stat(f.path)
+func (p *powerLoss) watch(f *bbolt.DB) {
+	info, err := os.Stat(f.Path())
 	if err != nil {
 		p.t.Fatal(err)
 	}
 	loss := &unsyncedFile{info: info}
 	p.mu.Lock()
-	p.content[f.path] = loss
+	p.content[f.Path()] = loss
 	p.mu.Unlock()
-	db := newFaultyDB(f.db)
+	db := newFaultyDB(f)
 	write := *db.writeAt
 	*db.writeAt = func(b []byte, offset int64) (int, error) {
 		u := unsyncedWrite{offset: offset, before: make([]byte, len(b)), after: append([]byte(nil), b...)}
@@ -203,8 +205,8 @@ func (p *powerLoss) watch(f *partitionFile) {
 		loss.mu.Lock()
 		defer loss.mu.Unlock()
 		loss.unsynced = append(loss.unsynced, u)
-		if meta := offset < 2*int64(f.pageSize); meta { // the last write of a commit; its sync follows
-			if !f.db.NoSync {
+		if meta := offset < 2*int64(pageSize); meta { // the last write of a commit; its sync follows
+			if !f.NoSync {
 				loss.unsynced = nil
 			}
 			defer p.files.Unlock()
@@ -310,7 +312,7 @@ func TestPowerLossDuringInstall(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p.watch(r.file)
+	p.watch(boltOf(r.writer, "file"))
 	for _, c := range all {
 		if err := r.Write(c); err != nil {
 			t.Fatal(err)

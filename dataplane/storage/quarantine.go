@@ -12,13 +12,13 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// QuarantineDir is the name of the quarantine in the data directory. It has the files of corrupt
-// replicas, for inspection. Holdfast never reads them, and an operator may remove them at any
+// QuarantineDir is the name of the quarantine in the data directory. The quarantine has the files of corrupt
+// replicas, for inspection. Holdfast never reads these files, and an operator may remove them at any
 // time.
 const QuarantineDir = "quarantine"
 
 // Quarantine links the partition's file to the quarantine, and removes an earlier one of the partition.
-// The replica stays in use until a snapshot replaces it.
+// The replica stays in use until a snapshot replaces the replica.
 func (e *Engine) Quarantine(id partition.ID) error {
 	h, _, err := e.lookup(id)
 	if err != nil {
@@ -26,7 +26,7 @@ func (e *Engine) Quarantine(id partition.ID) error {
 	}
 	h.fileMu.Lock()
 	defer h.fileMu.Unlock()
-	if h.fileGeneration == 0 {
+	if h.fileGeneration == noFile {
 		return nil
 	}
 	dir := filepath.Join(e.options.Dir, QuarantineDir)
@@ -47,7 +47,7 @@ func (e *Engine) Quarantine(id partition.ID) error {
 // QuarantinedFile is a file in the quarantine.
 type QuarantinedFile struct {
 	Partition partition.ID
-	Path      string // relative to the data directory
+	Path      string // the path is relative to the data directory
 	Bytes     int64
 	Modified  time.Time
 }
@@ -63,7 +63,7 @@ func (e *Engine) QuarantinedFiles() ([]QuarantinedFile, error) {
 	for _, n := range names {
 		id, receiving, ok := parseFileName(n.Name())
 		info, err := n.Info()
-		if !ok || receiving || err != nil { // not a partition file, or removed meanwhile
+		if !ok || receiving || err != nil { // the file is no partition's, or was removed meanwhile
 			continue
 		}
 		files = append(files, QuarantinedFile{Partition: id, Path: filepath.Join(QuarantineDir, n.Name()), Bytes: info.Size(), Modified: info.ModTime()})

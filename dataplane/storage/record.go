@@ -6,6 +6,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/codec"
 	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/dataplane/storage/sharedlog"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -18,7 +19,7 @@ const recordHeaderSize = 4
 type recordKind uint8
 
 const (
-	// entryRecord is an entry of the partition's log. It replaces all entries from its sequence
+	// entryRecord is an entry of the partition's log. The entry replaces all entries from its sequence
 	// on. Fields: lineage 4, the entry as package entry encodes it.
 	entryRecord recordKind = iota + 1
 	// adoptedRecord says that the replica has adopted an epoch, its configuration and its
@@ -36,13 +37,13 @@ const (
 	// flushedRecord says that the partition's file exists and has all entries up to a position.
 	// Fields: generation uvarint, that position.
 	flushedRecord
-	// copyRecord repeats an entry that the partition's log has, for a rewrite. It replaces no
+	// copyRecord repeats an entry that the partition's log has, for a rewrite. A copy replaces no
 	// entry. Fields: as for entryRecord.
 	copyRecord
-	// checkpointRecord has the state of all replicas, as all records before it describe it. It is
+	// checkpointRecord has the state of all replicas, as the earlier records describe that state. A checkpoint is
 	// the first record of every log interval. Fields: count uvarint, replicas (see replicaMeta).
 	checkpointRecord
-	// idleRecord has no fields. It is written when the log is idle. A corrupt batch before it is
+	// idleRecord has no fields. The writer appends it to an idle log. An earlier corrupt batch is
 	// then not mistaken for an unfinished write.
 	idleRecord
 )
@@ -56,7 +57,7 @@ type record struct {
 	lineage       uint32
 	generation    uint64
 	epoch         partition.Epoch
-	configuration *partition.Configuration // of epoch; nil if unknown
+	configuration *partition.Configuration // the configuration of epoch; nil if it is unknown
 	applied       entry.Position
 	entry         *entry.Entry
 	replicas      []replicaMeta
@@ -93,12 +94,12 @@ func (r *record) appendBody(dst []byte) []byte {
 	case installedRecord:
 		dst = binary.LittleEndian.AppendUint32(dst, r.lineage)
 		dst = binary.AppendUvarint(dst, r.generation)
-		dst = appendPosition(dst, r.applied)
+		dst = disk.AppendPosition(dst, r.applied)
 	case droppedRecord:
 		dst = binary.AppendUvarint(dst, r.generation)
 	case flushedRecord:
 		dst = binary.AppendUvarint(dst, r.generation)
-		dst = appendPosition(dst, r.applied)
+		dst = disk.AppendPosition(dst, r.applied)
 	case checkpointRecord:
 		dst = binary.AppendUvarint(dst, uint64(len(r.replicas)))
 		for i := range r.replicas {
@@ -129,7 +130,7 @@ func (r *record) decodeBody(body []byte) error {
 	b := codec.NewReader("log record", ErrCorrupt, body)
 	r.kind = recordKind(b.Byte("kind"))
 	if r.kind.hasPartition() {
-		r.partition = readPartition(&b)
+		r.partition = disk.ReadPartition(&b)
 	}
 	switch r.kind {
 	case entryRecord, copyRecord:
@@ -147,12 +148,12 @@ func (r *record) decodeBody(body []byte) error {
 	case installedRecord:
 		r.lineage = b.Uint32("lineage")
 		r.generation = b.Uvarint("generation")
-		r.applied = readPosition(&b)
+		r.applied = disk.ReadPosition(&b)
 	case droppedRecord:
 		r.generation = b.Uvarint("generation")
 	case flushedRecord:
 		r.generation = b.Uvarint("generation")
-		r.applied = readPosition(&b)
+		r.applied = disk.ReadPosition(&b)
 	case checkpointRecord:
 		for range b.Count(minReplicaMetaSize, "replicas") {
 			r.replicas = append(r.replicas, decodeReplicaMeta(&b))
@@ -173,4 +174,58 @@ func (r *record) decodeEntry(b *codec.Reader) error {
 	r.entry = &e
 	b.Bytes(uint64(len(b.Rest())-len(rest)), "entry")
 	return b.End()
+}
+
+// appendConfiguration appends a configuration. Its partition and epoch are fields of the enclosing
+// record.
+//
+//	present  1  0: there is no configuration, and nothing follows; 1: there is one
+//	lineage  4
+//	primary  uvarint length, node ID
+//	replicas, learners, eligible, unavailable: four lists, each
+//	    count  uvarint
+//	    for each replica: uvarint length, node ID; store ID 8
+func appendConfiguration(dst []byte, c *partition.Configuration) []byte {
+	if c == nil {
+		return append(dst, 0)
+	}
+	dst = append(dst, 1)
+	dst = binary.LittleEndian.AppendUint32(dst, c.Lineage)
+	dst = codec.AppendString(dst, c.Primary)
+	for _, list := range [][]partition.Replica{c.Replicas, c.Learners, c.Eligible, c.Unavailable} {
+		dst = binary.AppendUvarint(dst, uint64(len(list)))
+		for _, r := range list {
+			dst = codec.AppendString(dst, r.Node)
+			dst = binary.LittleEndian.AppendUint64(dst, uint64(r.Store))
+		}
+	}
+	return dst
+}
+
+// minReplicaSize is the encoded size of a replica with an empty node ID.
+const minReplicaSize = 1 + 8
+
+// readConfiguration reads what appendConfiguration wrote. The result does not alias the buffer.
+func readConfiguration(r *codec.Reader, id partition.ID, epoch partition.Epoch) *partition.Configuration {
+	if !readBool(r, "configuration") {
+		return nil
+	}
+	c := &partition.Configuration{ID: id, Epoch: epoch, Lineage: r.Uint32("lineage"), Primary: partition.NodeID(r.String("primary"))}
+	for _, list := range []*[]partition.Replica{&c.Replicas, &c.Learners, &c.Eligible, &c.Unavailable} {
+		for range r.Count(minReplicaSize, "replicas") {
+			*list = append(*list, partition.Replica{Node: partition.NodeID(r.String("node")), Store: partition.StoreID(r.Uint64("store"))})
+		}
+	}
+	if r.Err() != nil {
+		return nil
+	}
+	return c
+}
+
+func readBool(r *codec.Reader, field string) bool {
+	v := r.Byte(field)
+	if v > 1 {
+		r.Fail(field)
+	}
+	return v == 1
 }

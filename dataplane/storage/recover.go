@@ -4,12 +4,13 @@ import (
 	"errors"
 	"fmt"
 
+	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/dataplane/storage/sharedlog"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// corruptLogHelp ends the errors about a corrupt log. It tells the operator what to do.
+// corruptLogHelp ends the errors about a corrupt log. The text tells the operator what to do.
 const corruptLogHelp = "acknowledged records may be lost, so this data directory must not be used: " +
 	"move it away and start the node with an empty one, and its replicas are rebuilt from the other nodes"
 
@@ -25,7 +26,7 @@ func (e *Engine) recoverReplicas() (err error) {
 	defer func() { err = errors.Join(err, files.close()) }()
 	r := &replay{manifest: e.manifest, retention: e.retention, applied: files.applied, logs: map[partition.ID]*recoveredLog{}}
 	logEnd := max(e.identity.get().LogEnd, files.logEnd(e.identity.get().StoreID))
-	if e.log, err = sharedlog.Open(e.options.logOptions(), logEnd, r.batch); isCorruption(err) {
+	if e.log, err = sharedlog.Open(e.options.logOptions(), logEnd, r.batch); disk.IsCorrupt(err) {
 		return fmt.Errorf("open log: %w; %s", err, corruptLogHelp)
 	} else if err != nil {
 		return fmt.Errorf("open log: %w", err)
@@ -94,14 +95,14 @@ func (e *Engine) loadReplica(meta replicaMeta, l *recoveredLog, files *foundFile
 	}
 	p = newPartition(meta.partition, meta.generation, &e.memtableBytes, &e.options)
 	if found != nil {
-		if m := found.meta; m.store != e.identity.get().StoreID || m.partition != meta.partition {
-			return nil, errors.Join(fmt.Errorf("%s: %w: it belongs to %s of store %s", path, ErrCorrupt, m.partition, m.store), found.file.Close()), nil
+		if m := found.meta; m.Store != e.identity.get().StoreID || m.Partition != meta.partition {
+			return nil, errors.Join(fmt.Errorf("%s: %w: it belongs to %s of store %s", path, ErrCorrupt, m.Partition, m.Store), found.file.Close()), nil
 		}
-		if err := p.load(found.file, &found.meta, &e.options); err != nil {
+		if err := p.load(found.file, &e.options); err != nil {
 			return nil, errors.Join(err, found.file.Close()), nil
 		}
 	}
-	if end := p.applied.Sequence + uint64(len(l.entries)); l.gap == 0 && end >= meta.flushed.Sequence {
+	if end := p.applied.Sequence + uint64(len(l.entries)); !l.hasGap && end >= meta.flushed.Sequence {
 		return p, nil, nil
 	}
 	lost = fmt.Errorf("%s: %w: it has entries up to %d, and the log lacks the next one", path, ErrCorrupt, p.applied.Sequence)
@@ -109,4 +110,81 @@ func (e *Engine) loadReplica(meta replicaMeta, l *recoveredLog, files *foundFile
 		lost = errors.Join(lost, p.file.Close())
 	}
 	return nil, lost, nil
+}
+
+// replay applies the batches of the log to manifest and retention, and collects the log of each
+// replica.
+type replay struct {
+	manifest  *manifest
+	retention *retention
+	// applied returns the last sequence in a replica's file. Entries up to that sequence are not collected.
+	applied func(id partition.ID, generation uint64) uint64
+	logs    map[partition.ID]*recoveredLog
+}
+
+// recoveredLog is the part of a replica's log that its file does not have.
+type recoveredLog struct {
+	entries []*entry.Entry // the entries have no gaps
+	hasGap  bool           // the log has a later entry, but lacks the next one
+}
+
+// batch applies the next batch. It keeps no reference to the payload.
+func (r *replay) batch(batch sharedlog.StoredBatch) error {
+	if len(batch.Payload) == 0 {
+		return fmt.Errorf("%w: the batch has no records", ErrCorrupt)
+	}
+	if batch.BeginsFile {
+		r.retention.beginInterval(batch.Index)
+	}
+	for b, wantCheckpoint := batch.Payload, batch.BeginsFile; len(b) > 0; wantCheckpoint = false {
+		rec, rest, err := decodeRecord(b)
+		if err != nil {
+			return err
+		}
+		b = rest
+		if (rec.kind == checkpointRecord) != wantCheckpoint {
+			return fmt.Errorf("log record: %w: a checkpoint is missing, or is not the first record of its file", ErrCorrupt)
+		}
+		switch r.manifest.apply(&rec) {
+		case noEffect:
+		case addsEntry:
+			r.add(rec.partition, rec.entry, rec.kind == copyRecord)
+		case discardsEntries:
+			r.retention.forget(rec.partition)
+			delete(r.logs, rec.partition)
+		}
+	}
+	r.retention.addBytes(sharedlog.HeaderSize + len(batch.Payload))
+	return nil
+}
+
+// add adds an entry to a replica's log. The entry replaces all entries from its sequence on, unless it is a
+// copy.
+func (r *replay) add(id partition.ID, e *entry.Entry, isCopy bool) {
+	l := r.logs[id]
+	if l == nil {
+		l = &recoveredLog{}
+		r.logs[id] = l
+	}
+	meta, _ := r.manifest.get(id)
+	base := r.applied(id, meta.generation)
+	end := base + uint64(len(l.entries))
+	switch {
+	case isCopy && e.Sequence <= end:
+		return
+	case e.Sequence > end+1:
+		// The log lacks the entries in between. If a rewrite copied these entries before the
+		// truncation, the copies follow later in the log, together with a copy of e. Otherwise the gap
+		// stays, and the replica is lost.
+		l.hasGap = true
+		return
+	case e.Sequence <= base:
+		l.entries = nil
+		r.retention.forget(id)
+	default:
+		e = e.Clone()
+		l.entries = append(l.entries[:e.Sequence-base-1], e)
+		r.retention.add(id, e)
+	}
+	l.hasGap = false
 }

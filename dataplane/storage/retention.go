@@ -11,33 +11,33 @@ import (
 
 // retention tracks which part of the log is still needed. The log is divided into intervals of a
 // few MiB. For each partition, retention keeps the entries that are not in the partition's file,
-// and the intervals that have them. It is safe for concurrent use.
+// and the intervals that have these entries. It is safe for concurrent use.
 type retention struct {
 	unflushedBytes atomic.Int64 // memory of all entries in unflushed
 
 	mu        sync.Mutex
-	intervals []logInterval // oldest first
+	intervals []logInterval // the oldest interval is first
 	unflushed map[partition.ID]*unflushedLog
-	// generations has the generation that each partition's entries belong to, if it has changed since the start.
+	// generations has the generation that each partition's entries belong to, if the generation has changed since the start.
 	generations map[partition.ID]uint64
 }
 
 // unflushedLog has the entries of one partition that are not in its file.
 type unflushedLog struct {
-	spans   []intervalSpan // by sequence, without gaps; never empty
+	spans   []intervalSpan // the spans are sorted by sequence and have no gaps; there is at least one
 	entries []*entry.Entry // the entries of all spans
 }
 
 // logInterval is a file of the log. Its first batch starts with a checkpoint.
 type logInterval struct {
-	first uint64 // index of its first batch; identifies the interval
+	first uint64 // the index of the first batch identifies the interval
 	bytes int64
 }
 
 // intervalSpan is the range of a partition's entries in one interval.
 type intervalSpan struct {
-	interval uint64 // logInterval.first
-	min, max uint64 // sequences
+	interval uint64 // the interval is named by logInterval.first
+	min, max uint64 // the lowest and the highest sequence
 }
 
 func newRetention() *retention {
@@ -58,7 +58,7 @@ func (r *retention) addBytes(bytes int) {
 	r.intervals[len(r.intervals)-1].bytes += int64(bytes)
 }
 
-// add records an entry in the last interval. It replaces the partition's entries from its
+// add records an entry in the last interval. The entry replaces the partition's entries from its
 // sequence on.
 func (r *retention) add(id partition.ID, e *entry.Entry) {
 	r.mu.Lock()
@@ -118,7 +118,7 @@ func (r *retention) forgetLocked(id partition.ID) {
 	}
 }
 
-// flushed removes a partition's entries up to a sequence: they are in its file. It ignores the flush of an
+// flushed removes a partition's entries up to a sequence, which are in its file. flushed ignores the flush of an
 // earlier generation, whose sequences mean other entries.
 func (r *retention) flushed(id partition.ID, generation, sequence uint64) {
 	r.mu.Lock()
@@ -200,8 +200,8 @@ func (r *retention) firstNeeded() uint64 {
 	return first
 }
 
-// oldestHolders returns the oldest interval that must be kept, and the partitions that need it,
-// each with its first entry there.
+// oldestHolders returns the oldest interval that must be kept, and the partitions that need that
+// interval, each with its first entry there.
 func (r *retention) oldestHolders() (first uint64, holders map[partition.ID]uint64) {
 	first = r.firstNeeded()
 	r.mu.Lock()
@@ -243,4 +243,13 @@ func (r *retention) bytes() int64 {
 		sum += s.bytes
 	}
 	return sum
+}
+
+// unflushedOverhead is the memory of an unflushed entry beside its key and value, in bytes: the
+// entry itself, and its places in the replica's log window, in retention and in the memtable. The
+// figure was measured with 1 million entries of 110 bytes, which took 300 bytes each.
+const unflushedOverhead = 190
+
+func unflushedCost(e *entry.Entry) int64 {
+	return int64(len(e.Key) + len(e.Value) + unflushedOverhead*max(1, e.WriteCount()))
 }

@@ -5,7 +5,7 @@ import (
 )
 
 // Entries cannot be flushed while they are not committed, or if their partition's file is corrupt.
-// They would keep the log of all partitions. A rewrite copies them to the end of the log:
+// Such entries would keep the log of all partitions. A rewrite copies these entries to the end of the log:
 //
 //  1. The flusher notes the last log interval.
 //  2. The log writer copies the partition's entries in order, one batch at a time, until it has
@@ -14,11 +14,11 @@ import (
 //
 // A copy replaces no entry, so a crash between two batches loses nothing.
 
-// rewriteProgress is the state of a rewrite. The log writer changes it, and the flusher reads it after
+// rewriteProgress is the state of a rewrite. The log writer changes the state, and the flusher reads the state after
 // the sync.
 type rewriteProgress struct {
 	partition  partition.ID
-	batchBytes int    // how much one batch copies; it copies at least one entry
+	batchBytes int    // how much one batch copies; a batch copies at least one entry
 	next       uint64 // the entries before this sequence are copied
 	finished   bool
 }
@@ -26,7 +26,7 @@ type rewriteProgress struct {
 // rewriteOldest rewrites the entries of the partitions that need the oldest log interval, and
 // truncates the log.
 //
-// It waits until the log is twice as large as those entries. So the log takes at most three times
+// rewriteOldest waits until the log is twice as large as those entries. So the log takes at most three times
 // their size, or twice LogRetention, and each entry is written twice on average. A log repair
 // does not wait. No rewrite begins without room for the copies, because a full log stops all partitions.
 func (f *flusher) rewriteOldest() {
@@ -84,4 +84,48 @@ func (w *logWriter) addCopies(r *rewriteProgress) {
 		r.next = e.Sequence + 1
 	}
 	r.finished = !more
+}
+
+// A log repair removes all current batches after the scrub found a corrupt batch:
+//
+//  1. It begins a new log interval.
+//  2. It flushes the partitions that have entries before that interval, or rewrites the entries
+//     that cannot be flushed. All these entries are in memory.
+//  3. It truncates the log before the interval.
+
+// requestLogRepair asks the flusher for a log repair. It does not wait.
+func (f *flusher) requestLogRepair() {
+	select {
+	case f.logCorrupt <- struct{}{}:
+	default: // a repair is requested already
+	}
+}
+
+func (f *flusher) beginLogRepair() {
+	f.engine.writer.append(appendRequest{internal: &record{kind: idleRecord}, newInterval: true})
+	if f.engine.writer.barrier() {
+		f.repairBefore = f.engine.retention.lastInterval()
+	}
+}
+
+// continueLogRepair flushes or rewrites the entries of one partition, or truncates the log once
+// no partition needs the old batches.
+func (f *flusher) continueLogRepair() error {
+	if !f.engine.writer.barrier() {
+		return nil
+	}
+	f.handleFlushesDone()
+	first, holders := f.engine.retention.oldestHolders()
+	if first >= f.repairBefore {
+		f.truncateLog()
+		f.repairBefore = noRepair
+		f.engine.options.Logger.Warn("log repaired: its corrupt part was removed, and no entry is lost", "batch", first)
+		return nil
+	}
+	if id, found := f.largestHolder(holders); found {
+		_, err := f.flush(id)
+		return err
+	}
+	f.rewriteOldest()
+	return nil
 }

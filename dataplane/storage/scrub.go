@@ -2,25 +2,29 @@ package storage
 
 import (
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/dataplane/storage/partitionfile"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
 // minScrubPass is the minimum duration of a scrub pass.
 const minScrubPass = time.Second
 
-// scrubber reads all stored data in passes, at a limited rate, and verifies it. Without it, a node
-// would notice corruption of rarely read data only when the other replicas are lost. It has one
+// scrubBatchBytes is about how many bytes of a partition's file are read in one transaction. Longer
+// transactions would make the file grow.
+const scrubBatchBytes = 128 << 10
+
+// scrubber reads all stored data in passes, at a limited rate, and verifies the data. Otherwise a node
+// would notice corruption of rarely read data only when the other replicas are lost. The scrubber has one
 // goroutine.
 type scrubber struct {
 	engine   *Engine
 	rate     int64 // bytes a second
 	quit     chan struct{}
-	owedRest time.Duration               // rest for the bytes that were read since the last rest
-	readTime time.Duration               // how long reading them took
+	owedRest time.Duration               // the scrubber owes this rest for the bytes since its last rest
+	readTime time.Duration               // how long reading those bytes took
 	due      time.Time                   // start of the pass, plus the time that the bytes read since then take at the rate
 	pass     struct{ read, total int64 } // bytes read in the running pass, and an estimate of all bytes
 	timer    *time.Timer
@@ -56,50 +60,6 @@ func (s *scrubber) runPass() bool {
 	return s.scrubLog() && s.scrubIdentity()
 }
 
-// partitionIDs returns the partitions that have a replica, in order.
-func (e *Engine) partitionIDs() []partition.ID {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	var ids []partition.ID
-	for id, h := range e.handles {
-		if h.current != nil {
-			ids = append(ids, id)
-		}
-	}
-	slices.Sort(ids)
-	return ids
-}
-
-// dataStats returns the sum over all partition files.
-func (e *Engine) dataStats() (all dataStats) {
-	for _, id := range e.partitionIDs() {
-		if _, p, err := e.lookup(id); err == nil {
-			if f := p.currentFile(); f != nil {
-				stats := f.stats.Load()
-				all.keys, all.bytes = all.keys+stats.keys, all.bytes+stats.bytes
-			}
-		}
-	}
-	return all
-}
-
-// storedBytes returns the size of the log and of the partitions' files.
-func (e *Engine) storedBytes(ids []partition.ID) int64 {
-	sum := e.retention.bytes()
-	for _, id := range ids {
-		_, p, err := e.lookup(id)
-		if err != nil {
-			continue
-		}
-		if f := p.currentFile(); f != nil {
-			if size, err := f.size(); err == nil {
-				sum += size
-			}
-		}
-	}
-	return sum
-}
-
 func (s *scrubber) wait(d time.Duration) bool {
 	s.timer.Reset(d)
 	select {
@@ -112,7 +72,7 @@ func (s *scrubber) wait(d time.Duration) bool {
 
 // throttle rests so that reading keeps the rate. If reading was slow or waited for a flush, later
 // rests are shorter, by half at most, until the delay is made up for. A rest is never shorter
-// than the reading before it: a slow disk has other work.
+// than the preceding reads: a slow disk has other work.
 func (s *scrubber) throttle(bytes int64, took time.Duration) bool {
 	s.pass.read += bytes
 	s.engine.metrics.scrubProgressed(bytes, s.pass.read, s.pass.total)
@@ -148,16 +108,16 @@ func (s *scrubber) scrubFile(id partition.ID) (compacted, running bool) {
 		h.fileMu.Unlock()
 		return false, true
 	}
-	w, err := f.beginScrub(id, p.generation)
+	w, err := f.BeginScrub(id, p.generation)
 	h.fileMu.Unlock()
 	if err != nil {
 		s.reportCorruption(p, err)
 		return false, true
 	}
-	defer w.close()
+	defer w.Close()
 	for done := false; !done; {
 		began, read := time.Now(), int64(0)
-		if read, done, err = w.step(); p.wasCompacted(f, err) {
+		if read, done, err = w.Step(scrubBatchBytes); p.wasCompacted(f, err) {
 			compacted, done = true, true
 		} else if err != nil {
 			s.reportCorruption(p, err)
@@ -171,11 +131,11 @@ func (s *scrubber) scrubFile(id partition.ID) (compacted, running bool) {
 }
 
 func (s *scrubber) reportCorruption(p *Partition, err error) {
-	if isClosed(err) {
+	if partitionfile.IsClosed(err) {
 		return // the replica was replaced
 	}
 	s.engine.metrics.scrubFaults.Inc()
-	_ = p.reportError("scrub", err) // goes to Options.OnCorruption
+	_ = p.reportError("scrub", err) // the error goes to Options.OnCorruption
 }
 
 // scrubLog verifies the log. Open refuses a directory with a corrupt log, so the flusher repairs the
@@ -190,7 +150,7 @@ func (s *scrubber) scrubLog() bool {
 		return nil
 	})
 	switch {
-	case isCorruption(err):
+	case disk.IsCorrupt(err):
 		s.engine.metrics.scrubFaults.Inc()
 		s.engine.options.Logger.Error("log is corrupt; repairing it from memory", "err", err)
 		s.engine.flusher.requestLogRepair()

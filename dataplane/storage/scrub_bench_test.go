@@ -60,18 +60,18 @@ func BenchmarkScrub(b *testing.B) {
 	}
 	read, before := int64(0), processorTime()
 	for b.Loop() {
-		s, err := p.currentFile().beginScrub(0, p.generation)
+		s, err := p.currentFile().BeginScrub(0, p.generation)
 		if err != nil {
 			b.Fatal(err)
 		}
 		for done := false; !done; {
 			var n int64
-			if n, done, err = s.step(); err != nil {
+			if n, done, err = s.Step(scrubBatchBytes); err != nil {
 				b.Fatal(err)
 			}
 			read += n
 		}
-		s.close()
+		s.Close()
 	}
 	b.SetBytes(read / int64(b.N))
 	b.ReportMetric(float64((processorTime()-before).Microseconds())/(float64(read)/(1<<20)), "cpu-us/MiB")

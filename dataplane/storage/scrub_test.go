@@ -111,12 +111,13 @@ func TestScrubFindsHiddenKeyDuringFlushes(t *testing.T) {
 	if err := b.flush(1, false); err != nil {
 		t.Fatal(err)
 	}
-	_, leaves := b.pagesOf(dataKind)
-	id := leaves[len(leaves)-2]
+	id := 2
+	for page := b.page(id); page[8] != leafPage || !bytes.Contains(page, []byte("q-000900")); page = b.page(id) {
+		id++
+	}
 	page := b.page(id)
 	count := int(binary.NativeEndian.Uint16(page[10:]))
-	at, keySize, _ := itemOffset(page, count-1)
-	key := string(page[at : at+keySize])
+	key := string(page[bytes.LastIndex(page, []byte("q-")):][:len("q-000900")])
 	b.writeBytes(id, 10, binary.NativeEndian.AppendUint16(nil, uint16(count-1))...)
 	if _, _, found, err := b.state.Get([]byte(key)); found || err != nil {
 		t.Fatalf("get the hidden key %q: found %v, %v; want it absent", key, found, err)
@@ -189,65 +190,5 @@ func TestQuarantineKeepsFile(t *testing.T) {
 	}
 	if err := f.Quarantine(7); !errors.Is(err, ErrNoReplica) {
 		t.Errorf("quarantine a partition without a replica: %v, want ErrNoReplica", err)
-	}
-}
-
-// TestCorruptKeyIsNotAbsent flips bits of keys. That hides a key, and can mislead the search for
-// others. Each read must return the right value or an error.
-func TestCorruptKeyIsNotAbsent(t *testing.T) {
-	t.Parallel()
-	o := smallOptions(t.TempDir())
-	o.OnCorruption = func(partition.ID, error) {}
-	f := open(t, o)
-	p := f.CreatePartition(1, lineage)
-	entries := puts(1, 400, 100)
-	f.write(1, p, entries...)
-	if err := f.flush(1, true); err != nil {
-		t.Fatal(err)
-	}
-	path := partitionPath(filepath.Join(f.dir, "partitions"), 1)
-	whole, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	failed := 0
-	for n := 0; n < len(entries); n += fullOrShort(7, 199) {
-		key := entries[n].Key
-		for at := bytes.Index(whole, key); at >= 0; {
-			for bit := range 8 {
-				writeByte(t, path, at+len(key)-1-n%2, whole[at+len(key)-1-n%2]^1<<bit)
-				for _, e := range entries {
-					p.file.corrupt.Store(false) // as if no read had failed before
-					value, _, found, err := p.Get(e.Key)
-					if err == nil && (!found || !bytes.Equal(value, e.Value)) {
-						t.Fatalf("flip of bit %d in key %q at byte %d: get %q: found %v, %v; want its value or an error", bit, key, at, e.Key, found, err)
-					}
-					if err != nil {
-						failed++
-					}
-				}
-			}
-			writeByte(t, path, at+len(key)-1-n%2, whole[at+len(key)-1-n%2])
-			next := bytes.Index(whole[at+1:], key)
-			if next < 0 {
-				break
-			}
-			at += 1 + next
-		}
-	}
-	if failed == 0 {
-		t.Error("no read failed")
-	}
-}
-
-func writeByte(t *testing.T, path string, at int, b byte) {
-	t.Helper()
-	file, err := os.OpenFile(path, os.O_RDWR, 0)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer file.Close()
-	if _, err := file.WriteAt([]byte{b}, int64(at)); err != nil {
-		t.Fatal(err)
 	}
 }

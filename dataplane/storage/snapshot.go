@@ -1,35 +1,26 @@
 package storage
 
 import (
+	"errors"
 	"fmt"
 	"io"
-	"sync"
-
-	"go.etcd.io/bbolt"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
-	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/dataplane/storage/partitionfile"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Snapshot is a partition's state at one position, which is read in chunks. While it is open, the
+// Snapshot is a partition's state at one position, which is read in chunks. While the snapshot is open, the
 // partition's file cannot reuse free space, and flushes that need a larger memory map are
 // postponed. The engine ends a snapshot early when the replica is dropped or replaced. The caller
-// must close it in any case. All methods are safe for concurrent use.
+// must close the snapshot in any case. All methods are safe for concurrent use.
 type Snapshot struct {
 	Applied        entry.Position
 	Lineage        uint32
 	EstimatedBytes int64 // size of all chunks, roughly
 
 	partition *Partition
-	file      *partitionFile
-
-	mu         sync.Mutex // guards the fields below
-	tx         *bbolt.Tx  // nil once the snapshot has ended
-	items      itemReader
-	nextChunk  uint64
-	chunkBytes int64 // size of the chunks so far
-	readahead  readahead
+	reader    *partitionfile.SnapshotReader
 }
 
 // Snapshot begins a snapshot of a partition. It flushes the memtable first, so it waits for the
@@ -42,7 +33,6 @@ func (e *Engine) Snapshot(id partition.ID) (*Snapshot, error) {
 	if err != nil {
 		return nil, fmt.Errorf("snapshot: %w", err)
 	}
-	// fileMu excludes a running flush, which may be about to replace the memory map.
 	h.fileMu.Lock()
 	defer h.fileMu.Unlock()
 	f := p.currentFile()
@@ -50,95 +40,161 @@ func (e *Engine) Snapshot(id partition.ID) (*Snapshot, error) {
 		return nil, fmt.Errorf("snapshot: %s: %w", id, ErrNoReplica) // the replica was replaced after the flush
 	}
 	meta, _ := e.manifest.get(id)
-	s := &Snapshot{partition: p, file: f, Lineage: meta.lineage}
-	if err := s.begin(id); err != nil {
+	r, err := f.BeginSnapshot(meta.lineage)
+	if err != nil {
 		return nil, fmt.Errorf("snapshot: %w", p.reportError("begin", err))
 	}
-	return s, nil
-}
-
-// begin begins the transaction and registers the snapshot with the file.
-func (s *Snapshot) begin(id partition.ID) error {
-	return recoverFault(s.file.path, func() error {
-		// The file's mu is held for both: closing the file waits for all transactions, so it must
-		// know each snapshot.
-		s.file.mu.Lock()
-		defer s.file.mu.Unlock()
-		if s.file.snapshots == nil {
-			return ErrClosed
-		}
-		committed := s.file.committedTx.Load()
-		tx, err := s.file.db.Begin(false)
-		if err != nil {
-			return err
-		}
-		defer func() {
-			if s.tx == nil { // after an error, or a panic of bbolt
-				_ = tx.Rollback() // a read transaction has nothing to lose
-			}
-		}()
-		if err := s.file.checkCurrent(tx, committed); err != nil {
-			return err
-		}
-		m, err := decodeFileMeta(tx.Bucket(metaBucket).Get(metaKey))
-		if err != nil {
-			return err
-		}
-		s.Applied, s.EstimatedBytes = m.applied, tx.Size()
-		s.items = newItemReader(tx, snapshotHeader{partition: id, lineage: s.Lineage, applied: m.applied, loggedTime: m.loggedTime, hash: m.hash}, m.sums)
-		s.file.snapshots[s], s.tx = struct{}{}, tx
-		return nil
-	})
+	return &Snapshot{Applied: r.Applied, Lineage: meta.lineage, EstimatedBytes: r.EstimatedBytes, partition: p, reader: r}, nil
 }
 
 // Next returns the next chunk, of about 64 KiB or one larger value. The caller owns the chunk.
 // After the last one the error is io.EOF. If the engine has ended the snapshot, the error wraps
-// ErrClosed, and the caller may begin another one. If the file is corrupt, Next calls
+// ErrClosed, and the caller may begin another snapshot. If the file is corrupt, Next calls
 // Options.OnCorruption.
-func (s *Snapshot) Next() (chunk []byte, err error) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.items.atEnd() {
-		return nil, io.EOF
+func (s *Snapshot) Next() ([]byte, error) {
+	chunk, err := s.reader.Next()
+	if errors.Is(err, io.EOF) {
+		return nil, err
 	}
-	if s.tx == nil {
-		return nil, fmt.Errorf("snapshot of %s: %w", s.items.header.partition, ErrClosed)
-	}
-	s.readahead.advance(s.tx, s.chunkBytes)
-	b := beginChunk(s.nextChunk, targetChunkSize+4096)
-	err = recoverFault(s.file.path, func() error {
-		for len(b) < targetChunkSize && !s.items.atEnd() {
-			i, err := s.items.next()
-			if err != nil {
-				return err
-			}
-			b = appendItem(b, &i)
-		}
-		return nil
-	})
-	if err != nil {
-		return nil, s.partition.reportError("snapshot", err)
-	}
-	s.nextChunk++
-	s.chunkBytes += int64(len(b))
-	return disk.AppendChecksum(b, 0), nil
+	return chunk, s.partition.reportError("snapshot", err)
 }
 
-// Close ends the snapshot. It may be called more than once.
-func (s *Snapshot) Close() error {
-	s.file.mu.Lock()
-	delete(s.file.snapshots, s)
-	s.file.mu.Unlock()
-	s.release()
+// Close ends the snapshot. The caller may call Close more than once.
+func (s *Snapshot) Close() error { return s.reader.Close() }
+
+// Installer receives a snapshot and installs it as the partition's replica. The caller must end the
+// installer with Commit or Abort. An Installer is not safe for concurrent use.
+type Installer struct {
+	engine *Engine
+	id     partition.ID
+	writer *partitionfile.SnapshotWriter
+}
+
+// Receive begins to receive a snapshot of a partition at a position. An existing replica stays in
+// use until Commit. If Receive, CreatePartition or Drop is called for the partition before Commit,
+// Commit fails.
+func (e *Engine) Receive(id partition.ID, lineage uint32, applied entry.Position) (*Installer, error) {
+	e.mu.Lock()
+	if e.closed {
+		e.mu.Unlock()
+		return nil, fmt.Errorf("receive snapshot of %s: %w", id, ErrClosed)
+	}
+	h := e.handleLocked(id)
+	h.generation++
+	generation := h.generation
+	e.mu.Unlock()
+	// The log does not record the generation of an unfinished snapshot, so a snapshot after a crash
+	// can have the same generation. The writer replaces the earlier file.
+	meta := partitionfile.Meta{Store: e.identity.get().StoreID, Partition: id, Lineage: lineage, Generation: generation, Applied: applied}
+	w, err := partitionfile.NewSnapshotWriter(receivingPath(e.partitionsDir(), id, generation), e.mapSize(), meta)
+	if err != nil {
+		return nil, fmt.Errorf("receive snapshot of %s: %w", id, err)
+	}
+	return &Installer{engine: e, id: id, writer: w}, nil
+}
+
+// Write takes the next chunk. After an error the caller must call Abort.
+func (r *Installer) Write(chunk []byte) error { return r.writer.Write(chunk) }
+
+// Commit installs the snapshot as the partition's replica, durably, if the snapshot is complete. After an
+// error the earlier replica is still there. Commit waits for the disk, and ends the installer in both cases.
+func (r *Installer) Commit() (*Partition, error) {
+	p, err := r.commit()
+	if err != nil {
+		r.Abort()
+		return nil, fmt.Errorf("install snapshot of %s: %w", r.id, err)
+	}
+	return p, nil
+}
+
+func (r *Installer) commit() (*Partition, error) {
+	e := r.engine
+	f, err := r.writer.Finish(e.log.LastIndex())
+	if err != nil {
+		return nil, err
+	}
+	p := newPartition(r.id, f.Meta().Generation, &e.memtableBytes, &e.options)
+	if err := p.load(f, &e.options); err != nil {
+		return nil, err
+	}
+	return p, e.installSnapshot(p)
+}
+
+// Abort ends the installer and removes what it has received.
+func (r *Installer) Abort() {
+	if r.writer == nil {
+		return
+	}
+	if err := r.writer.Abort(); err != nil {
+		r.engine.options.Logger.Warn("unfinished snapshot not removed; the next start removes it", "partition", r.id.String(), "err", err)
+	}
+}
+
+// installSnapshot replaces the partition's replica by a received one, whose file is complete and
+// synced.
+//
+//  1. It syncs the name of the received file.
+//  2. It appends an installedRecord and waits for its sync. From then on the received file is the
+//     replica: after a crash, Open finishes the installation. Without the record, Open removes
+//     the file.
+//  3. It renames the file to the partition's path and syncs the name.
+func (e *Engine) installSnapshot(p *Partition) error {
+	if err := e.syncPartitions(); err != nil {
+		return err
+	}
+	e.mu.Lock()
+	h := e.handleLocked(p.id)
+	e.mu.Unlock()
+	h.fileMu.Lock()
+	defer h.fileMu.Unlock()
+	if err := e.appendInstalled(h, p); err != nil {
+		return err
+	}
+	if err := e.renameReceived(h, p); err != nil {
+		e.fail(fmt.Errorf("install snapshot of %s: %w", p.id, err)) // the log says that the snapshot is installed
+		return err
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if h.generation != p.generation {
+		return errSuperseded
+	}
+	e.retireLocked(h)
+	h.current = p
 	return nil
 }
 
-// release ends the transaction.
-func (s *Snapshot) release() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.tx != nil {
-		_ = s.tx.Rollback() // a read transaction has nothing to lose
-		s.tx = nil
+// errSuperseded is the error of an installation if the partition was created, received or dropped
+// again meanwhile.
+var errSuperseded = errors.New("a later replica of the partition has replaced it")
+
+// appendInstalled appends the installedRecord and waits for its sync.
+func (e *Engine) appendInstalled(h *partitionHandle, p *Partition) error {
+	synced := make(chan struct{})
+	e.mu.Lock()
+	if e.closed {
+		e.mu.Unlock()
+		return ErrClosed
 	}
+	if h.generation != p.generation {
+		e.mu.Unlock()
+		return errSuperseded
+	}
+	e.writer.append(appendRequest{
+		internal: &record{kind: installedRecord, partition: p.id, lineage: p.file.Meta().Lineage, generation: p.generation, applied: p.applied},
+		done:     func() { close(synced) },
+	})
+	e.mu.Unlock()
+	if !e.writer.waitSynced(synced) {
+		return ErrClosed
+	}
+	return nil
+}
+
+func (e *Engine) renameReceived(h *partitionHandle, p *Partition) error {
+	if err := p.file.Rename(partitionPath(e.partitionsDir(), p.id)); err != nil {
+		return err
+	}
+	h.fileGeneration = p.generation
+	return e.syncPartitions()
 }

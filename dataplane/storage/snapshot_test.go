@@ -78,6 +78,7 @@ func TestSnapshotRoundTrip(t *testing.T) {
 		t.Fatalf("snapshot %+v with %d chunks, want at least 4 up to entry 201", s, len(all))
 	}
 	for _, c := range all {
+		const targetChunkSize = 64 << 10
 		if len(c) > targetChunkSize+10_000 {
 			t.Errorf("chunk has %d bytes, want about %d", len(c), targetChunkSize)
 		}
@@ -177,7 +178,7 @@ func TestSnapshotFailsOnMissingKey(t *testing.T) {
 	if err := from.flush(1, true); err != nil {
 		t.Fatal(err)
 	}
-	if err := p.file.db.Update(func(tx *bbolt.Tx) error {
+	if err := boltOf(p.file).Update(func(tx *bbolt.Tx) error {
 		c := tx.Bucket(dataBucket).Cursor()
 		c.First()
 		return c.Delete()
@@ -221,34 +222,5 @@ func TestDropDuringSnapshot(t *testing.T) {
 	})
 	if err := s.Close(); err != nil {
 		t.Error(err)
-	}
-}
-
-// TestClosedSnapshotIsReleased closes snapshots after some chunks or all of them. Neither a
-// transaction nor a registration may remain.
-func TestClosedSnapshotIsReleased(t *testing.T) {
-	t.Parallel()
-	f := open(t, smallOptions(t.TempDir()))
-	p := f.CreatePartition(1, lineage)
-	f.write(1, p, puts(1, 50, 5000)...)
-	for _, read := range []int{0, 1, 1 << 20} {
-		s, err := f.Snapshot(1)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for range read {
-			if _, err := s.Next(); err != nil {
-				break
-			}
-		}
-		if err := s.Close(); err != nil {
-			t.Fatal(err)
-		}
-		p.file.mu.Lock()
-		registered, open := len(p.file.snapshots), s.tx != nil
-		p.file.mu.Unlock()
-		if registered != 0 || open {
-			t.Errorf("after %d chunks: %d snapshots registered, transaction open: %t; want none", read, registered, open)
-		}
 	}
 }

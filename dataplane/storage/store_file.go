@@ -12,26 +12,28 @@ import (
 	"sync"
 	"time"
 
+	"github.com/gofrs/flock"
+
 	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
 // formatVersion is the version of all formats in the data directory. A change that an earlier
-// program could not read, or would misread, increments it.
+// program could not read, or would misread, increments the version.
 const formatVersion = 11
 
 const storeFile = "store.json"
 
 // maxIncarnations limits storeState.LaterIncarnations; the oldest are dropped. A dropped
-// incarnation can make the coordinators refuse the directory wrongly, but never accept it
-// wrongly.
+// incarnation can make the coordinators refuse the directory wrongly, but never accept the
+// directory wrongly.
 const maxIncarnations = 1000
 
 // storeState is the content of store.json.
 type storeState struct {
 	FormatVersion int    `json:"format_version"`
 	ClusterID     string `json:"cluster_id"`
-	// Settings are the cluster's. They are kept here for coordinators that lose their own.
+	// Settings are the cluster's. The file keeps the settings for coordinators that lose their own.
 	Settings           partition.Settings      `json:"settings"`
 	NodeID             partition.NodeID        `json:"node_id"`
 	StoreID            partition.StoreID       `json:"store_id"`
@@ -107,7 +109,7 @@ func decodeStoreState(b []byte) (storeState, error) {
 // identityFile reads and writes store.json. It keeps the file's content in memory.
 type identityFile struct {
 	path           string
-	releaseReserve func() bool // frees the disk reserve; false if it is gone already
+	releaseReserve func() bool // the function frees the disk reserve, and returns false if there is none
 
 	mu    sync.Mutex
 	state storeState
@@ -173,7 +175,7 @@ func (f *identityFile) update(change func(*storeState) error) error {
 	return nil
 }
 
-// repair compares the file with the state in memory, and rewrites the file if they differ. It
+// repair compares the file with the state in memory, and rewrites the file if both differ. repair
 // returns how many bytes it read, and the difference as an error.
 func (f *identityFile) repair() (read int64, corruption error) {
 	f.mu.Lock()
@@ -192,4 +194,17 @@ func (f *identityFile) repair() (read int64, corruption error) {
 		return int64(len(b)), nil
 	}
 	return int64(len(b)), errors.Join(corruption, disk.WriteFileAtomic(f.path, want))
+}
+
+// lockDir takes the data directory's lock. It does not wait.
+func lockDir(dir string) (*flock.Flock, error) {
+	lock := flock.New(filepath.Join(dir, "lock"))
+	locked, err := lock.TryLock()
+	if err != nil {
+		return nil, fmt.Errorf("lock data directory %s: %w", dir, err)
+	}
+	if !locked {
+		return nil, fmt.Errorf("data directory %s is %w: stop that process first, or give this node its own directory", dir, ErrLocked)
+	}
+	return lock, nil
 }

@@ -40,7 +40,7 @@ var powerDefects = []defect{
 	{name: "directories", lie: func(path string) bool { return strings.HasSuffix(path, "/") }},
 	// Records of adopted epochs are in the same log as entries, so the program must omit these records. The
 	// coordinators' map has the epochs too, so their loss shows only after the map was restored from a backup.
-	{name: "epochs", restoreEvery: 2, edits: edit("dataplane/storage/group_commit.go",
+	{name: "epochs", restoreEvery: 2, edits: edit("dataplane/storage/log_writer.go",
 		"func (w *logWriter) add(r record) {\n",
 		"func (w *logWriter) add(r record) {\n	if r.kind == adoptedRecord {\n		r = record{kind: idleRecord}\n	}\n")},
 	{name: "partitions", lie: matches("partitions/*.db")},

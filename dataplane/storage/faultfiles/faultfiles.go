@@ -15,7 +15,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/storage/sharedlog"
 )
 
-// Files implements sharedlog.FS on the operating system's file system. It records unsynced writes and
+// Files implements sharedlog.FileSystem on the operating system's file system. It records unsynced writes and
 // unsynced changes of names for Forget. All its files are in one directory. Its methods are safe for
 // concurrent use.
 type Files struct {
@@ -26,14 +26,14 @@ type Files struct {
 	At func(operation string) error
 
 	mu       sync.Mutex
-	unsynced map[string][]unsyncedWrite // by path
-	names    []unsyncedName             // oldest first
+	unsynced map[string][]unsyncedWrite // the key is the path
+	names    []unsyncedName             // the oldest change is first
 }
 
 // unsyncedName is a change of a name. A creation has no from, and a removal has no to.
 type unsyncedName struct {
 	from, to string
-	content  []byte // of a removed file
+	content  []byte // the content of a removed file
 }
 
 // unsyncedWrite is a write with the content before it.
@@ -47,8 +47,8 @@ func New() *Files {
 	return &Files{At: func(string) error { return nil }, unsynced: map[string][]unsyncedWrite{}}
 }
 
-// Create implements sharedlog.FS.
-func (f *Files) Create(path string, size int64) (sharedlog.File, error) {
+// Create implements sharedlog.FileSystem.
+func (f *Files) Create(path string, size int64) (sharedlog.WritableFile, error) {
 	if err := f.At("create"); err != nil {
 		return nil, err
 	}
@@ -62,8 +62,8 @@ func (f *Files) Create(path string, size int64) (sharedlog.File, error) {
 	return &writer{file, f, path}, err
 }
 
-// Open implements sharedlog.FS.
-func (f *Files) Open(path string) (sharedlog.File, error) {
+// Open implements sharedlog.FileSystem.
+func (f *Files) Open(path string) (sharedlog.WritableFile, error) {
 	if err := f.At("open"); err != nil {
 		return nil, err
 	}
@@ -71,7 +71,7 @@ func (f *Files) Open(path string) (sharedlog.File, error) {
 	return &writer{file, f, path}, err
 }
 
-// Rename implements sharedlog.FS. The file must have no unsynced writes.
+// Rename implements sharedlog.FileSystem. The file must have no unsynced writes.
 func (f *Files) Rename(from, to string) error {
 	if err := f.At("rename"); err != nil {
 		return err
@@ -85,7 +85,7 @@ func (f *Files) Rename(from, to string) error {
 	return nil
 }
 
-// Remove implements sharedlog.FS.
+// Remove implements sharedlog.FileSystem.
 func (f *Files) Remove(path string) error {
 	if err := f.At("delete"); err != nil {
 		return err
@@ -100,7 +100,7 @@ func (f *Files) Remove(path string) error {
 	return f.os.Remove(path)
 }
 
-// SyncDir implements sharedlog.FS.
+// SyncDir implements sharedlog.FileSystem.
 func (f *Files) SyncDir(dir string) error {
 	if err := f.At("sync"); err != nil {
 		return err
@@ -113,25 +113,25 @@ func (f *Files) SyncDir(dir string) error {
 
 // writer is a file that is open for writing.
 type writer struct {
-	sharedlog.File
+	sharedlog.WritableFile
 	f    *Files
 	path string
 }
 
-// WriteAt implements sharedlog.File.
+// WriteAt implements sharedlog.WritableFile.
 func (w *writer) WriteAt(b []byte, offset int64) (int, error) {
 	if err := w.f.At("write"); err != nil {
 		return 0, err
 	}
 	u := unsyncedWrite{offset: offset, before: make([]byte, len(b)), after: append([]byte(nil), b...)}
-	_, _ = w.File.(io.ReaderAt).ReadAt(u.before, offset) // bytes after the end of the file are zero
+	_, _ = w.WritableFile.(io.ReaderAt).ReadAt(u.before, offset) // bytes after the end of the file are zero
 	w.f.mu.Lock()
 	w.f.unsynced[w.path] = append(w.f.unsynced[w.path], u)
 	w.f.mu.Unlock()
-	return w.File.WriteAt(b, offset)
+	return w.WritableFile.WriteAt(b, offset)
 }
 
-// Sync implements sharedlog.File.
+// Sync implements sharedlog.WritableFile.
 func (w *writer) Sync() error {
 	if err := w.f.At("sync"); err != nil {
 		return err
@@ -139,7 +139,7 @@ func (w *writer) Sync() error {
 	w.f.mu.Lock()
 	before := len(w.f.unsynced[w.path])
 	w.f.mu.Unlock()
-	if err := w.File.Sync(); err != nil {
+	if err := w.WritableFile.Sync(); err != nil {
 		return err
 	}
 	w.f.mu.Lock()

@@ -45,22 +45,22 @@ func createStart(o *Options, first uint64) error {
 	return disk.JoinClose(f.Sync(), f)
 }
 
-// FS has all operations that change the log's files. Tests replace it to inject faults. The log
+// FileSystem has all operations that change the log's files. Tests replace it to inject faults. The log
 // reads through the operating system.
-type FS interface {
+type FileSystem interface {
 	// Create creates a file of size zeros, in place of any file at the path, and reserves the file's
 	// disk space.
-	Create(path string, size int64) (File, error)
+	Create(path string, size int64) (WritableFile, error)
 	// Open opens a file for writing.
-	Open(path string) (File, error)
+	Open(path string) (WritableFile, error)
 	Rename(from, to string) error
 	Remove(path string) error
 	// SyncDir makes the names in a directory durable.
 	SyncDir(dir string) error
 }
 
-// File is a file that is open for writing.
-type File interface {
+// WritableFile is a file that is open for writing.
+type WritableFile interface {
 	io.WriterAt
 	io.Closer
 	Sync() error
@@ -69,17 +69,17 @@ type File interface {
 // OS is the file system of the operating system.
 type OS struct{}
 
-// Create implements FS.
-func (OS) Create(path string, size int64) (File, error) { return disk.Create(path, size) }
+// Create implements FileSystem.
+func (OS) Create(path string, size int64) (WritableFile, error) { return disk.Create(path, size) }
 
-// Open implements FS.
-func (OS) Open(path string) (File, error) { return os.OpenFile(path, os.O_RDWR, 0) }
+// Open implements FileSystem.
+func (OS) Open(path string) (WritableFile, error) { return os.OpenFile(path, os.O_RDWR, 0) }
 
-// Rename implements FS.
+// Rename implements FileSystem.
 func (OS) Rename(from, to string) error { return os.Rename(from, to) }
 
-// Remove implements FS.
+// Remove implements FileSystem.
 func (OS) Remove(path string) error { return os.Remove(path) }
 
-// SyncDir implements FS.
+// SyncDir implements FileSystem.
 func (OS) SyncDir(dir string) error { return disk.SyncDir(dir) }

@@ -46,7 +46,7 @@ func fileHeader(salt uint64, size int64) []byte {
 // batchHeader is the header of a batch, or an end mark.
 type batchHeader struct {
 	salt, index      uint64
-	length, checksum uint32 // of the payload
+	length, checksum uint32 // both describe the payload
 }
 
 func (h batchHeader) appendTo(b []byte) []byte {
@@ -102,11 +102,11 @@ var errEndMark = errors.New("end mark")
 // the cause.
 type fileReader struct {
 	in     *bufio.Reader
-	length int64 // of the file
+	length int64 // the file has this many bytes
 
-	salt       uint64 // of the file's header
-	size       int64  // of the file's header
-	index      uint64 // of the next batch
+	salt       uint64 // the salt in the file's header
+	size       int64  // the size in the file's header
+	index      uint64 // the index of the next batch
 	start, end int64  // offsets of the last valid batch, and after that batch
 	header     [HeaderSize]byte
 	payload    []byte

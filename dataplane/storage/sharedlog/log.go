@@ -20,7 +20,7 @@ import (
 type Options struct {
 	Dir      string
 	FileSize int64 // bytes that a new file reserves; IsFileFull compares with this size
-	FS       FS
+	FS       FileSystem
 	Logger   *slog.Logger
 }
 
@@ -188,8 +188,8 @@ var zeros [zeroAheadBytes]byte
 
 // tailFile is the last file of the log. The log writes the file from front to back.
 type tailFile struct {
-	file    File
-	size    int64 // bytes that the file reserved; its last batch may exceed them
+	file    WritableFile
+	size    int64 // bytes that the file reserved; its last batch may exceed this size
 	end     int64 // offset after the last batch
 	written int64 // offset up to which the blocks have batches or written zeros
 }
@@ -234,8 +234,8 @@ func (t *tailFile) append(batch []byte) error {
 	return nil
 }
 
-// writeSynced writes to a file and syncs it. A failed sync is never transient.
-func writeSynced(f File, b []byte, offset int64) error {
+// writeSynced writes to a file and syncs the file. A failed sync is never transient.
+func writeSynced(f WritableFile, b []byte, offset int64) error {
 	if _, err := f.WriteAt(b, offset); err != nil {
 		return disk.MarkTransient(err)
 	}

@@ -19,7 +19,7 @@ import (
 
 const fileSize = 2000
 
-func options(dir string, files sharedlog.FS) sharedlog.Options {
+func options(dir string, files sharedlog.FileSystem) sharedlog.Options {
 	return sharedlog.Options{Dir: dir, FileSize: fileSize, FS: files, Logger: slog.New(slog.DiscardHandler)}
 }
 
@@ -37,7 +37,7 @@ func batch(index uint64) []byte {
 
 // open opens a log, and checks the payloads of its batches.
 func open(o sharedlog.Options) (*sharedlog.Log, error) {
-	return sharedlog.Open(o, 0, func(b sharedlog.Batch) error {
+	return sharedlog.Open(o, 0, func(b sharedlog.StoredBatch) error {
 		if !bytes.Equal(b.Payload, batch(b.Index)[sharedlog.HeaderSize:]) {
 			return errors.New("wrong payload")
 		}
@@ -45,7 +45,7 @@ func open(o sharedlog.Options) (*sharedlog.Log, error) {
 	})
 }
 
-func create(t testing.TB, files sharedlog.FS) (*sharedlog.Log, string) {
+func create(t testing.TB, files sharedlog.FileSystem) (*sharedlog.Log, string) {
 	t.Helper()
 	o := options(t.TempDir(), files)
 	must(t, sharedlog.Create(o, batch(1)))
@@ -129,7 +129,7 @@ func TestCrashAtEveryOperation(t *testing.T) {
 	t.Parallel()
 	var dir string
 	first, last := uint64(1), uint64(1)
-	reopen := func(image, what string, files sharedlog.FS) {
+	reopen := func(image, what string, files sharedlog.FileSystem) {
 		l, err := open(options(image, files))
 		if err != nil {
 			t.Fatalf("%s: %v", what, err)
@@ -228,6 +228,9 @@ func TestEveryDamagedByte(t *testing.T) {
 				t.Fatalf("%s: got %v, want a log with %d batches", what, err, want)
 			} else {
 				must(t, verify(again), again.Close())
+				if rest := bytes.TrimRight(readFile(t, path)[harmless:], "\x00"); isTail && len(rest) > 0 {
+					t.Fatalf("%s: %d bytes of the unfinished batch remain", what, len(rest))
+				}
 			}
 		}
 		must(t, os.WriteFile(path, whole, 0o600))
@@ -258,7 +261,7 @@ func TestReplacedFile(t *testing.T) {
 			if err := verify(l); !errors.Is(err, disk.ErrCorrupt) {
 				t.Errorf("file %d, %s: Verify returns %v, want ErrCorrupt", n, what, err)
 			}
-			if _, err := sharedlog.Open(options(dir, sharedlog.OS{}), l.LastIndex(), func(sharedlog.Batch) error { return nil }); !errors.Is(err, disk.ErrCorrupt) {
+			if _, err := sharedlog.Open(options(dir, sharedlog.OS{}), l.LastIndex(), func(sharedlog.StoredBatch) error { return nil }); !errors.Is(err, disk.ErrCorrupt) {
 				t.Errorf("file %d, %s: Open returns %v, want ErrCorrupt", n, what, err)
 			}
 		}
@@ -285,18 +288,18 @@ type cacheOnly struct {
 }
 
 type cacheOnlyFile struct {
-	sharedlog.File
+	sharedlog.WritableFile
 	onDisk []byte
 }
 
-func (c cacheOnly) Open(path string) (sharedlog.File, error) {
+func (c cacheOnly) Open(path string) (sharedlog.WritableFile, error) {
 	f, err := c.OS.Open(path)
 	return cacheOnlyFile{f, c.onDisk[path]}, err
 }
 
 func (f cacheOnlyFile) WriteAt(b []byte, offset int64) (int, error) {
 	copy(f.onDisk[offset:], b)
-	return f.File.WriteAt(b, offset)
+	return f.WritableFile.WriteAt(b, offset)
 }
 
 // Open must write everything again that the last call of Append or BeginFile has written.

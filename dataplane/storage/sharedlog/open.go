@@ -48,11 +48,11 @@ func Create(o Options, batch []byte) error {
 	return tail.file.Close()
 }
 
-// Batch is a batch that Open has read.
-type Batch struct {
+// StoredBatch is a batch that Open has read.
+type StoredBatch struct {
 	Index      uint64
 	BeginsFile bool
-	Payload    []byte // aliases a buffer that Open reuses
+	Payload    []byte // the payload aliases a buffer that Open reuses
 }
 
 // Open opens a log and passes its batches to yield, in order. The batches are durable once Open has
@@ -60,7 +60,7 @@ type Batch struct {
 //
 // The caller knows that the log had reached the batch with the index reached. If the log may have lost
 // a durable batch, the error wraps disk.ErrCorrupt and names the file, and Open has changed nothing.
-func Open(o Options, reached uint64, yield func(Batch) error) (*Log, error) {
+func Open(o Options, reached uint64, yield func(StoredBatch) error) (*Log, error) {
 	r := recovery{options: &o, yield: yield}
 	if err := r.readFiles(); err != nil {
 		return nil, err
@@ -88,9 +88,9 @@ func Open(o Options, reached uint64, yield func(Batch) error) (*Log, error) {
 // recovery is the state of Open.
 type recovery struct {
 	options *Options
-	yield   func(Batch) error
+	yield   func(StoredBatch) error
 
-	salt       uint64      // of the first file
+	salt       uint64      // the salt of the first file
 	files      []foundFile // the valid files so far, in order
 	unfinished string      // path of a last file that a crash left half created; "" if there is none
 }
@@ -99,7 +99,7 @@ type recovery struct {
 type foundFile struct {
 	path        string
 	first, next uint64 // index of the first batch, and the index after the last valid batch
-	size        int64  // of the file's header
+	size        int64  // the size in the file's header
 	start, end  int64  // offsets of the last valid batch, and after that batch
 	stop        error  // why no batch follows: errEndMark, or an error that wraps disk.ErrCorrupt
 }
@@ -177,7 +177,7 @@ func (r *recovery) readFile(first uint64) (foundFile, error) {
 		if payload, err = in.next(); err != nil {
 			break
 		}
-		if err := r.yield(Batch{Index: f.next, BeginsFile: f.next == first, Payload: payload}); err != nil {
+		if err := r.yield(StoredBatch{Index: f.next, BeginsFile: f.next == first, Payload: payload}); err != nil {
 			return f, fmt.Errorf("batch %d at byte %d: %w", f.next, in.start, err)
 		}
 		f.next, f.size, f.start, f.end = in.index, in.size, in.start, in.end
@@ -228,7 +228,7 @@ func (r *recovery) repair(l *Log) error {
 			return disk.MarkTransient(err)
 		}
 	}
-	if err := l.removeTruncated(); err != nil { // also syncs the directory
+	if err := l.removeTruncated(); err != nil { // this call also syncs the directory
 		return disk.MarkTransient(err)
 	}
 	if len(r.files) == 1 {
@@ -243,7 +243,7 @@ func (r *recovery) repair(l *Log) error {
 }
 
 // rewriteTail writes the last batch again, and overwrites an unfinished write after it with zeros.
-func (r *recovery) rewriteTail(file File) error {
+func (r *recovery) rewriteTail(file WritableFile) error {
 	tail := &r.files[len(r.files)-1]
 	from := tail.start
 	if from == fileHeaderSize { // one sync covered the file's header and its first batch

@@ -1,5 +1,5 @@
-// Package disk has what the packages of storage share: the kinds of their errors, their checksum,
-// and durable operations on files and directories. It knows no format of a file.
+// Package disk has what the packages of storage share: the kinds of their errors, a few encodings,
+// and durable operations on files and directories. It knows no format of a whole file.
 package disk
 
 import (
@@ -13,6 +13,10 @@ var (
 	// ErrCorrupt marks data that is not what was written. The error that wraps ErrCorrupt names the
 	// file.
 	ErrCorrupt = errors.New("corrupt")
+	// ErrUnsupportedFormat marks data that a version of Holdfast with another format wrote.
+	ErrUnsupportedFormat = errors.New("written by another version of holdfast")
+	// ErrClosed is the error of an operation on something that has ended.
+	ErrClosed = errors.New("storage is closed")
 	// ErrTransient marks an operation that failed for a reason outside its data: no disk space,
 	// memory or file descriptors, or a lock of another process. Nothing is corrupt, so the caller can
 	// retry the operation.
@@ -46,3 +50,6 @@ func MarkTransient(err error) error {
 	}
 	return err
 }
+
+// IsCorrupt reports whether an error wraps ErrCorrupt.
+func IsCorrupt(err error) bool { return errors.Is(err, ErrCorrupt) }

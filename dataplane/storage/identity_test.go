@@ -1,0 +1,133 @@
+package storage
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// TestLaterIncarnations checks that each start draws a new incarnation and records those since
+// the accepted one.
+func TestLaterIncarnations(t *testing.T) {
+	t.Parallel()
+	o := smallOptions(t.TempDir())
+	next := func() StoreIdentity {
+		t.Helper()
+		f := open(t, o)
+		defer f.close()
+		return f.Identity()
+	}
+	first := next()
+	if first.Incarnation.ID == 0 || !first.Accepted.IsZero() || len(first.LaterIncarnations) > 0 {
+		t.Fatalf("first start: %+v", first)
+	}
+	second := next()
+	if second.Incarnation.ID == first.Incarnation.ID || !slices.Equal(second.LaterIncarnations, []partition.Incarnation{first.Incarnation}) {
+		t.Fatalf("second start: %+v, after incarnation %v", second, first.Incarnation)
+	}
+	f := open(t, o)
+	if err := f.AcceptIncarnation(7); err != nil {
+		t.Fatal(err)
+	}
+	third := f.Identity()
+	if third.Accepted != third.Incarnation || len(third.LaterIncarnations) > 0 {
+		t.Errorf("after acceptance: %+v", third)
+	}
+	if err := f.AcceptIncarnation(7); err != nil { // a repetition changes nothing
+		t.Fatal(err)
+	}
+	f.close()
+	fourth, fifth := next(), next()
+	if fourth.Accepted != third.Incarnation || len(fourth.LaterIncarnations) > 0 ||
+		fifth.Accepted != third.Incarnation || !slices.Equal(fifth.LaterIncarnations, []partition.Incarnation{fourth.Incarnation}) {
+		t.Errorf("starts after the accepted incarnation %v: %+v, then %+v", third.Incarnation, fourth, fifth)
+	}
+}
+
+// TestCopiedDirectoryDrawsOtherIncarnation opens a data directory and its copy. Their
+// incarnations must differ, though all else is equal.
+func TestCopiedDirectoryDrawsOtherIncarnation(t *testing.T) {
+	t.Parallel()
+	o := smallOptions(t.TempDir())
+	f := open(t, o)
+	if err := f.AcceptIncarnation(7); err != nil {
+		t.Fatal(err)
+	}
+	f.close()
+	other := smallOptions(t.TempDir())
+	if err := os.CopyFS(filepath.Join(other.Dir, "."), os.DirFS(o.Dir)); err != nil {
+		t.Fatal(err)
+	}
+	a, b := open(t, o).Identity(), open(t, other).Identity()
+	if a.Incarnation.Number != b.Incarnation.Number || a.StoreID != b.StoreID || a.Accepted != b.Accepted {
+		t.Fatalf("identities %+v and %+v, want the same apart from the incarnation ID", a, b)
+	}
+	if a.Incarnation == b.Incarnation {
+		t.Errorf("both have incarnation %v", a.Incarnation)
+	}
+}
+
+// TestLaterIncarnationsAreLimited checks that the oldest incarnations are dropped, but never the
+// accepted one.
+func TestLaterIncarnationsAreLimited(t *testing.T) {
+	t.Parallel()
+	s := storeState{Incarnation: partition.Incarnation{Number: 1, ID: 1}}
+	s.Accepted = s.Incarnation
+	for range maxIncarnations + 10 {
+		s.nextIncarnation()
+	}
+	if len(s.LaterIncarnations) != maxIncarnations || s.Accepted != (partition.Incarnation{Number: 1, ID: 1}) || s.LaterIncarnations[0].Number != 11 {
+		t.Errorf("%d later incarnations from %v on, accepted %v; want %d from number 11 on", len(s.LaterIncarnations), s.LaterIncarnations[0], s.Accepted, maxIncarnations)
+	}
+}
+
+func TestAdvanceIncarnation(t *testing.T) {
+	t.Parallel()
+	o := smallOptions(t.TempDir())
+	f := open(t, o)
+	if err := f.AdvanceIncarnation(41); err != nil {
+		t.Fatal(err)
+	}
+	f.close()
+	f = open(t, o)
+	if got := f.Identity().Incarnation.Number; got != 42 {
+		t.Errorf("next incarnation has number %d, want 42", got)
+	}
+	if err := f.AcceptIncarnation(7); err != nil {
+		t.Fatal(err)
+	}
+	f.close()
+	if got := open(t, o).Identity().Incarnation.Number; got != 43 {
+		t.Errorf("incarnation after that has number %d, want 43", got)
+	}
+}
+
+func TestAccessTableIsStored(t *testing.T) {
+	t.Parallel()
+	e := &Engine{options: Options{Dir: t.TempDir()}}
+	if got, err := e.AccessTable(); got != nil || err != nil {
+		t.Errorf("empty directory: got %q, %v, want nothing", got, err)
+	}
+	for _, want := range []string{"first", "second"} {
+		if err := e.SaveAccessTable([]byte(want)); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := e.AccessTable(); string(got) != want || err != nil {
+			t.Errorf("got %q, %v, want %q", got, err, want)
+		}
+	}
+	path := filepath.Join(e.options.Dir, accessFile)
+	if info, err := os.Stat(path); err != nil || info.Mode().Perm() != 0o600 {
+		t.Errorf("got %v, %v, want a file that only its owner can read", info, err)
+	}
+	if err := os.WriteFile(path, []byte("secone----"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if got, err := e.AccessTable(); !errors.Is(err, ErrCorrupt) {
+		t.Errorf("changed file: got %q, %v, want %v", got, err, ErrCorrupt)
+	}
+}

@@ -1,0 +1,134 @@
+package partitionfile
+
+import (
+	"errors"
+	"os"
+
+	"go.etcd.io/bbolt"
+)
+
+const (
+	// buildBatchBytes is the size of one transaction of a fileBuilder. The size is small, because a
+	// commit keeps a processor busy that requests need.
+	buildBatchBytes = 256 << 10
+	// buildSyncBytes is how many bytes are written between two syncs. The number is small, because the
+	// log's fsyncs wait for the same disk.
+	buildSyncBytes = 4 << 20
+	// sortedFillPercent is bbolt's fill percent for pages whose keys are inserted in order. The
+	// rest is space for later changes.
+	sortedFillPercent = 0.9
+)
+
+// fileBuilder writes a new partition file in many small transactions. The file is incomplete, and
+// must not be used, until finish has returned nil.
+type fileBuilder struct {
+	path           string
+	file           *File         // file is nil after Abort
+	tx             *bbolt.Tx     // the open transaction; nil between transactions
+	writer         *bucketWriter // the writer of tx
+	sums           bucketSums    // the sums as of the last commit
+	stats          DataStats     // the statistics as of the last commit
+	pending        int           // bytes in tx
+	unsynced       int           // bytes committed since the last sync
+	bucketsCreated bool
+}
+
+// newFileBuilder creates the file, and first removes one that a crash has left.
+func newFileBuilder(path string, mapSize int64) (*fileBuilder, error) {
+	err := os.Remove(path)
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		return nil, err
+	}
+	f, err := Create(path, mapSize)
+	if err != nil {
+		_ = os.Remove(path) // if the removal fails, the next start removes the file
+		return nil, err
+	}
+	f.db.NoSync, f.db.NoGrowSync = true, true // write and finish sync the file
+	return &fileBuilder{path: path, file: f}, nil
+}
+
+// begin begins a transaction if none is open. The first transaction creates the buckets, and
+// fails if the file has any.
+func (b *fileBuilder) begin() (err error) {
+	if b.tx != nil {
+		return nil
+	}
+	if b.tx, err = b.file.db.Begin(true); err != nil {
+		return err
+	}
+	b.writer = &bucketWriter{tx: b.tx, sums: b.sums, stats: b.stats}
+	if !b.bucketsCreated {
+		for _, name := range [][]byte{dataBucket, requestBucket, metaBucket} {
+			if _, err := b.tx.CreateBucket(name); err != nil {
+				return err
+			}
+		}
+		b.bucketsCreated = true
+	}
+	b.writer.bucket(dataKind).FillPercent = sortedFillPercent
+	return nil
+}
+
+// write commits the transaction. It syncs the file every buildSyncBytes, and after the last
+// transaction, so that finish has little left to sync.
+func (b *fileBuilder) write(last bool) error {
+	b.unsynced += b.pending
+	if err := b.commit(); err != nil || b.unsynced < buildSyncBytes && !last {
+		return err
+	}
+	b.unsynced = 0
+	return b.file.db.Sync()
+}
+
+func (b *fileBuilder) commit() error {
+	if b.tx == nil {
+		return nil
+	}
+	tx := b.tx
+	b.sums, b.stats = b.writer.sums, b.writer.stats
+	b.tx, b.writer, b.pending = nil, nil, 0
+	txID := tx.ID()
+	if err := b.file.endTx(tx.Commit); err != nil {
+		return err
+	}
+	b.file.committedTx.Store(int64(txID))
+	return nil
+}
+
+// finish writes the meta record, with the sums of everything that was written, and syncs the
+// file. The file can then be read and flushed to. The caller must sync the file's name.
+func (b *fileBuilder) finish(meta Meta) error {
+	return recoverFault(b.path, func() error {
+		if err := b.begin(); err != nil {
+			return err
+		}
+		meta.sums, meta.Stats = b.writer.sums, b.writer.stats
+		b.file.meta.Store(&meta)
+		if err := putMeta(b.tx, &meta); err != nil {
+			return err
+		}
+		db := b.file.db
+		db.NoSync, db.NoGrowSync = false, false
+		return b.commit()
+	})
+}
+
+// Abort closes the new file. It also removes the file, unless the caller has renamed it. Abort may be called
+// more than once.
+func (b *fileBuilder) Abort() error {
+	f := b.file
+	if f == nil {
+		return nil
+	}
+	b.file = nil
+	if b.tx != nil {
+		_ = recoverFault(b.path, func() error { return f.endTx(b.tx.Rollback) }) // the file is removed anyway
+		b.tx = nil
+	}
+	err := withoutCorruption(f.Close())
+	if f.path == b.path {
+		err = errors.Join(err, os.Remove(b.path))
+	}
+	return err
+}

@@ -1,0 +1,279 @@
+package partitionfile
+
+import (
+	"cmp"
+	"slices"
+	"sync"
+
+	"go.etcd.io/bbolt"
+)
+
+const (
+	// maxChangedBytes is how many bytes of changed keys may wait to be copied again.
+	maxChangedBytes = 1 << 20
+	// fewChangedBytes is how many may be left for Finish, which blocks flushes. More are left if
+	// maxCatchUpRounds rounds do not suffice, because flushes are faster.
+	fewChangedBytes  = 4 << 10
+	maxCatchUpRounds = 8
+)
+
+// Compaction copies a file without its free space. Flushes continue meanwhile, and report the keys that
+// they change. The compaction copies those keys again. The caller calls Copy, and then Finish with its write
+// lock held. After an error it calls Abort. A Compaction is not safe for concurrent use.
+type Compaction struct {
+	source   *File
+	target   *fileBuilder
+	position scanPosition // everything before the position is copied
+	changed  *changedKeys
+}
+
+// BeginCompaction begins to copy the file to a path. The caller holds the write lock: a running flush
+// would not report its changes.
+func (f *File) BeginCompaction(path string, mapSize int64) (*Compaction, error) {
+	target, err := newFileBuilder(path, mapSize)
+	if err != nil {
+		return nil, err
+	}
+	c := &Compaction{source: f, target: target, changed: &changedKeys{}}
+	f.compactionChanges.Store(c.changed)
+	return c, nil
+}
+
+// Finish copies the last changes, compares the sums of both files, and syncs the new file. The caller
+// holds the write lock, renames the new file, and writes no more to the old file.
+func (c *Compaction) Finish() (*File, error) {
+	if err := c.catchUp(); err != nil {
+		return nil, err
+	}
+	var meta Meta
+	err := c.source.view(func(tx *bbolt.Tx) (err error) {
+		meta, err = decodeMeta(tx.Bucket(metaBucket).Get(metaKey))
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	for kind := range numBuckets {
+		if err := meta.sums.verify(kind, c.target.sums[kind]); err != nil {
+			return nil, err
+		}
+	}
+	if err := c.target.finish(meta); err != nil {
+		return nil, withoutCorruption(err)
+	}
+	return c.target.file, nil
+}
+
+// Abort closes the new file. It also removes the file, unless the caller has renamed it.
+func (c *Compaction) Abort() error {
+	c.source.compactionChanges.Store(nil)
+	return c.target.Abort()
+}
+
+// copiedItem is an item to be copied. stored is nil if the key has been deleted.
+type copiedItem struct {
+	changedKey
+	stored []byte
+}
+
+func (i *copiedItem) size() int { return len(i.key) + len(i.stored) }
+
+// Copy copies all items, and most of what flushes have changed meanwhile. It reads in many short
+// transactions: a long one would make the old file grow. It calls throttle with the new file's size after
+// each batch, and ends with an error of throttle. An error wraps disk.ErrCorrupt only if the old file is
+// corrupt.
+func (c *Compaction) Copy(throttle func(size int64) error) error {
+	for c.position.kind < numBuckets {
+		if err := c.copyBatch(); err != nil {
+			return err
+		}
+		if c.changed.size() > maxChangedBytes {
+			if err := c.catchUp(); err != nil {
+				return err
+			}
+		}
+		size, err := c.target.file.Size()
+		if err == nil {
+			err = throttle(size)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	for range maxCatchUpRounds {
+		if c.changed.size() <= fewChangedBytes {
+			break
+		}
+		if err := c.catchUp(); err != nil {
+			return err
+		}
+	}
+	// This sync leaves little for the sync that Finish makes while flushes are blocked.
+	return withoutCorruption(recoverFault(c.target.path, func() error { return c.target.write(true) }))
+}
+
+// copyBatch copies the next items, about buildBatchBytes.
+func (c *Compaction) copyBatch() error {
+	var items []copiedItem
+	next := c.position
+	err := c.source.view(func(tx *bbolt.Tx) error {
+		for bytes := 0; next.kind < numBuckets; next = (scanPosition{kind: next.kind + 1}) {
+			b := tx.Bucket(bucketNames[next.kind])
+			if b == nil {
+				continue
+			}
+			cursor := b.Cursor()
+			for k, stored := cursor.Seek([]byte(next.key)); k != nil; k, stored = cursor.Next() {
+				if bytes >= buildBatchBytes {
+					next.key = string(k)
+					return nil
+				}
+				if err := checkItem(next.kind, k, stored); err != nil {
+					return err
+				}
+				items = append(items, copiedItem{changedKey{next.kind, string(k)}, slices.Clone(stored)})
+				bytes += items[len(items)-1].size()
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	c.position = next
+	return c.writeItems(items, insertItems)
+}
+
+// insertItems adds items whose keys are higher than all others in their buckets.
+func insertItems(w *bucketWriter, items []copiedItem) error {
+	for i := range items {
+		item := &items[i]
+		b, err := w.ensureBucket(item.kind)
+		if err != nil {
+			return err
+		}
+		b.FillPercent = sortedFillPercent
+		if err := w.put(item.kind, []byte(item.key), nil, item.stored); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// catchUp copies again what flushes have changed before the position. copyBatch will read the
+// rest.
+func (c *Compaction) catchUp() error {
+	changed := slices.DeleteFunc(c.changed.take(), func(k changedKey) bool { return !c.position.hasPassed(k.kind, k.key) })
+	for len(changed) > 0 {
+		var items []copiedItem
+		err := c.source.view(func(tx *bbolt.Tx) error {
+			for bytes := 0; bytes < buildBatchBytes && len(changed) > 0; changed = changed[1:] {
+				item := copiedItem{changedKey: changed[0]}
+				if b := tx.Bucket(bucketNames[item.kind]); b != nil {
+					item.stored = slices.Clone(b.Get([]byte(item.key)))
+				}
+				if item.stored != nil {
+					if err := checkItem(item.kind, []byte(item.key), item.stored); err != nil {
+						return err
+					}
+				}
+				items = append(items, item)
+				bytes += item.size()
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+		if err := c.writeItems(items, replaceItems); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// replaceItems overwrites or deletes items.
+func replaceItems(w *bucketWriter, items []copiedItem) (err error) {
+	for i := range items {
+		item, key := &items[i], []byte(items[i].key)
+		old := w.get(item.kind, key)
+		if item.stored == nil {
+			err = w.delete(item.kind, key, old)
+		} else {
+			err = w.put(item.kind, key, old, item.stored)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// writeItems writes items to the new file with insertItems or replaceItems.
+func (c *Compaction) writeItems(items []copiedItem, put func(w *bucketWriter, items []copiedItem) error) error {
+	return withoutCorruption(recoverFault(c.target.path, func() error {
+		if err := c.target.begin(); err != nil {
+			return err
+		}
+		for i := range items {
+			c.target.pending += items[i].size()
+		}
+		if err := put(c.target.writer, items); err != nil {
+			return err
+		}
+		return c.target.write(false)
+	}))
+}
+
+// changedKey is the key of an item in a partition's file.
+type changedKey struct {
+	kind bucketKind
+	key  string
+}
+
+// changedKeys collects the keys that flushes change during a compaction. It is safe for
+// concurrent use.
+type changedKeys struct {
+	mu    sync.Mutex
+	keys  map[changedKey]struct{}
+	bytes int
+}
+
+// add adds the changes of a flush. The flush calls add after its commit, so that take returns only
+// keys whose new values can be read.
+func (c *changedKeys) add(changes []sumChange) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.keys == nil {
+		c.keys = map[changedKey]struct{}{}
+	}
+	for i := range changes {
+		k := changedKey{changes[i].kind, changes[i].key}
+		if _, there := c.keys[k]; !there {
+			c.keys[k] = struct{}{}
+			c.bytes += len(k.key)
+		}
+	}
+}
+
+// size returns the size of all keys in bytes.
+func (c *changedKeys) size() int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.bytes
+}
+
+// take removes all keys and returns them in order.
+func (c *changedKeys) take() []changedKey {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	keys := make([]changedKey, 0, len(c.keys))
+	for k := range c.keys {
+		keys = append(keys, k)
+	}
+	c.keys, c.bytes = nil, 0
+	slices.SortFunc(keys, func(a, b changedKey) int {
+		return cmp.Or(cmp.Compare(a.kind, b.kind), cmp.Compare(a.key, b.key))
+	})
+	return keys
+}

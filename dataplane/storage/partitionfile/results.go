@@ -1,0 +1,288 @@
+package partitionfile
+
+import (
+	"bytes"
+	"encoding/binary"
+	"fmt"
+	"maps"
+	"slices"
+
+	"go.etcd.io/bbolt"
+
+	"github.com/holdfast-io/holdfast/dataplane/codec"
+	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// Results of requests with an Idempotency-Key (rule Q2) are kept for entry.IdempotencyRetention
+// of logged time: in the memtable first, and then in two buckets of the partition's file. Older
+// results count as forgotten at once, and later flushes delete them.
+//
+// An item of the idempotency bucket:
+//
+//	key:   idempotency ID 16
+//	value: logged time uvarint, fingerprint 16, result (appendResult), checksum 4 of the key and
+//	       everything before it
+//
+// An item of the age index:
+//
+//	key:   logged time 8 (big-endian), idempotency ID 16
+//	value: checksum 4 of the key (indexValue)
+
+const (
+	// maxForgottenPerFlush limits how many forgotten results one step of a flush deletes, unless the
+	// step adds more than half as many.
+	maxForgottenPerFlush = 20_000
+	// ageKeySize is the size of a key in the age index.
+	ageKeySize = 8 + 16
+)
+
+func encodeIdempotency(id entry.IdempotencyID, r *entry.IdempotencyResult) []byte {
+	b := append(make([]byte, 0, 64), id[:]...) // the ID is only for the checksum
+	b = binary.AppendUvarint(b, uint64(r.LoggedAt))
+	b = append(b, r.Fingerprint[:]...)
+	b = appendResult(b, &r.Result)
+	return disk.AppendChecksum(b, 0)[len(id):]
+}
+
+func decodeIdempotency(key, b []byte) (id entry.IdempotencyID, m entry.IdempotencyResult, err error) {
+	const what = "result of an idempotency key"
+	if len(key) != len(id) {
+		return id, m, fmt.Errorf("%s: %w: its ID has %d bytes, want %d", what, disk.ErrCorrupt, len(key), len(id))
+	}
+	copy(id[:], key)
+	body, err := disk.VerifyChecksum(append(append(make([]byte, 0, len(key)+len(b)), key...), b...), what)
+	if err != nil {
+		return id, m, err
+	}
+	if len(body) < len(key) {
+		return id, m, fmt.Errorf("%s: %w: truncated to %d bytes", what, disk.ErrCorrupt, len(b))
+	}
+	r := codec.NewReader(what, disk.ErrCorrupt, body[len(key):])
+	m.LoggedAt = entry.LoggedTime(r.Uvarint("logged time"))
+	copy(m.Fingerprint[:], r.Bytes(uint64(len(m.Fingerprint)), "fingerprint"))
+	m.Result = readResult(&r)
+	return id, m, r.End()
+}
+
+func idempotencyAgeKey(id entry.IdempotencyID, at entry.LoggedTime) []byte {
+	return append(binary.BigEndian.AppendUint64(make([]byte, 0, ageKeySize), uint64(at)), id[:]...)
+}
+
+// IdempotencyResult returns a result from the file. In a file that is known to be corrupt,
+// IdempotencyResult reports no result as absent.
+func (f *File) IdempotencyResult(id entry.IdempotencyID) (m entry.IdempotencyResult, found bool, err error) {
+	err = f.view(func(tx *bbolt.Tx) error {
+		var stored []byte
+		var err error
+		if b := tx.Bucket(idempotencyBucket); b != nil {
+			stored, err = findItem(b, id[:], func(k, stored []byte) error { return checkItem(idempotencyKind, k, stored) })
+		}
+		if stored == nil && err == nil && f.corrupt.Load() {
+			return fmt.Errorf("%w: the result of idempotency key %x may be hidden by the corruption", disk.ErrCorrupt, id[:])
+		}
+		if stored == nil || err != nil {
+			return err
+		}
+		found = true
+		_, m, err = decodeIdempotency(id[:], stored)
+		return err
+	})
+	return m, found && err == nil, err
+}
+
+// decodeIdempotencyAge decodes an item of the age index.
+func decodeIdempotencyAge(k, stored []byte) (at entry.LoggedTime, id []byte, err error) {
+	const what = "age of an idempotency key"
+	if err := checkIndexValue(k, stored, what); err != nil {
+		return 0, nil, err
+	}
+	if len(k) != ageKeySize {
+		return 0, nil, fmt.Errorf("%s: %w: its key has %d bytes, want %d", what, disk.ErrCorrupt, len(k), ageKeySize)
+	}
+	return entry.LoggedTime(binary.BigEndian.Uint64(k)), k[8:], nil
+}
+
+// putIdempotency stores results, and deletes those that are forgotten at the logged time now.
+func putIdempotency(w *bucketWriter, results IdempotencyResults, now entry.LoggedTime) error {
+	if len(results) == 0 && w.bucket(idempotencyKind) == nil {
+		return nil
+	}
+	// bbolt splits pages only at the commit, so items that are not in order take quadratic time.
+	ages := make([][]byte, 0, len(results))
+	for _, id := range slices.SortedFunc(maps.Keys(results), func(a, b entry.IdempotencyID) int { return bytes.Compare(a[:], b[:]) }) {
+		key, r := bytes.Clone(id[:]), results[id]
+		if err := w.put(idempotencyKind, key, w.get(idempotencyKind, key), encodeIdempotency(id, &r)); err != nil {
+			return err
+		}
+		ages = append(ages, idempotencyAgeKey(id, r.LoggedAt))
+	}
+	slices.SortFunc(ages, bytes.Compare)
+	for _, age := range ages {
+		if err := w.put(idempotencyAgeKind, age, w.get(idempotencyAgeKind, age), indexValue(age)); err != nil {
+			return err
+		}
+	}
+	return forgetIdempotency(w, now, max(maxForgottenPerFlush, 2*len(results)))
+}
+
+func forgetIdempotency(w *bucketWriter, now entry.LoggedTime, limit int) error {
+	forgotten, err := forgottenAges(w, now, limit)
+	if err != nil {
+		return err
+	}
+	for _, k := range forgotten {
+		if err := w.delete(idempotencyAgeKind, k, w.get(idempotencyAgeKind, k)); err != nil {
+			return err
+		}
+		stored := w.get(idempotencyKind, k[8:])
+		if stored == nil {
+			continue
+		}
+		_, m, err := decodeIdempotency(k[8:], stored)
+		if err != nil {
+			return err
+		}
+		if uint64(m.LoggedAt) != binary.BigEndian.Uint64(k) {
+			continue // the key was used again, and has a newer result
+		}
+		if err := w.delete(idempotencyKind, k[8:], stored); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// forgottenAges returns the keys of the forgotten results in the age index, the oldest first.
+func forgottenAges(w *bucketWriter, now entry.LoggedTime, limit int) (forgotten [][]byte, err error) {
+	ages := w.bucket(idempotencyAgeKind)
+	if ages == nil {
+		return nil, fmt.Errorf("%w: bucket %s is missing", disk.ErrCorrupt, idempotencyAgeBucket)
+	}
+	cursor := ages.Cursor()
+	for k, stored := cursor.First(); k != nil && len(forgotten) < limit; k, stored = cursor.Next() {
+		at, _, err := decodeIdempotencyAge(k, stored)
+		if err != nil {
+			return nil, err
+		}
+		if at+entry.IdempotencyRetention > now {
+			break
+		}
+		forgotten = append(forgotten, append([]byte(nil), k...))
+	}
+	return forgotten, nil
+}
+
+// A session is stored in the requests bucket. The key is the origin's store ID, 8 bytes big-endian. The
+// value:
+//
+//	incarnation     uvarint  its number
+//	incarnation ID  8
+//	lowest open     uvarint
+//	count           uvarint
+//	for each result, by counter:
+//	    counter     uvarint  minus that of the result before
+//	    result               see appendResult
+//	checksum        4        of the store ID (8 bytes little-endian) and everything before it
+func (s *session) encode(origin partition.StoreID) []byte {
+	b := binary.LittleEndian.AppendUint64(nil, uint64(origin)) // the origin is only for the checksum
+	b = binary.AppendUvarint(b, s.incarnation)
+	b = binary.LittleEndian.AppendUint64(b, uint64(s.incarnationID))
+	b = binary.AppendUvarint(b, s.lowestOpen)
+	b = binary.AppendUvarint(b, uint64(len(s.results)))
+	previous := uint64(0)
+	for _, r := range s.results {
+		b = binary.AppendUvarint(b, r.counter-previous)
+		b = appendResult(b, &r.result)
+		previous = r.counter
+	}
+	return disk.AppendChecksum(b, 0)[8:]
+}
+
+// decodeSessionItem decodes an item of the requests bucket.
+func decodeSessionItem(key, b []byte) (partition.StoreID, *session, error) {
+	if len(key) != 8 {
+		return 0, nil, fmt.Errorf("%w: the key of a session has %d bytes, want 8", disk.ErrCorrupt, len(key))
+	}
+	origin := partition.StoreID(binary.BigEndian.Uint64(key))
+	s, err := decodeSession(origin, b)
+	return origin, s, err
+}
+
+func decodeSession(origin partition.StoreID, b []byte) (*session, error) {
+	what := fmt.Sprintf("request results of store %s", origin)
+	body, err := disk.VerifyChecksum(append(binary.LittleEndian.AppendUint64(nil, uint64(origin)), b...), what)
+	if err != nil {
+		return nil, err
+	}
+	r := codec.NewReader(what, disk.ErrCorrupt, body[8:])
+	s := &session{incarnation: r.Uvarint("incarnation"), incarnationID: partition.IncarnationID(r.Uint64("incarnation ID")), lowestOpen: r.Uvarint("lowest open")}
+	previous := uint64(0)
+	for i := range r.Count(minResultSize, "count") {
+		counter := previous + r.Uvarint("counter")
+		if i > 0 && counter <= previous {
+			r.Fail("counter")
+		}
+		result := readResult(&r)
+		if r.Err() != nil {
+			break
+		}
+		s.results = append(s.results, sessionResult{counter, result})
+		previous = counter
+	}
+	if err := r.End(); err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+// minResultSize is the encoded size of a result with every uvarint of 1 byte.
+const minResultSize = 3
+
+// appendResult appends the result of a request: sequence (uvarint), then 1 byte with 1 if the key
+// existed, plus 2 if details follow (uvarint length, text).
+func appendResult(dst []byte, r *entry.Result) []byte {
+	dst = binary.AppendUvarint(dst, r.Sequence)
+	flags := byte(0)
+	if r.Existed {
+		flags = 1
+	}
+	if r.Details == "" {
+		return append(dst, flags)
+	}
+	return codec.AppendString(append(dst, flags|2), r.Details)
+}
+
+func readResult(r *codec.Reader) entry.Result {
+	out := entry.Result{Sequence: r.Uvarint("sequence")}
+	flags := r.Byte("existed")
+	if out.Existed = flags&1 != 0; flags > 3 {
+		r.Fail("existed")
+	}
+	if flags&2 != 0 {
+		if out.Details = r.String("details"); out.Details == "" {
+			r.Fail("details")
+		}
+	}
+	return out
+}
+
+// Requests reads all sessions, and verifies that none is missing.
+func (f *File) Requests() (Requests, error) {
+	r := NewRequests()
+	err := f.view(func(tx *bbolt.Tx) error {
+		sum := uint64(0)
+		err := tx.Bucket(requestBucket).ForEach(func(k, v []byte) error {
+			origin, s, err := decodeSessionItem(k, v)
+			r.sessions[origin] = s
+			sum += itemSum(dedupKind, k, v)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		return f.meta.Load().sums.verify(dedupKind, sum)
+	})
+	return r, err
+}

@@ -1,0 +1,145 @@
+package partitionfile
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+)
+
+// errBatchFull ends a walk because the batch has enough bytes. The walk can continue at
+// treeWalk.next.
+var errBatchFull = errors.New("batch full")
+
+// treeWalk visits the items of a bucket in key order. It verifies that a search finds each
+// item: every page's keys must be between the bounds that its parent sets.
+type treeWalk struct {
+	pages *pageReader
+	from  string                        // items with lower keys are skipped
+	item  func(key, value []byte) error // the walk calls item for each other item
+	batch int64                         // a transaction reads about this many bytes
+	until int64                         // the walk ends after the leaf with which pages.bytesRead reaches until
+	next  string                        // where the walk has ended: all lower keys were visited; "" at the end
+}
+
+// visitTree visits a page and its descendants. All keys must be in [low, high); high nil
+// means no upper bound. run is that of pageReader.readPage.
+func (w *treeWalk) visitTree(id uint64, level, run int, low, high []byte) error {
+	p, err := w.pages.readPage(id, level, run)
+	if err != nil {
+		return err
+	}
+	all, err := p.elements(w.pages.pageSize)
+	if err != nil {
+		return err
+	}
+	if n := len(all); n > 0 && (bytes.Compare(all[0].key, low) < 0 || high != nil && bytes.Compare(all[n-1].key, high) >= 0) {
+		return corruptPage(id, "its keys are %q to %q, but its parent sets the bounds %q and %q", all[0].key, all[n-1].key, low, high)
+	}
+	if p.flags == leafPage {
+		return w.visitLeaf(id, all, high)
+	}
+	if len(all) == 0 {
+		return corruptPage(id, "it is a branch without children")
+	}
+	for i := range all {
+		bound := high
+		if i+1 < len(all) {
+			bound = all[i+1].key
+		}
+		if w.from != "" && bound != nil && string(bound) <= w.from {
+			continue
+		}
+		if err := w.visitTree(all[i].child, level+1, w.contiguousChildren(all[i:]), all[i].key, bound); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// contiguousChildren returns how many children, beginning with the first, have consecutive page
+// IDs, so that they can be read together. It assumes one page for each, and returns at most half
+// a batch.
+func (w *treeWalk) contiguousChildren(children []element) int {
+	n, limit := 1, min(len(children), int(w.batch)/2/w.pages.pageSize)
+	for n < limit && children[n].child == children[n-1].child+1 {
+		n++
+	}
+	return n
+}
+
+func (w *treeWalk) visitLeaf(id uint64, items []element, high []byte) error {
+	for i := range items {
+		e := &items[i]
+		if e.bucket {
+			return corruptPage(id, "key %q is marked as a bucket", e.key)
+		}
+		if string(e.key) < w.from {
+			continue
+		}
+		if err := w.item(e.key, e.value); err != nil {
+			return err
+		}
+	}
+	if w.next = string(high); high != nil && w.pages.bytesRead >= w.until && !w.pages.inWindow(id+1) {
+		return errBatchFull
+	}
+	return nil
+}
+
+// bucketRoot says where the items of a bucket are: in a tree of pages, or, in a small bucket, in
+// an inline page.
+type bucketRoot struct {
+	root   uint64 // page ID, or inlineRoot
+	inline []byte
+}
+
+// inlineRoot is the root of a bucket whose only page is inside the list of buckets.
+const inlineRoot = 0
+
+// readBuckets returns the buckets of a file by name. root is the page ID in the meta page.
+func (r *pageReader) readBuckets(root uint64) (map[string]bucketRoot, error) {
+	p, err := r.readPage(root, 0, 1)
+	if err != nil {
+		return nil, err
+	}
+	if p.flags != leafPage { // the few short names fit into one leaf
+		return nil, corruptPage(root, "it has kind %#x, want the list of buckets", p.flags)
+	}
+	all, err := p.elements(r.pageSize)
+	if err != nil {
+		return nil, err
+	}
+	out := map[string]bucketRoot{}
+	for _, e := range all {
+		if !e.bucket || len(e.value) < bucketHeader {
+			return nil, corruptPage(root, "%q is not a bucket", e.key)
+		}
+		b := bucketRoot{root: binary.NativeEndian.Uint64(e.value)}
+		if b.root == inlineRoot {
+			b.inline = bytes.Clone(e.value[bucketHeader:])
+		}
+		out[string(e.key)] = b
+	}
+	return out, nil
+}
+
+// visitBucket visits the items of a bucket. It returns errBatchFull if the walk did not reach the end.
+func (w *treeWalk) visitBucket(b bucketRoot) error {
+	if b.root != inlineRoot {
+		return w.visitTree(b.root, 0, 1, nil, nil)
+	}
+	if len(b.inline) < pageHeaderSize {
+		return corruptPage(0, "an inline bucket has only %d bytes", len(b.inline))
+	}
+	p := page{
+		flags: binary.NativeEndian.Uint16(b.inline[8:]), count: int(binary.NativeEndian.Uint16(b.inline[10:])), b: b.inline,
+	}
+	if p.flags != leafPage {
+		return corruptPage(0, "an inline bucket has kind %#x, want a leaf", p.flags)
+	}
+	items, err := p.elements(w.pages.pageSize)
+	if err != nil {
+		return err
+	}
+	return w.visitLeaf(0, items, nil)
+}
