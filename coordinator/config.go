@@ -36,9 +36,9 @@ const DefaultApplication = state.DataNodeApplication
 // Config configures a coordinator. Start reports all faults in it at once.
 type Config struct {
 	ID       string // the coordinator's name in the group, for example "c1"
-	DataDir  string // created if missing; locked while the coordinator runs
-	HTTPAddr string // address to serve HTTP on; "" for none
-	PeerAddr string // address to listen on for Raft and nodes
+	DataDir  string // Start creates the directory if it is missing, and locks it
+	HTTPAddr string // the address to serve HTTP on, or "" for none
+	PeerAddr string // the address to listen on for Raft and nodes
 
 	// AdvertiseHTTPAddr is the HTTP address that others use. Default: the one listened on.
 	AdvertiseHTTPAddr string
@@ -75,10 +75,10 @@ type Config struct {
 	Certificates *certs.Store
 	Insecure     bool
 
-	Network    transport.Network     // default transport.TCP()
-	Registerer prometheus.Registerer // nil: a registry of the coordinator's own
-	Gatherer   prometheus.Gatherer   // for /metrics; nil: the coordinator's own metrics
-	Logger     *slog.Logger          // nil: no log
+	Network    transport.Network     // the default is transport.TCP()
+	Registerer prometheus.Registerer // the default is a registry of the coordinator's own
+	Gatherer   prometheus.Gatherer   // Gatherer serves /metrics; the default has the coordinator's own metrics
+	Logger     *slog.Logger          // the default logs nothing
 
 	// ListenHTTP opens HTTPAddr. Default: over TCP. Tests use a network in memory.
 	ListenHTTP func(addr string) (net.Listener, error)
@@ -101,9 +101,9 @@ type Timings struct {
 	// program with much else to do keeps leadership while its garbage collector delays it. A process that
 	// runs only a coordinator can use DedicatedLeaderTimeout.
 	LeaderTimeout        time.Duration
-	RaftSnapshotInterval time.Duration // between checks whether a snapshot is due; default 30 s
-	TickInterval         time.Duration // between ticks of the failure detector; default 50 ms
-	KeepaliveInterval    time.Duration // between keepalives to followers of the map; default 250 ms
+	RaftSnapshotInterval time.Duration // the time between checks whether a snapshot is due; default 30 s
+	TickInterval         time.Duration // the time between ticks of the failure detector; default 50 ms
+	KeepaliveInterval    time.Duration // the time between keepalives to followers of the map; default 250 ms
 	RequestTimeout       time.Duration // how long a request waits for a leader; default 5 s
 	ReplaceAfter         time.Duration // how long a node is away before others get its replicas; default 5 min
 	DiskStallTimeout     time.Duration // how long a write of Raft's log may take before the leader gives up leadership; default 1 s

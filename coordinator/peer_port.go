@@ -30,7 +30,7 @@ type peerPort struct {
 	streams   *streams.Streams
 	router    *router
 
-	requestSlots chan struct{} // has an element for each request that is being served
+	requestSlots chan struct{} // requestSlots has an element for each request that is being served
 }
 
 // Up implements transport.Handler.
@@ -69,7 +69,7 @@ func (p *peerPort) Message(conn transport.Conn, body []byte) {
 			return
 		}
 		if m.Report.MapVersion > 0 && sender.ClusterID == "" && p.discovery.ClusterID() == "" {
-			p.discovery.ForgetCaller(sender.Name) // it has a map, so its next handshake names the cluster
+			p.discovery.ForgetCaller(sender.Name) // the node has a map, so its next handshake names the cluster
 			_ = conn.Close()
 			return
 		}
@@ -88,7 +88,7 @@ func (p *peerPort) Message(conn transport.Conn, body []byte) {
 		}
 		p.streams.HandleAccess(conn, sender, m)
 	case protocol.Follow:
-		if !m.Stop && m.ClusterID != "" { // it may have learned its cluster after the handshake
+		if !m.Stop && m.ClusterID != "" { // the sender may have learned its cluster after the handshake
 			sender.ClusterID = m.ClusterID
 			p.discovery.NoteCaller(sender)
 		}
@@ -141,7 +141,7 @@ func (p *peerPort) Request(conn transport.Conn, body []byte, reply func([]byte))
 func (p *peerPort) handleTimed(conn transport.Conn, timeout time.Duration, request []byte, reply func([]byte), handle func(context.Context, protocol.Message) protocol.Reply) {
 	sender, _ := conn.Identity().(protocol.Handshake)
 	m, err := protocol.Decode(request)
-	if err == nil && sender.Role != protocol.RoleCoordinator { // a coordinator has checked what it forwards
+	if err == nil && sender.Role != protocol.RoleCoordinator { // a coordinator checks each request before forwarding
 		err = checkRole(sender, m)
 	}
 	if err != nil {
@@ -175,8 +175,8 @@ func (p *peerPort) closeMalformed(conn transport.Conn, err error) {
 const (
 	// maxConcurrentRequests limits the requests that are served at the same time.
 	maxConcurrentRequests = 1024
-	// maxNodeRequests limits those of nodes. So no node can keep out the commands of operators, who may
-	// have to revoke its certificate.
+	// maxNodeRequests limits the requests of nodes. So no node can keep out the commands of operators, who
+	// may have to revoke that node's certificate.
 	maxNodeRequests = 896
 )
 

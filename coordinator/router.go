@@ -42,7 +42,7 @@ func (rt *router) requestContext(ctx context.Context, timeout time.Duration) (co
 // retries until ctx ends if there is no leader, or if the outcome is unknown: every request may be
 // repeated.
 //
-// Once an attempt had an unknown outcome, a later Retry says nothing about it. Only a result ends the
+// Once an attempt had an unknown outcome, a later Retry says nothing about that attempt. Only a result ends the
 // request then.
 func (rt *router) route(ctx context.Context, m protocol.Message) protocol.Reply {
 	r, _ := rt.routeFor(ctx, m, func() error { return nil })
@@ -58,12 +58,12 @@ func (rt *router) RouteCommand(ctx context.Context, timeout time.Duration, m pro
 
 // routeFor is route for a caller that may lose its right while the request waits for a leader. A coordinator that
 // has just started also has an old access table until then. So check judges the caller before each attempt.
-// routeFor returns its error if nothing was applied.
+// routeFor returns the error of check if nothing was applied.
 func (rt *router) routeFor(ctx context.Context, m protocol.Message, check func() error) (protocol.Reply, error) {
 	request := protocol.Encode(m)
 	var unknown *protocol.Reply
 	for {
-		leading, version := rt.member.Leading(), rt.fsm.AccessVersion() // before check, which has at least this table
+		leading, version := rt.member.Leading(), rt.fsm.AccessVersion() // the version is read first, so check has at least this table
 		if err := check(); err != nil {
 			if unknown != nil {
 				return *unknown, nil

@@ -32,7 +32,7 @@ type Configuration struct {
 	// Lineage is a random number. It changes when an operator asks for that, or recovers the partition with
 	// possible loss of data. It is the first half of every ETag.
 	Lineage uint32 `json:"lineage"`
-	Primary NodeID `json:"primary"` // "" while the partition has no primary
+	Primary NodeID `json:"primary"` // Primary is "" while the partition has no primary
 	// Replicas are the in-sync replicas, including the primary. Each has every acknowledged
 	// write on disk.
 	Replicas []Replica `json:"replicas"`
@@ -116,6 +116,9 @@ type StoredReplica struct {
 	Configuration *Configuration
 }
 
+// IsCorrupt reports whether the node has found the replica corrupt.
+func (r StoredReplica) IsCorrupt() bool { return r.Lineage == 0 }
+
 // Promoted is a learner that a change adds to the in-sync replicas.
 type Promoted struct {
 	Node        NodeID      `json:"node"`
@@ -136,7 +139,7 @@ type Change struct {
 	// directory.
 	Promoted []Promoted `json:"promoted,omitempty"`
 	Proposer NodeID     `json:"proposer"` // the proposing node; "" for the coordinators
-	Reason   string     `json:"reason"`   // for operators
+	Reason   string     `json:"reason"`   // the reason for operators
 }
 
 // Move is one rebalancing step of a partition. It adds a replica on To, waits until that
@@ -151,7 +154,7 @@ type Move struct {
 	To NodeID `json:"to,omitempty"`
 	// Primary is the next primary of a move that only transfers the primary role; else "".
 	Primary NodeID `json:"primary,omitempty"`
-	Reason  string `json:"reason"` // for operators
+	Reason  string `json:"reason"` // the reason for operators
 	// StartVersion is the version of the map in which the move started; 0 in a plan.
 	StartVersion uint64 `json:"start_version,omitempty"`
 }
@@ -217,7 +220,7 @@ func Successor(move *Move, c *Configuration) NodeID {
 // OwnerSession identifies the lease under which one incarnation of a node owns partitions.
 // A node that lets its lease run out continues with a session of another ID.
 type OwnerSession struct {
-	ID          uint64 // random
+	ID          uint64 // a random number
 	Node        NodeID
 	Incarnation Incarnation
 }

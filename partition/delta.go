@@ -14,17 +14,17 @@ var ErrGap = errors.New("the delta does not start at this map")
 // Delta is the difference between two versions of the map. Its size is proportional to the
 // change, not to the map.
 type Delta struct {
-	BaseVersion  uint64             `json:"base_version"` // version of the map that the delta applies to
-	BaseHistory  uint64             `json:"base_history"` // history of that map
-	Version      uint64             `json:"version"`      // version of the resulting map
-	History      uint64             `json:"history"`      // history of the resulting map
+	BaseVersion  uint64             `json:"base_version"` // the version of the map that the delta applies to
+	BaseHistory  uint64             `json:"base_history"` // the history of that map
+	Version      uint64             `json:"version"`      // the version of the resulting map
+	History      uint64             `json:"history"`      // the history of the resulting map
 	Cluster      *Cluster           `json:"cluster,omitempty"`
-	Nodes        []Node             `json:"nodes,omitempty"`         // joined or changed nodes, sorted by ID
-	RemovedNodes []NodeID           `json:"removed_nodes,omitempty"` // removed nodes, sorted
-	Partitions   []Configuration    `json:"partitions,omitempty"`    // changed or placed partitions, sorted by ID
+	Nodes        []Node             `json:"nodes,omitempty"`         // the joined or changed nodes, sorted by ID
+	RemovedNodes []NodeID           `json:"removed_nodes,omitempty"` // the removed nodes, sorted
+	Partitions   []Configuration    `json:"partitions,omitempty"`    // the changed or placed partitions, sorted by ID
 	Rebalance    *RebalanceSettings `json:"rebalance,omitempty"`
-	Moves        []Move             `json:"moves,omitempty"`       // started moves, sorted by partition
-	EndedMoves   []ID               `json:"ended_moves,omitempty"` // partitions whose move has ended, sorted
+	Moves        []Move             `json:"moves,omitempty"`       // the started moves, sorted by partition
+	EndedMoves   []ID               `json:"ended_moves,omitempty"` // the partitions whose move has ended, sorted
 }
 
 // Cluster is the part of a map that is fixed when the cluster is created.

@@ -20,10 +20,10 @@ type Map struct {
 	ClusterID   string            `json:"cluster_id"`
 	Application string            `json:"application"` // the kind of program that the cluster serves
 	Settings    Settings          `json:"settings"`
-	Nodes       []Node            `json:"nodes"`      // sorted by ID
-	Partitions  []Configuration   `json:"partitions"` // indexed by ID; empty before the first placement
+	Nodes       []Node            `json:"nodes"`      // Nodes is sorted by ID
+	Partitions  []Configuration   `json:"partitions"` // the index is the ID; the list is empty before the first placement
 	Rebalance   RebalanceSettings `json:"rebalance"`
-	Moves       []Move            `json:"moves"` // in progress, sorted by partition; at most one for each
+	Moves       []Move            `json:"moves"` // the moves in progress, sorted by partition; a partition has at most one
 }
 
 // Stamp identifies a map and its history. After a restore from a backup, the coordinators
@@ -85,9 +85,9 @@ func (m *Map) PrimaryCounts() map[NodeID]int {
 // Settings are fixed when the cluster is created.
 type Settings struct {
 	Partitions        int `json:"partitions"`         // a power of two, at most MaxPartitions
-	ReplicationFactor int `json:"replication_factor"` // replicas of each partition
-	MinInSync         int `json:"min_in_sync"`        // in-sync replicas that must have a write before it is acknowledged
-	ExpectNodes       int `json:"expect_nodes"`       // nodes that must have joined before the first placement
+	ReplicationFactor int `json:"replication_factor"` // the replicas of each partition
+	MinInSync         int `json:"min_in_sync"`        // the in-sync replicas that must have a write before it is acknowledged
+	ExpectNodes       int `json:"expect_nodes"`       // the nodes that must have joined before the first placement
 	// Ephemeral means that the servers keep their data in memory, or have none. A server that has
 	// ended, or was cut off for longer than its lease, is removed from the map. A partition that
 	// has lost all replicas starts empty on other servers.

@@ -26,8 +26,11 @@ func (n NodeID) IsValid() bool {
 }
 
 // StoreID is the random identity of a data directory's contents. It is written once, when
-// the directory is created. Zero means "none". The text form has 16 hexadecimal digits.
+// the directory is created. The text form has 16 hexadecimal digits.
 type StoreID uint64
+
+// NoStore is the ID of no data directory.
+const NoStore StoreID = 0
 
 // String returns the ID as 16 hexadecimal digits.
 func (s StoreID) String() string { return fmt.Sprintf("%016x", uint64(s)) }
@@ -49,8 +52,8 @@ func (s *StoreID) UnmarshalText(text []byte) error {
 type Node struct {
 	ID                NodeID        `json:"id"`
 	Store             StoreID       `json:"store_id"`
-	IncarnationNumber uint64        `json:"incarnation"`    // number of the node's current incarnation
-	IncarnationID     IncarnationID `json:"incarnation_id"` // random ID of the same incarnation
+	IncarnationNumber uint64        `json:"incarnation"`    // the number of the node's current incarnation
+	IncarnationID     IncarnationID `json:"incarnation_id"` // the random ID of the same incarnation
 	Zone              string        `json:"zone"`
 	HTTPAddr          string        `json:"http_addr"`
 	PeerAddr          string        `json:"peer_addr"`
@@ -60,7 +63,7 @@ type Node struct {
 	// part of the node's identity. MetadataRevision counts its changes in this incarnation.
 	Metadata         map[string]string `json:"metadata,omitempty"`
 	MetadataRevision uint64            `json:"metadata_revision,omitempty"`
-	Weight           uint32            `json:"weight"` // share of the replicas relative to other nodes; default 1
+	Weight           uint32            `json:"weight"` // the share of the replicas relative to other nodes; default 1
 	Membership       Membership        `json:"membership"`
 }
 
@@ -82,8 +85,8 @@ func (n *Node) Equal(o *Node) bool {
 }
 
 // IncarnationID is the random number that one incarnation of a node draws. It tells apart
-// two incarnations with the same number: a copy of a data directory repeats the counter in
-// it, but draws other random numbers. Zero means "none". The text form has 16 hexadecimal
+// two incarnations with the same number: a copy of a data directory repeats the stored
+// counter, but draws other random numbers. Zero means "none". The text form has 16 hexadecimal
 // digits.
 type IncarnationID uint64
 
@@ -170,7 +173,7 @@ func (n *Node) SameAddress(o *Node) bool {
 }
 
 // IsSuperseded reports whether the map next replaces self, an incarnation that old or an
-// earlier map named. It does if it names another store for the node, or an incarnation of
+// earlier map named. That is so if next names another store for the node, or an incarnation of
 // the same store that supersedes self (see Incarnation.SupersededBy).
 //
 // Two kinds of maps do not replace self:
@@ -214,7 +217,7 @@ func (m Membership) String() string {
 	return membershipNames[m]
 }
 
-// IsValid reports whether d is one of the constants.
+// IsValid reports whether m is one of the constants.
 func (m Membership) IsValid() bool { return int(m) < len(membershipNames) }
 
 // MarshalText implements encoding.TextMarshaler.

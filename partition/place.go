@@ -81,18 +81,18 @@ func (m *Map) PlacementStatus(silent []NodeID) string {
 type placer struct {
 	nodes     []Node
 	weights   []int
-	zone      []int // zone of each node
-	zoneLimit int   // maximum number of a partition's replicas in one zone
-	factor    int   // replicas of each partition
-	total     int   // number of partitions
+	zone      []int // the zone of each node
+	zoneLimit int   // the maximum number of a partition's replicas in one zone
+	factor    int   // the replicas of each partition
+	total     int   // the number of partitions
 
-	quota            []int   // replicas that each node still gets
-	zoneQuota        []int   // sum of the quotas of each zone
-	sharedPartitions [][]int // number of partitions that two nodes share
+	quota            []int   // the replicas that each node still gets
+	zoneQuota        []int   // the sum of the quotas of each zone
+	sharedPartitions [][]int // the number of partitions that two nodes share
 
-	chosen   []int  // nodes of the current partition
-	isChosen []bool // by node
-	inZone   []int  // replicas of the current partition in each zone
+	chosen   []int  // the nodes of the current partition
+	isChosen []bool // whether each node is in chosen
+	inZone   []int  // the replicas of the current partition in each zone
 }
 
 func newPlacer(nodes []Node, s Settings) *placer {
@@ -179,7 +179,7 @@ func (p *placer) choose(i int) {
 // leastShared returns the allowed node that shares the fewest partitions with the nodes
 // chosen so far. Among equals it returns the node with the highest quota.
 func (p *placer) leastShared(allowed func(i int) bool) int {
-	best, bestScore := -1, 0
+	best, bestScore := noNode, 0
 	for i, q := range p.quota {
 		if q == 0 || p.isChosen[i] || !allowed(i) {
 			continue
@@ -188,7 +188,7 @@ func (p *placer) leastShared(allowed func(i int) bool) int {
 		for _, j := range p.chosen {
 			score += p.sharedPartitions[i][j]
 		}
-		if best < 0 || score < bestScore || score == bestScore && q > p.quota[best] {
+		if best == noNode || score < bestScore || score == bestScore && q > p.quota[best] {
 			best, bestScore = i, score
 		}
 	}

@@ -52,7 +52,7 @@ func Plan(m *Map, o PlanOptions) []Move {
 	p := newPlan(m, o)
 	relief := p.relieveFullNodes()
 	p.trimExcess()
-	p.setQuotas() // again: among equals, a node that keeps a replica gets the higher quota
+	p.setQuotas() // the quotas are set again: among equals, a node that keeps a replica gets the higher one
 	p.addMissing()
 	p.balance()
 	if moves := append(relief, p.moves()...); len(moves) > 0 {
@@ -61,28 +61,31 @@ func Plan(m *Map, o PlanOptions) []Move {
 	return p.balancePrimaries()
 }
 
+// noNode stands in the place of a node's number if there is no such node.
+const noNode = -1
+
 // plan is a placement under construction. It numbers the active nodes and their zones;
 // other nodes have no number.
 type plan struct {
 	m          *Map
 	nodes      []*Node
-	index      map[NodeID]int // number of each active node
+	index      map[NodeID]int // the number of each active node
 	weights    []int
-	zone       []int  // zone of each node
-	zoneLimit  int    // maximum number of a partition's replicas in one zone
-	factor     int    // replicas of each partition
+	zone       []int  // the zone of each node
+	zoneLimit  int    // the maximum number of a partition's replicas in one zone
+	factor     int    // the replicas of each partition
 	mayLead    []bool // whether the node may get primary roles
 	accepts    []bool // whether the node may get replicas
 	full       []bool // whether the node's disk is full
-	avoided    []int  // nodes for which ShouldAvoid is true
+	avoided    []int  // the nodes for which ShouldAvoid is true
 	allMayLead bool   // every active node may get primary roles, and none is avoided
 
-	current      [][]int // nodes of each partition, with the moves in progress completed
-	planned      [][]int // nodes of each partition in the new placement
+	current      [][]int // the nodes of each partition, with the moves in progress completed
+	planned      [][]int // the nodes of each partition in the new placement
 	pinned       []bool  // whether the plan must not change the partition
-	hosted       [][]ID  // planned partitions of each node
-	replicaCount []int   // length of hosted for each node
-	quota        []int   // replicas that each node should have
+	hosted       [][]ID  // the planned partitions of each node
+	replicaCount []int   // the length of hosted for each node
+	quota        []int   // the replicas that each node should have
 }
 
 func newPlan(m *Map, o PlanOptions) *plan {
@@ -177,12 +180,12 @@ func (p *plan) countInZone(id ID, zone int) (count int) {
 }
 
 // canPlace reports whether a node may get a replica of the partition. The replica replaces
-// the one on the node replaced, or none if replaced is -1.
+// the one on the node replaced, or none if replaced is noNode.
 func (p *plan) canPlace(id ID, node, replaced int) bool {
 	if !p.accepts[node] || p.pinned[id] || slices.Contains(p.planned[id], node) {
 		return false
 	}
-	return replaced >= 0 && p.zone[replaced] == p.zone[node] || p.countInZone(id, p.zone[node]) < p.zoneLimit
+	return replaced != noNode && p.zone[replaced] == p.zone[node] || p.countInZone(id, p.zone[node]) < p.zoneLimit
 }
 
 func (p *plan) addReplica(id ID, node int) {
@@ -204,7 +207,7 @@ type urgency uint8
 
 const (
 	missingReplica urgency = iota // a partition lacks a replica
-	mustLeave                     // a replica must not stay where it is
+	mustLeave                     // a replica must leave its node
 	unevenLoad                    // the nodes' shares are uneven
 	urgencyCount
 )
@@ -240,7 +243,7 @@ func (p *plan) partitionMoves(c *Configuration) (out []Move) {
 			v.From = removed[n]
 		}
 		if v.To == "" && len(c.Replicas)+len(c.Learners) <= p.m.Settings.ReplicationFactor {
-			continue // there is no other node: the replica stays where it is
+			continue // there is no other node, so the replica stays
 		}
 		out = append(out, v)
 	}

@@ -42,7 +42,7 @@ func (p *plan) balancePrimaries() []Move {
 	sets, current := make([][]int, len(p.planned)), make([]int, len(p.planned))
 	for i := range p.m.Partitions {
 		c := &p.m.Partitions[i]
-		current[i] = -1
+		current[i] = noNode
 		if p.pinned[i] {
 			continue
 		}
@@ -75,7 +75,7 @@ func (p *plan) orderHandovers(current, chosen []int) []int {
 	primaries := make([]int, len(p.nodes))
 	var changes, first, later []int
 	for i, n := range current {
-		if n >= 0 {
+		if n != noNode {
 			primaries[n]++
 		}
 		if n != chosen[i] {
@@ -104,7 +104,7 @@ func (p *plan) orderHandovers(current, chosen []int) []int {
 }
 
 // choosePrimaries chooses a node of each set so that the counts of two nodes of equal
-// weight differ by at most one, as far as the sets allow. An empty set gets -1. If current
+// weight differ by at most one, as far as the sets allow. An empty set gets noNode. If current
 // is not nil, it is the initial choice.
 //
 // Sets without a choice get their lightest node. Then the lightest nodes take over
@@ -113,16 +113,16 @@ func (p *plan) orderHandovers(current, chosen []int) []int {
 func choosePrimaries(sets [][]int, weights, current []int) []int {
 	b := &primaryBalancer{sets: sets, weights: weights, primaryOf: make([]int, len(sets)), primaryCount: make([]int, len(weights)), partitionsOf: make([][]int, len(weights))}
 	for i, set := range sets {
-		b.primaryOf[i] = -1
+		b.primaryOf[i] = noNode
 		for _, n := range set {
 			b.partitionsOf[n] = append(b.partitionsOf[n], i)
 		}
-		if len(set) > 0 && current != nil && current[i] >= 0 {
+		if len(set) > 0 && current != nil && current[i] != noNode {
 			b.assign(i, current[i])
 		}
 	}
 	for i, set := range sets {
-		if len(set) == 0 || b.primaryOf[i] >= 0 {
+		if len(set) == 0 || b.primaryOf[i] != noNode {
 			continue
 		}
 		best := set[0]
@@ -149,7 +149,7 @@ type primaryBalancer struct {
 
 // assign makes a node the primary of a partition.
 func (b *primaryBalancer) assign(partition, node int) {
-	if from := b.primaryOf[partition]; from >= 0 {
+	if from := b.primaryOf[partition]; from != noNode {
 		b.primaryCount[from]--
 	}
 	b.primaryOf[partition] = node
@@ -184,9 +184,9 @@ func (b *primaryBalancer) moveOne() bool {
 		}
 	}
 	for range b.primaryCount {
-		to := -1
+		to := noNode
 		for n := range b.primaryCount {
-			if !tried[n] && (to < 0 || b.isLighterWithOneMore(n, to)) {
+			if !tried[n] && (to == noNode || b.isLighterWithOneMore(n, to)) {
 				to = n
 			}
 		}
@@ -214,21 +214,21 @@ func (b *primaryBalancer) takePrimary(to int) bool {
 	reached[to].fromNode = to + 1
 	for len(level) > 0 {
 		var next []int
-		best := -1
+		best := noNode
 		for _, n := range level {
 			for _, p := range b.partitionsOf[n] {
 				giver := b.primaryOf[p]
-				if giver < 0 || reached[giver].fromNode != 0 {
+				if giver == noNode || reached[giver].fromNode != 0 {
 					continue
 				}
 				reached[giver] = searchStep{partition: p, fromNode: n + 1}
 				next = append(next, giver)
-				if b.isMoreEven(giver, to) && (best < 0 || b.isHeavier(giver, best)) {
+				if b.isMoreEven(giver, to) && (best == noNode || b.isHeavier(giver, best)) {
 					best = giver
 				}
 			}
 		}
-		if best >= 0 {
+		if best != noNode {
 			for from := best; from != to; from = reached[from].fromNode - 1 {
 				b.assign(reached[from].partition, reached[from].fromNode-1)
 			}

@@ -24,14 +24,14 @@ func (p *plan) addBeyondZoneLimit(id ID) bool {
 		order := cmp.Or(p.countInZone(id, p.zone[a])-p.countInZone(id, p.zone[b]), p.moveCost(id, a)-p.moveCost(id, b))
 		return order < 0 || order == 0 && p.hasMoreExcess(b, a)
 	}
-	best := -1
+	best := noNode
 	for n := range p.nodes {
 		canHold := p.accepts[n] || slices.Contains(p.current[id], n)
-		if canHold && !slices.Contains(p.planned[id], n) && (best < 0 || isBetter(n, best)) {
+		if canHold && !slices.Contains(p.planned[id], n) && (best == noNode || isBetter(n, best)) {
 			best = n
 		}
 	}
-	if best < 0 {
+	if best == noNode {
 		return false
 	}
 	p.addReplica(id, best)
@@ -72,13 +72,13 @@ func (p *plan) addWhere(needsReplica, addOne func(ID) bool) {
 // of moves that makes room on one. As a last resort it exceeds a quota: an uneven placement
 // is better than a missing replica.
 func (p *plan) addOne(id ID) bool {
-	best := -1
+	best := noNode
 	for n := range p.nodes {
-		if p.replicaCount[n] < p.quota[n] && p.canPlace(id, n, -1) && (best < 0 || p.hasMoreExcess(best, n)) {
+		if p.replicaCount[n] < p.quota[n] && p.canPlace(id, n, noNode) && (best == noNode || p.hasMoreExcess(best, n)) {
 			best = n
 		}
 	}
-	if best >= 0 {
+	if best != noNode {
 		p.addReplica(id, best)
 		return true
 	}
@@ -86,11 +86,11 @@ func (p *plan) addOne(id ID) bool {
 		return true
 	}
 	for n := range p.nodes {
-		if p.canPlace(id, n, -1) && (best < 0 || p.hasMoreExcess(best, n)) {
+		if p.canPlace(id, n, noNode) && (best == noNode || p.hasMoreExcess(best, n)) {
 			best = n
 		}
 	}
-	if best < 0 {
+	if best == noNode {
 		return false
 	}
 	p.addReplica(id, best)
@@ -105,14 +105,14 @@ func (p *plan) trimExcess() {
 			continue
 		}
 		for {
-			worst := -1
+			worst := noNode
 			for _, n := range p.planned[i] {
 				excess := len(p.planned[i]) > p.factor || p.countInZone(id, p.zone[n]) > p.zoneLimit
-				if excess && (worst < 0 || p.prefersRemoving(id, n, worst)) {
+				if excess && (worst == noNode || p.prefersRemoving(id, n, worst)) {
 					worst = n
 				}
 			}
-			if worst < 0 {
+			if worst == noNode {
 				break
 			}
 			p.removeReplica(id, worst)
@@ -148,16 +148,16 @@ func (p *plan) balance() {
 // moveDirectly moves one replica to a node below its quota, from the node with the most
 // excess that has a suitable partition.
 func (p *plan) moveDirectly(to int) bool {
-	from, partition := -1, ID(0)
+	from, partition := noNode, ID(0)
 	for n := range p.nodes {
-		if p.replicaCount[n] <= p.quota[n] || from >= 0 && !p.hasMoreExcess(n, from) {
+		if p.replicaCount[n] <= p.quota[n] || from != noNode && !p.hasMoreExcess(n, from) {
 			continue
 		}
 		if id, ok := p.partitionToGive(n, to); ok {
 			from, partition = n, id
 		}
 	}
-	if from < 0 {
+	if from == noNode {
 		return false
 	}
 	p.removeReplica(partition, from)
@@ -182,7 +182,7 @@ func (p *plan) partitionToGive(from, to int) (id ID, ok bool) {
 // hop moves a partition's replica from one node to another, as a part of a chain.
 type hop struct {
 	id       ID
-	from, to int // from is -1 if the replica is only added
+	from, to int // from is noNode if the replica is only added
 }
 
 // label is the cheapest known way to get one more replica onto a node.
@@ -207,8 +207,8 @@ type pathSearch struct {
 func (p *plan) searchFromPartition(id ID) *pathSearch {
 	s := &pathSearch{p: p, labels: make([]label, len(p.nodes))}
 	for n := range p.nodes {
-		if p.canPlace(id, n, -1) {
-			s.relax(n, p.moveCost(id, n), hop{id: id, from: -1, to: n})
+		if p.canPlace(id, n, noNode) {
+			s.relax(n, p.moveCost(id, n), hop{id: id, from: noNode, to: n})
 		}
 	}
 	return s
@@ -219,7 +219,7 @@ func (p *plan) searchFromOverloaded() *pathSearch {
 	s := &pathSearch{p: p, labels: make([]label, len(p.nodes))}
 	for n := range p.nodes {
 		if p.replicaCount[n] > p.quota[n] {
-			s.relax(n, 0, hop{from: -1, to: -1})
+			s.relax(n, 0, hop{from: noNode, to: noNode})
 		}
 	}
 	return s
@@ -253,14 +253,14 @@ func (p *plan) applyCheapestChain(s *pathSearch) bool {
 		s.queue = s.queue[1:]
 		s.expand(node)
 	}
-	best := -1
+	best := noNode
 	for n := range p.nodes {
 		l := &s.labels[n]
-		if l.reached && p.accepts[n] && p.replicaCount[n] < p.quota[n] && (best < 0 || l.cost < s.labels[best].cost) {
+		if l.reached && p.accepts[n] && p.replicaCount[n] < p.quota[n] && (best == noNode || l.cost < s.labels[best].cost) {
 			best = n
 		}
 	}
-	if best < 0 {
+	if best == noNode {
 		return false
 	}
 	return s.applyChain(best)
@@ -292,18 +292,18 @@ func (s *pathSearch) applyChain(end int) bool {
 	for node := end; !seen[node]; {
 		seen[node] = true
 		h := s.labels[node].hop
-		if h.to < 0 {
+		if h.to == noNode {
 			return moved
 		}
-		if !p.canPlace(h.id, h.to, h.from) || h.from >= 0 && !slices.Contains(p.planned[h.id], h.from) {
+		if !p.canPlace(h.id, h.to, h.from) || h.from != noNode && !slices.Contains(p.planned[h.id], h.from) {
 			return moved
 		}
-		if h.from >= 0 {
+		if h.from != noNode {
 			p.removeReplica(h.id, h.from)
 		}
 		p.addReplica(h.id, h.to)
 		moved = true
-		if h.from < 0 {
+		if h.from == noNode {
 			return true
 		}
 		node = h.from

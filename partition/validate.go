@@ -77,7 +77,7 @@ func (v *validator) checkNodes() {
 		if i > 0 && v.m.Nodes[i-1].ID >= n.ID {
 			v.addFault("nodes are not sorted: %q follows %q", n.ID, v.m.Nodes[i-1].ID)
 		}
-		if n.ID == "" || n.Store == 0 || n.IncarnationNumber == 0 || n.Weight == 0 {
+		if n.ID == "" || n.Store == NoStore || n.IncarnationNumber == 0 || n.Weight == 0 {
 			v.addFault("node %q: ID, store %v, incarnation %d and weight %d must all be set", n.ID, n.Store, n.IncarnationNumber, n.Weight)
 		}
 		if other, taken := owners[n.Store]; taken {
@@ -150,7 +150,7 @@ func (v *validator) checkReplicas(c *Configuration, name string, list []Replica,
 		if store, known := v.stores[r.Node]; mustBeCurrent && (!known || store != r.Store) {
 			v.addFault("%v: %s name store %v of node %q, which the map does not have", c.ID, name, r.Store, r.Node)
 		}
-		if r.Store == 0 {
+		if r.Store == NoStore {
 			v.addFault("%v: %s name node %q without a store", c.ID, name, r.Node)
 		}
 	}

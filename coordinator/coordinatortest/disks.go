@@ -18,7 +18,7 @@ type Disk struct {
 		sync.Mutex
 		delay   time.Duration
 		fails   bool
-		stalled chan struct{} // closed by Repair; nil unless writes wait
+		stalled chan struct{} // stalled is nil unless writes wait; Repair closes the channel
 	}
 }
 

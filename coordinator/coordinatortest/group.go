@@ -62,7 +62,7 @@ func New(t testing.TB, coordinators int) *Group {
 	t.Cleanup(func() {
 		g.Heal()
 		for _, id := range g.IDs {
-			g.Disk(id).Repair() // otherwise the coordinator would wait for it
+			g.Disk(id).Repair() // otherwise the coordinator would wait for its disk
 		}
 		g.Stop(g.IDs...)
 	})
@@ -75,7 +75,7 @@ func New(t testing.TB, coordinators int) *Group {
 func (g *Group) ClusterConfig(node partition.NodeID) cluster.Config {
 	return cluster.Config{
 		NodeID: node, Coordinators: g.PeerAddrs(), Application: g.Application, Network: g.Host(string(node)), Logger: Logger(g.t),
-		Clock: func() time.Duration { return time.Hour + time.Since(g.began) }, // unlike the default, it follows virtual time
+		Clock: func() time.Duration { return time.Hour + time.Since(g.began) }, // unlike the default, this clock follows virtual time
 	}
 }
 

@@ -37,7 +37,7 @@ func (d *Detector) JudgeAccusation(now time.Duration, m *partition.Map, c partit
 			continue
 		}
 		if _, unusable := d.replicaCorruption(m, c.Partition, r.Node); unusable {
-			continue // it could not become primary
+			continue // an unusable replica could not become primary
 		}
 		switch d.accusedState(now, m, health, r.Node) {
 		case Live:
@@ -45,7 +45,7 @@ func (d *Detector) JudgeAccusation(now time.Duration, m *partition.Map, c partit
 			remaining = append(remaining, r)
 		case Unknown:
 			return partition.Change{}, false
-		case Suspected, Leaving: // it is removed
+		case Suspected, Leaving: // the accused node is removed
 		}
 	}
 	if len(alive) == 0 {

@@ -89,7 +89,7 @@ type Detector struct {
 	electedAt           time.Duration // the last call of BecameLeader
 	mapsCompared        bool          // AllMapsCompared was true since then
 	comparisons         map[partition.NodeID]mapComparison
-	previousComparisons map[partition.NodeID]mapComparison // those from before electedAt
+	previousComparisons map[partition.NodeID]mapComparison // the comparisons from before electedAt
 
 	accused       accusedCounts
 	idleSituation situation
@@ -112,9 +112,9 @@ func IncarnationOf(n *partition.Node) NodeIncarnation {
 type incarnationState struct {
 	lastHeartbeat   time.Duration
 	continuousSince time.Duration // heartbeats have come without a gap since then
-	report          Report        // of the last heartbeat
-	appliedSince    time.Duration // it has applied the first placement since then
-	hasApplied      bool          // its map is at or above placedVersion
+	report          Report        // the report of the last heartbeat
+	appliedSince    time.Duration // the node has applied the first placement since then
+	hasApplied      bool          // the node's map is at or above placedVersion
 }
 
 // nodeState is what the detector knows about a node of the map.
@@ -122,7 +122,7 @@ type nodeState struct {
 	incarnation     NodeIncarnation // the one in the map
 	registeredAt    time.Duration   // when the detector first saw that incarnation in the map
 	everHeard       bool            // any incarnation has sent a heartbeat since the coordinator started
-	confirmAttempts int             // how often this leader has proposed to confirm its replicas
+	confirmAttempts int             // how often this leader has proposed to confirm the node's replicas
 	nextConfirm     time.Duration
 }
 
@@ -200,7 +200,7 @@ func (d *Detector) Report(of NodeIncarnation) (Report, bool) {
 	return Report{}, false
 }
 
-// forgetAfter is how long the detector remembers a silent incarnation that is not in the map. It
+// forgetAfter is how long the detector remembers a silent incarnation that is not in the map. The incarnation
 // may be about to register.
 const forgetAfter = 30 * time.Second
 

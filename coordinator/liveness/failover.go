@@ -11,7 +11,7 @@ import (
 
 // Tick returns the commands that the leader should propose for its newest map: one state.FailNode
 // for each failed node that has in-sync replicas, primaries for partitions without one, and
-// confirmations. Until a command has changed the map, the next Tick returns it again. That is
+// confirmations. Until a command has changed the map, the next Tick returns the command again. That is
 // harmless, because commands are compare-and-sets.
 func (d *Detector) Tick(now time.Duration, m *partition.Map) []state.Command {
 	d.resetAfterPause(now)
@@ -28,7 +28,7 @@ func (d *Detector) Tick(now time.Duration, m *partition.Map) []state.Command {
 	return append(commands, d.proposeConfirmations(now, m, health)...)
 }
 
-// situation identifies the input of a failoverPlanner. If the planner returned no commands for it,
+// situation identifies the input of a failoverPlanner. If the planner returned no commands for a situation,
 // Tick does not run the planner again until the situation changes.
 type situation struct {
 	m      *partition.Map
@@ -54,7 +54,7 @@ type failoverPlanner struct {
 	health         map[partition.NodeID]Health
 	isReadyToLead  func(partition.NodeID) bool
 	corruption     func(partition.ID, partition.NodeID) (corrupt, unusable bool)
-	primaryCounts  map[partition.NodeID]int // primaries of each node, with the choices made so far
+	primaryCounts  map[partition.NodeID]int // the primaries of each node, with the choices made so far
 	failures       map[partition.NodeID]*state.FailNode
 	withoutPrimary []partition.Change
 }
@@ -102,7 +102,7 @@ func (p *failoverPlanner) planPartition(configuration *partition.Configuration) 
 		return
 	}
 	if _, unusable := p.corruption(configuration.ID, primary); unusable {
-		return // the partition serves nothing either way, and needs a failed replica to take over when it returns
+		return // the partition serves nothing either way, and needs a failed replica to return and take over
 	}
 	change := partition.Change{Partition: configuration.ID, Epoch: configuration.Epoch, Primary: primary}
 	for _, r := range configuration.Replicas {

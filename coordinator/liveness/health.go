@@ -28,7 +28,7 @@ func (s State) String() string { return [...]string{"unknown", "live", "suspecte
 // Health is a node's state, and what heartbeats say about the node.
 type Health struct {
 	State  State
-	Reason string // for people
+	Reason string // the reason for people
 	// DiskFull says that the disk has less room than the node's reserve. The node takes no writes,
 	// so it should get no replica and no primary role.
 	DiskFull bool
@@ -163,7 +163,7 @@ func (d *Detector) judgeUnheard(now time.Duration, n *nodeState) Health {
 
 // mapLag returns why a node that has not applied the newest map is suspected, or "".
 //
-// A node may not have received that map, because the coordinator that it follows is behind. It
+// A node may not have received that map, because the coordinator that it follows is behind. The node
 // then has time to find another coordinator. Maps from before the incarnation registered do not
 // count.
 func (d *Detector) mapLag(b *incarnationState, n *nodeState) string {

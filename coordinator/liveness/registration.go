@@ -11,7 +11,7 @@ import (
 type ClaimResult uint8
 
 const (
-	// ClaimGranted means that the map has no other incarnation, or that it has ended, or that it
+	// ClaimGranted means that the map has no other incarnation, or that the other one has ended, or
 	// has been silent for Config.SuspectAfter since the claim.
 	ClaimGranted ClaimResult = iota
 	// ClaimPending means that the incarnation in the map may still run. Claim again later.
@@ -30,7 +30,7 @@ type identityClaim struct {
 // JudgeClaim decides whether a registering incarnation may replace the node's incarnation in the
 // map. Two processes on copies of one data directory must not both act as the node.
 //
-// If the claimant has the address of the incarnation in the map, that one has ended, because
+// If the claimant has the address of the incarnation in the map, the incarnation in the map has ended, because
 // otherwise the claimant could not listen there. But a cloned machine advertises the same address
 // from elsewhere. So the address counts only if the incarnation in the map is silent, or not
 // connected to this coordinator. The end of a process closes its connections at once. A process
@@ -45,9 +45,9 @@ func (d *Detector) JudgeClaim(now time.Duration, m *partition.Map, claimant *par
 	current, exists := m.Node(claimant.ID)
 	sameAddress := exists && claimant.SameAddress(current)
 	switch {
-	case !exists, IncarnationOf(current) == key, // nothing to replace
-		sameAddress && (!connected && claimant.HasAddress() || d.isSilent(now, IncarnationOf(current))), // it has ended
-		!sameAddress && current.Store != claimant.Store:                                                 // the state machine refuses it
+	case !exists, IncarnationOf(current) == key, // the claimant replaces nothing
+		sameAddress && (!connected && claimant.HasAddress() || d.isSilent(now, IncarnationOf(current))), // the incarnation in the map has ended
+		!sameAddress && current.Store != claimant.Store:                                                 // the state machine refuses the claimant
 		delete(d.claims, key)
 		return ClaimGranted, partition.Incarnation{}
 	}

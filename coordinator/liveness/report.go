@@ -50,8 +50,8 @@ type NotServing struct {
 type Learner struct {
 	Partition         partition.ID    `json:"partition"`
 	Epoch             partition.Epoch `json:"epoch"`
-	DurableSequence   uint64          `json:"durable_sequence"`   // last sequence on disk
-	CommittedSequence uint64          `json:"committed_sequence"` // last sequence known to be committed
+	DurableSequence   uint64          `json:"durable_sequence"`   // the last sequence on disk
+	CommittedSequence uint64          `json:"committed_sequence"` // the last sequence known to be committed
 	// CopiedBytes and TotalBytes are the received and the approximate total size of the snapshot
 	// that is being copied. Both are 0 if there is none.
 	CopiedBytes int64 `json:"bytes"`
@@ -68,9 +68,9 @@ type CorruptReplica struct {
 
 // Load is a node's work and disk space.
 type Load struct {
-	Operations  uint64 `json:"operations"` // since the start of the process
-	StoredBytes uint64 `json:"bytes"`      // on disk
-	FreeBytes   uint64 `json:"free_bytes"` // left on the disk
+	Operations  uint64 `json:"operations"` // the number of operations since the start of the process
+	StoredBytes uint64 `json:"bytes"`      // the bytes on disk
+	FreeBytes   uint64 `json:"free_bytes"` // the bytes left on the disk
 	DiskFull    bool   `json:"disk_full"`  // FreeBytes is below the node's reserve
 	// HeadroomBytes is the part of FreeBytes that copies of replicas must leave free. Zero means no limit.
 	HeadroomBytes uint64 `json:"headroom_bytes"`

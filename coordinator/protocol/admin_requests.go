@@ -40,17 +40,17 @@ func (a AdminAction) String() string {
 // AdminRequest is an operator's command about a node, a coordinator or the rebalancing.
 type AdminRequest struct {
 	Action AdminAction
-	Node   partition.NodeID // or the coordinator's ID
+	Node   partition.NodeID // the ID of the node or of the coordinator
 	// DiskLost, of ActionRemove: the node's process is stopped for good, and the replicas on
 	// its disk are given up.
 	DiskLost bool
 	// Confirmed, of ActionRemove with DiskLost: remove the node. Without it, the reply only
 	// says what may be lost.
 	Confirmed bool
-	Weight    uint32                    // of ActionWeight
-	Rebalance partition.RebalanceChange // of ActionRebalance
-	Store     partition.StoreID         // of ActionAcceptStart; 0 if only one store waits
-	Moves     []partition.ID            // of ActionCancelMoves: the partitions; none for all moves
+	Weight    uint32                    // the argument of ActionWeight
+	Rebalance partition.RebalanceChange // the argument of ActionRebalance
+	Store     partition.StoreID         // the argument of ActionAcceptStart; it may be NoStore if only one store waits
+	Moves     []partition.ID            // the partitions for ActionCancelMoves; an empty list means all
 	// Operation is the operation ID. The same command with the same ID is applied once.
 	Operation string
 	// IncarnationNumber, of ActionRemove with DiskLost, is the incarnation that the operator
@@ -62,7 +62,7 @@ type AdminRequest struct {
 type RecoverPartitionRequest struct {
 	Partition     partition.ID
 	Node          partition.NodeID // the new primary; "" for the best one
-	AllowDataLoss bool             // promote a replica that may lack acknowledged writes
+	AllowDataLoss bool             // the leader may promote a replica that lacks acknowledged writes
 	// Confirmed, with AllowDataLoss: do it. Without it, the reply only says what may be
 	// lost.
 	Confirmed bool
@@ -79,15 +79,15 @@ type RecoverMapRequest struct {
 	// current ones.
 	ReportsRevision uint64
 	LostNodes       []partition.NodeID // their disks are given up
-	Confirmed       bool               // do it; without it, the reply is a preview
+	Confirmed       bool               // without this flag, the reply is a preview
 	// Operation is the operation ID. The same command with the same ID is applied once.
 	Operation string
 }
 
 // ChangeAccessRequest is an operator's change of the access table. The leader sets the times in it.
 type ChangeAccessRequest struct {
-	Change access.Change `codec:"-"` // follows the message, with its kind
-	TTL    time.Duration // of a new token; 0: it does not expire
+	Change access.Change `codec:"-"` // Change follows the message, with its kind
+	TTL    time.Duration // the lifetime of a new token, or 0 if the token does not expire
 	// Operation is the operation ID. The same command with the same ID is applied once.
 	Operation string
 }

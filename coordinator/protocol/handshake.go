@@ -40,12 +40,12 @@ func (r Role) String() string {
 type Handshake struct {
 	Role        Role
 	Name        string // ID of the node or the coordinator; "" for a follower
-	ClusterID   string // "" if unknown
-	Application string // "" if unknown
+	ClusterID   string // ClusterID is "" if unknown
+	Application string // Application is "" if unknown
 	Store       partition.StoreID
-	Incarnation partition.Incarnation // of a node
-	HTTPAddr    string                // advertised by a coordinator
-	PeerAddr    string                // advertised by a coordinator
+	Incarnation partition.Incarnation // only a node has an incarnation
+	HTTPAddr    string                // only a coordinator advertises this address
+	PeerAddr    string                // only a coordinator advertises this address
 }
 
 // NodeIncarnation returns the incarnation of the node that sent the handshake.
@@ -99,9 +99,9 @@ type DiscoveryResponse struct {
 	Self CoordinatorIdentity
 	// Group is the initial Raft group, as the sender has stored it; empty if it has not.
 	Group     []CoordinatorIdentity
-	ClusterID string // "" if the sender knows of no cluster
-	// ExistingClusterID is the cluster that the sender's operator told it to continue,
-	// although its data directory is empty; "" for none.
+	ClusterID string // ClusterID is "" if the sender knows of no cluster
+	// ExistingClusterID is the cluster that the sender's operator wants continued,
+	// although the sender's data directory is empty; "" for none.
 	ExistingClusterID string
 	// RaftToken is the group's token for Raft connections; 0 while there is no group.
 	RaftToken uint64
@@ -115,7 +115,7 @@ type DiscoveryResponse struct {
 }
 
 // Before a new node registers, the leader checks that its advertised addresses lead to
-// it.
+// the node.
 const (
 	// AddressCheckStream is the first byte of a connection to a peer address on which a
 	// coordinator asks which node listens there. AddressCheckAnswer has the answer.

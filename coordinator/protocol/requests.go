@@ -11,7 +11,7 @@ import (
 // into the map.
 type Register struct {
 	Node        partition.Node
-	ClusterID   string // that the node's store belongs to, "" for a new store
+	ClusterID   string // the cluster that the node's store belongs to, or "" for a new store
 	Application string
 	Replicas    []partition.StoredReplica
 	// AcceptedIncarnation is the last incarnation of the store that the coordinators
@@ -28,7 +28,7 @@ type Register struct {
 	// again.
 	SupersededMapVersion uint64
 	Stateless            bool            // the program stores no replicas on disk
-	MapStamp             partition.Stamp // of the newest map that this process has seen
+	MapStamp             partition.Stamp // the stamp of the newest map that this process has seen
 	// Settings are the cluster's settings, as the node knows them; zero if unknown.
 	Settings partition.Settings
 	// AnswersAddressChecks means that the program answers on AddressCheckStream and
@@ -80,7 +80,7 @@ type TimedRequest struct {
 // ForwardedRequest is a request that a coordinator sends on to the leader, which never
 // forwards it again.
 type ForwardedRequest struct {
-	Timeout time.Duration // as in TimedRequest
+	Timeout time.Duration // Timeout counts as in TimedRequest
 	Request []byte
 	// AccessVersion is that of the access table by which the sender has judged the caller. The leader
 	// accepts no admin command if a caller has lost a right since that table.
@@ -124,11 +124,11 @@ const (
 type Reply struct {
 	Code    Code
 	Text    string // the reason, unless the code is OK
-	Version uint64 // of the map after the request, if the code is OK
+	Version uint64 // the version of the map after the request, if the code is OK
 	// HighestIncarnation, of a refused registration, is a number that the next incarnation
 	// of the node must exceed.
 	HighestIncarnation uint64
 	Body               []byte           // JSON for the operator
-	Ownership          ownership.Answer // to RenewOwnership, if the code is OK
-	Term               uint64           // to ConfirmTerm
+	Ownership          ownership.Answer // the answer to RenewOwnership, if the code is OK
+	Term               uint64           // the answer to ConfirmTerm
 }

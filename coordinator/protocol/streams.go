@@ -18,10 +18,10 @@ type Report = liveness.Report
 // a snapshot if the coordinator has no delta from there. Another Follow on the same
 // connection replaces the stream.
 type Follow struct {
-	Stamp        partition.Stamp // of the sender's map
-	WantSnapshot bool            // begin with a snapshot in any case
-	Stop         bool            // end the stream
-	ClusterID    string          // of the sender's map; newer than that of the handshake
+	Stamp        partition.Stamp // the stamp of the sender's map
+	WantSnapshot bool            // the stream begins with a snapshot in any case
+	Stop         bool            // the stream ends
+	ClusterID    string          // the cluster of the sender's map, which the handshake may have lacked
 }
 
 // MapSnapshot is a whole map.
@@ -32,7 +32,7 @@ type MapDelta struct{ Delta partition.Delta }
 
 // Keepalive goes from a coordinator to its followers, several times a second.
 type Keepalive struct {
-	Version        uint64 // of the coordinator's map
+	Version        uint64 // the version of the coordinator's map
 	Leader         string // ID of the leading coordinator, "" if the sender knows of none
 	Coordinators   []CoordinatorAddrs
 	SuspectedNodes []partition.NodeID
@@ -45,7 +45,7 @@ type Keepalive struct {
 type CoordinatorAddrs struct {
 	ID       string
 	PeerAddr string
-	HTTPAddr string // "" if the sender does not know it
+	HTTPAddr string // HTTPAddr is "" if the sender does not know the address
 }
 
 // maxChunkedSize limits a message that comes in chunks, in bytes. The largest map takes
@@ -54,8 +54,8 @@ const maxChunkedSize = 1 << 30
 
 // Chunk is a part of an encoded MapSnapshot or MapDelta that is too large for one message.
 type Chunk struct {
-	Offset uint64 // of Body in the encoded message
-	Size   uint64 // of the encoded message
+	Offset uint64 // the offset of Body in the encoded message
+	Size   uint64 // the size of the encoded message
 	Body   []byte
 }
 
@@ -70,7 +70,7 @@ func (m Chunk) validate() error {
 // ChunkAssembler joins the chunks of a message. The zero value is ready for use.
 type ChunkAssembler struct {
 	received []byte
-	size     uint64 // of the encoded message
+	size     uint64 // the size of the encoded message
 }
 
 // Add takes the next chunk. It returns the message after the last chunk, and nil before.
@@ -117,8 +117,8 @@ func IncarnationOf(n *partition.Node) NodeIncarnation { return liveness.Incarnat
 
 // CopyHints are messages between a learner and its primary about copying partitions to
 // the learner. Any coordinator forwards them to the incarnation that they are for, if
-// that is connected to it. So they may be lost, late or repeated. The learner repeats its
-// own until the map shows the outcome.
+// the two are connected. So hints may be lost, late or repeated. The learner repeats its
+// hints until the map shows the outcome.
 type CopyHints struct {
 	From, To NodeIncarnation
 	List     []CopyHint
@@ -142,6 +142,6 @@ const (
 type CopyHint struct {
 	Kind      CopyHintKind
 	Partition partition.ID
-	Epoch     partition.Epoch // in the sender's map
-	Sequence  uint64          // names the copy; 0 for none
+	Epoch     partition.Epoch // the epoch in the sender's map
+	Sequence  uint64          // the number that names the copy, or 0 for none
 }

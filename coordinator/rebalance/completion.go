@@ -224,8 +224,8 @@ type stalls struct {
 
 	// The times below are values of watchedTime.
 	moves        map[moveID]moveProgress
-	lastReceived map[partition.NodeID]time.Duration // last progress of a copy to the node
-	lastSent     map[partition.NodeID]time.Duration // last progress of a copy from the node
+	lastReceived map[partition.NodeID]time.Duration // the last progress of a copy to the node
+	lastSent     map[partition.NodeID]time.Duration // the last progress of a copy from the node
 }
 
 func newStalls() stalls {

@@ -10,9 +10,9 @@ import (
 // moveLimits decides how many more moves may begin.
 type moveLimits struct {
 	m           *partition.Map
-	remaining   int                      // moves that may still begin in the cluster
-	movesOfNode map[partition.NodeID]int // moves under way that each node works for
-	begun       map[partition.ID]bool    // partitions that begin a move in this round
+	remaining   int                      // the moves that may still begin in the cluster
+	movesOfNode map[partition.NodeID]int // the moves under way that each node works for
+	begun       map[partition.ID]bool    // the partitions that begin a move in this round
 	throttle    *moveThrottle
 	room        room
 }
@@ -88,11 +88,11 @@ const moveCost = 4 << 20
 // moveThrottle is a token bucket for each node. It spreads the moves of a node over time.
 type moveThrottle struct {
 	now  time.Duration
-	rate int64 // bytes per second; 0: no limit
+	rate int64 // the bytes per second, or 0 for no limit
 	// debt is the cost of a node's moves minus what the throttle has paid off since, in bytes. A
 	// node may begin a move while its debt is not above zero.
 	debt    map[partition.NodeID]float64
-	minDebt float64 // below zero: the credit of a node without recent moves
+	minDebt float64 // a negative debt: the credit of a node without recent moves
 }
 
 func newMoveThrottle() *moveThrottle { return &moveThrottle{debt: map[partition.NodeID]float64{}} }
@@ -123,7 +123,7 @@ func (p *moveThrottle) charge(id partition.NodeID) {
 // room is the disk space that new copies may take on each node. Without this limit, the repair after a lost
 // node would fill the disks of the others, and they would refuse writes.
 type room struct {
-	copySize int64                      // of an average replica, in bytes; 0 if the nodes do not report their data
+	copySize int64                      // the bytes of an average replica, or 0 if the nodes do not report their data
 	left     map[partition.NodeID]int64 // bytes, after the copies under way; a node without a limit is missing
 }
 
@@ -169,7 +169,7 @@ func (r room) take(id partition.NodeID) {
 }
 
 // cooldown tracks when each partition changed last. If a move begins right after another
-// change, the partition's primary may receive both at the same time. It then misses an epoch,
+// change, the partition's primary may receive both at the same time. The primary then misses an epoch,
 // must take over again, and commits nothing until its old promises end (rules C6 and L6).
 type cooldown struct {
 	lastMap   *partition.Map

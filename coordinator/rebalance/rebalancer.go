@@ -66,8 +66,8 @@ type Rebalancer struct {
 	removableSince map[moveID]time.Duration          // since when the outgoing replica is not needed any more
 	nextPlan       time.Duration                     // no plan is made before
 	idleMap        *partition.Map                    // a plan for this map, with all nodes live, had no moves
-	countedMap     *partition.Map                    // that replicaCounts is about
-	replicaCounts  map[partition.NodeID]int64        // in sync, by node
+	countedMap     *partition.Map                    // the map that replicaCounts is about
+	replicaCounts  map[partition.NodeID]int64        // the number of in-sync replicas on each node
 	notReplaced    []partition.NodeID                // see Outlook
 
 	throttle *moveThrottle
@@ -98,8 +98,8 @@ func New(c Config) *Rebalancer {
 }
 
 // Tick returns the commands that the leader should propose. Until one of them has changed the
-// map, the next Tick may return it again. That is harmless, because each names the state that it
-// was computed from.
+// map, the next Tick may return the same command again. That is harmless, because each command names
+// the state that it was computed from.
 func (r *Rebalancer) Tick(now time.Duration, m *partition.Map, health NodeHealth) []state.Command {
 	commands, failed := r.watch(now, m, health)
 	for _, id := range failed {
@@ -151,7 +151,7 @@ func (r *Rebalancer) beginMoves(now time.Duration, m *partition.Map, health Node
 	for i := range m.Nodes {
 		id := m.Nodes[i].ID
 		if health[id].State == liveness.Unknown {
-			return nil // its state is known soon, and changes the plan
+			return nil // the node's state is known soon, and changes the plan
 		}
 		allAccept = allAccept && options.IsLive(id) && !options.IsFull(id) && !options.HasNoRoom(id) && !options.ShouldAvoid(id)
 	}
@@ -192,8 +192,8 @@ func (r *Rebalancer) planOptions(now time.Duration, m *partition.Map, health Nod
 type Outlook struct {
 	Options     partition.PlanOptions
 	StuckMoves  map[partition.ID]string // the reason for each
-	NoRoom      []partition.NodeID      // live nodes on whose disks no further copy fits
-	NotReplaced []partition.NodeID      // have been away for too long, but only an operator replaces so many
+	NoRoom      []partition.NodeID      // the live nodes on whose disks no further copy fits
+	NotReplaced []partition.NodeID      // these nodes have been away for too long, but only an operator replaces so many
 }
 
 // Outlook returns the outlook after the last Tick or Watch. The caller must not change health afterwards.

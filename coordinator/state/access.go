@@ -9,7 +9,7 @@ import (
 // firstAccess is the table of a cluster in which nothing was changed yet.
 var firstAccess = &access.Table{Version: 1}
 
-// Access returns the access table, or nil before the cluster exists. It is immutable.
+// Access returns the access table, or nil before the cluster exists. The table is immutable.
 func (m *Machine) Access() *access.Table {
 	if m.Map().ClusterID == "" {
 		return nil
@@ -34,7 +34,7 @@ func (t *txn) changeAccess(c ChangeAccess) error {
 	if err != nil {
 		return err
 	}
-	if b.SigningKey == (access.SigningKey{}) && b.Frozen.Since == 0 { // otherwise nodes may have a table with another key
+	if b.SigningKey == (access.SigningKey{}) && !b.Frozen.IsFrozen() { // otherwise nodes may have a table with another key
 		b.SigningKey = c.SigningKey
 	}
 	b.setAccess(next)
@@ -49,12 +49,12 @@ func (m *bookkeeping) setAccess(t *access.Table) {
 }
 
 // adoptAccess replaces the table by a newer one of the same cluster. An older one changes nothing. The newer one
-// may lack certificates that were revoked while the map is frozen: they stay revoked.
+// may lack certificates that were revoked while the map is frozen: these certificates stay revoked.
 func (m *bookkeeping) adoptAccess(t *access.Table) error {
 	if err := m.checkAdoptAccess(t); err != nil {
 		return err
 	}
-	if m.Frozen.Since != 0 {
+	if m.Frozen.IsFrozen() {
 		t = t.WithRevocations(m.accessTable().Revocations)
 	}
 	m.setAccess(t)
@@ -78,7 +78,7 @@ func (m *Machine) HasLostAccess() bool { return m.bookkeeping.hasLostAccess() }
 
 func (m *bookkeeping) hasLostAccess() bool {
 	isRestored := m.Frozen.Since == m.LastRestore.Index || m.Recreated && m.RecoveredVersion == 0
-	return m.Frozen.Since != 0 && isRestored && m.SigningKey == (access.SigningKey{})
+	return m.Frozen.IsFrozen() && isRestored && m.SigningKey == (access.SigningKey{})
 }
 
 // restoreAccess takes the access table of a RecoverMap over. Certificates that were revoked while the map is

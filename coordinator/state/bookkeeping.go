@@ -29,24 +29,24 @@ type bookkeeping struct {
 	// RecoveredVersion is the version of the map after the last RecoverMap; zero if there was
 	// none.
 	RecoveredVersion uint64
-	Recreated        bool // as in CreateCluster
+	Recreated        bool // the value of CreateCluster.Recreated
 	// LastRestore is the position of the last ReportRestore that froze the map; zero if there
 	// was none.
 	LastRestore   RaftPosition
-	LineageMasks  []uint32 // of all NewLineage commands, oldest first
+	LineageMasks  []uint32 // the masks of all NewLineage commands, oldest first
 	Overrides     []Override
-	RetiredStores []retiredStore         // oldest first
-	RemovedStores []partition.Replica    // oldest first
-	Unsettled     []UnsettledIncarnation // sorted by node and store
+	RetiredStores []retiredStore         // the oldest comes first
+	RemovedStores []partition.Replica    // the oldest comes first
+	Unsettled     []UnsettledIncarnation // Unsettled is sorted by node and store
 	// PlanInputsVersion is the version of the last map that changed a node or a rebalancing
 	// setting. Moves that were planned from an older map are refused.
 	PlanInputsVersion uint64
-	EpochHashes       [][]epochHash     // by partition; its last epochs, oldest first
-	Operations        []OperationRecord // oldest first
-	Owners            []Owner           // by partition; nil before the first one
+	EpochHashes       [][]epochHash     // the last epochs of each partition, oldest first
+	Operations        []OperationRecord // the oldest comes first
+	Owners            []Owner           // the owner of each partition; the list is nil before the first owner
 	LastOwnerToken    uint64            // the highest one so far
-	Access            *access.Table     // nil before the first change
-	SigningKey        access.SigningKey // of Access; zero before the first change
+	Access            *access.Table     // Access is nil before the first change
+	SigningKey        access.SigningKey // the key signs Access, and is zero before the first change
 }
 
 // retiredStore is a store that another one has replaced under the same node ID.

@@ -34,7 +34,7 @@ func (t *txn) changePartition(c *partition.Change) error {
 	switch {
 	case !ok:
 		return fmt.Errorf("change %v: %w", c.Partition, ErrNotPlaced)
-	case c.Epoch != cur.Epoch, cur.Epoch != before.Epoch: // the second: this command has changed it already
+	case c.Epoch != cur.Epoch, cur.Epoch != before.Epoch: // in the second case, this command has changed the partition already
 		return &StaleError{ProposedEpoch: c.Epoch, Current: cur.Clone()}
 	}
 	if err := t.checkChange(c, cur); err != nil {
@@ -154,7 +154,7 @@ func (t *txn) applyOverride(cur *partition.Configuration, next partition.Configu
 // ETags and cursors match nothing. An operator runs it after the whole cluster was restored from a backup,
 // because the partitions use their sequences again.
 type NewLineage struct {
-	Mask uint32 // random; each lineage is combined with it by XOR
+	Mask uint32 // a random number that is combined with each lineage by XOR
 }
 
 func (t *txn) newLineage(c NewLineage) error {
@@ -181,7 +181,7 @@ func (t *txn) newLineage(c NewLineage) error {
 }
 
 // continuesLineage reports whether a replica has the data of the partition's lineage. Its node may have
-// stopped before it learned of a NewLineage, or of the unsafe recovery that chose it.
+// stopped before learning of a NewLineage, or of the unsafe recovery that chose the replica.
 func (m *bookkeeping) continuesLineage(c *partition.Configuration, r partition.Replica, stored *partition.StoredReplica) bool {
 	lineage := c.Lineage
 	for i := len(m.LineageMasks); ; i-- {

@@ -55,13 +55,13 @@ type RegisterNode struct {
 }
 
 // SetMetadata changes the metadata of a node. The node's incarnation counts its changes, so a late
-// command does not replace later metadata. It is refused if the map has another incarnation.
+// command does not replace later metadata. The command is refused if the map has another incarnation.
 type SetMetadata struct {
 	Node        partition.NodeID
 	Store       partition.StoreID
 	Incarnation partition.Incarnation
 	Metadata    map[string]string
-	Revision    uint64 // 1 for the first change
+	Revision    uint64 // the first change has revision 1
 }
 
 // AcceptIncarnation is an operator's approval of a data directory that the coordinators
@@ -110,7 +110,7 @@ type RecoverPartition struct {
 type UnsafeRecoverPartition struct {
 	Partition partition.ID
 	Node      partition.NodeID
-	Lineage   uint32 // random, neither zero nor the current lineage
+	Lineage   uint32 // a random number, neither zero nor the current lineage
 	// Epoch is the partition's epoch when the operator decided, as in RecoverPartition.
 	Epoch partition.Epoch
 }
@@ -137,7 +137,7 @@ type SetMembership struct {
 // SetWeight sets a node's weight, and keeps its membership.
 type SetWeight struct {
 	Node   partition.NodeID
-	Weight uint32 // 1 or more
+	Weight uint32 // the weight is 1 or more
 }
 
 // RemoveNode removes a node from the cluster for good. Its store can never register again.
@@ -178,7 +178,7 @@ type MoveEnd struct {
 	Partition    partition.ID
 	StartVersion uint64
 	Cancel       bool
-	Reason       string // for people who read the log
+	Reason       string // the text for the log
 }
 
 // SetRebalance changes some of the rebalancing settings, and keeps the others as they are
@@ -217,7 +217,7 @@ type ReportForeignMap struct{ Stamp partition.Stamp }
 // one was applied after the last entry of the backup.
 type ReportRestore struct {
 	LastEntry RaftPosition // the last entry in the backup's Raft log
-	Term      uint64       `codec:"-"` // of this command itself; ApplyEntry sets it
+	Term      uint64       `codec:"-"` // the term of this command itself, which ApplyEntry sets
 }
 
 // RaftPosition identifies an entry of the coordinators' Raft log.
@@ -249,14 +249,14 @@ type RecoverMap struct {
 
 // ChangeAccess changes the access table.
 type ChangeAccess struct {
-	Change access.Change `codec:"-"` // follows the command in the log
-	Time   access.Time   // of the change, by the leader's clock
+	Change access.Change `codec:"-"` // Change follows the command in the log
+	Time   access.Time   // the time of the change, by the leader's clock
 	// SigningKey is random. The machine keeps the first one, and signs all its tables with it.
 	SigningKey access.SigningKey
 }
 
 // AdoptAccess takes a newer access table back from a node. The coordinators were restored from a backup
-// that is older than the table. It is refused with ErrBadSignature if the coordinators have not made it.
+// that is older than the table. The command is refused with ErrBadSignature if the coordinators have not made the table.
 type AdoptAccess struct{ Table *access.Table }
 
 // The reasons for which commands are refused. The errors of a Result wrap one of these, and

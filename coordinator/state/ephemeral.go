@@ -16,9 +16,9 @@ const DataNodeApplication = "holdfast"
 type ExpireNode struct {
 	Node        partition.NodeID
 	Incarnation partition.Incarnation
-	LiveNodes   []partition.NodeID // may become primary
+	LiveNodes   []partition.NodeID // these nodes may become primary
 	Term        uint64
-	AppliedTerm uint64 `codec:"-"` // of the command itself; ApplyEntry sets it
+	AppliedTerm uint64 `codec:"-"` // the term of this command itself, which ApplyEntry sets
 }
 
 // PlaceEmpty places partitions of an ephemeral cluster anew that have lost all replicas. They start
@@ -53,7 +53,7 @@ func (t *txn) checkEphemeral(known *partition.Node, c *RegisterNode) error {
 func (m *Machine) CheckLease(c *RegisterNode) error {
 	t := &txn{old: m.Map(), bookkeeping: &m.bookkeeping}
 	known, exists := t.old.Node(c.Node.ID)
-	if !t.old.Settings.Ephemeral || !exists || known.Incarnation() == c.Node.Incarnation() || t.bookkeeping.Frozen.Since != 0 || t.showsForeignHistory(c) {
+	if !t.old.Settings.Ephemeral || !exists || known.Incarnation() == c.Node.Incarnation() || t.bookkeeping.Frozen.IsFrozen() || t.showsForeignHistory(c) {
 		return nil
 	}
 	if err := t.checkEphemeral(known, c); errors.Is(err, ErrPreviousMayRun) {

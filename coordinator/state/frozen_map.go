@@ -11,17 +11,20 @@ import (
 	"github.com/holdfast-io/holdfast/transport/access"
 )
 
-// FrozenMap is what the coordinators know while their map is frozen. It is frozen because they
+// FrozenMap is what the coordinators know while their map is frozen. The map is frozen because they
 // were restored from a backup: a mark in a data directory says so (ReportRestore), or a node or
 // follower has a newer map. Any part of the old map may be wrong, so nothing is decided from it.
 // The nodes report what they have, until RecoverMap continues from that. The zero value means
 // that the map is not frozen.
 type FrozenMap struct {
-	Since           uint64           // index of the command that froze the map
-	ReportsRevision uint64           // index of the last command that changed this value
+	Since           uint64           // the index of the command that froze the map
+	ReportsRevision uint64           // the index of the last command that changed this value
 	HighestVersion  uint64           // the highest map version that any process is known to have
-	Reports         []RecoveryReport // one for each node that has reported since, sorted by node
+	Reports         []RecoveryReport // the report of each node that has reported since, sorted by node
 }
+
+// IsFrozen reports whether the map is frozen.
+func (b FrozenMap) IsFrozen() bool { return b.Since != 0 }
 
 // RecoveryReport is what a node reports about itself and its disk while the map is frozen.
 type RecoveryReport struct {
@@ -29,7 +32,7 @@ type RecoveryReport struct {
 	Replicas []partition.StoredReplica
 	// Settings are the cluster's settings, as the node knows them; zero if it does not.
 	Settings  partition.Settings
-	Stateless bool // as in RegisterNode
+	Stateless bool // the value of RegisterNode.Stateless
 	// AddressChanged means that an earlier incarnation of the same store ran at another address,
 	// and may still run there.
 	AddressChanged bool
@@ -90,7 +93,7 @@ func (t *txn) reportRestore(c ReportRestore) {
 
 // freeze freezes the map, unless it is frozen already.
 func (t *txn) freeze() {
-	if t.bookkeeping.Frozen.Since != 0 {
+	if t.bookkeeping.Frozen.IsFrozen() {
 		return
 	}
 	t.bookkeeping.Frozen = FrozenMap{Since: t.index, ReportsRevision: t.index}
@@ -140,7 +143,7 @@ func (t *txn) registerWhileFrozen(n partition.Node, c *RegisterNode, incarnation
 	n.Weight = c.Node.Weight
 	if err := t.recordReport(n, c, approved); err != nil {
 		if known, ok := t.old.Node(n.ID); ok && known.Store == n.Store && known.Incarnation() == n.Incarnation() {
-			err = fmt.Errorf("%w; until then: %w", ErrMapFrozen, err) // the node waits: it may be the right one
+			err = fmt.Errorf("%w; until then: %w", ErrMapFrozen, err) // the node waits, because it may be the right one
 		}
 		return Result{Err: err}
 	}

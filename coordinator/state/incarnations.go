@@ -16,7 +16,7 @@ type UnsettledIncarnation struct {
 	Store               partition.StoreID     `json:"store_id"`
 	PeerAddr            string                `json:"peer_addr"`
 	Incarnation         partition.Incarnation `json:"incarnation"`          // the last one that tried to register
-	AcceptedIncarnation partition.Incarnation `json:"accepted_incarnation"` // the last accepted one, as the directory has it
+	AcceptedIncarnation partition.Incarnation `json:"accepted_incarnation"` // the last accepted incarnation, according to the directory
 	// HighestIncarnation is the highest number that the map or a registration has named for
 	// the store.
 	HighestIncarnation uint64 `json:"highest_incarnation"`
@@ -38,7 +38,7 @@ func compareUnsettled(x, y UnsettledIncarnation) int {
 }
 
 // maxUnsettled limits the unsettled incarnations that are remembered. Beyond it, the first one
-// by node is dropped. It is added again when it tries to register again.
+// by node is dropped. That incarnation is added again when it tries to register again.
 const maxUnsettled = 1024
 
 // lastIncarnation returns the last incarnation of a store that was accepted, zero if there is
@@ -55,12 +55,12 @@ func (t *txn) lastIncarnation(node partition.NodeID, store partition.StoreID) (l
 	return partition.Incarnation{}, false
 }
 
-// storeOf returns the node's store in the map, or zero.
+// storeOf returns the node's store in the map, or partition.NoStore.
 func (t *txn) storeOf(node partition.NodeID) partition.StoreID {
 	if known, ok := t.old.Node(node); ok {
 		return known.Store
 	}
-	return 0
+	return partition.NoStore
 }
 
 // checkIncarnation checks whether a registration comes from the data directory that the map
@@ -173,7 +173,7 @@ func (t *txn) isApprovedAboveConflict(c *RegisterNode) bool {
 // continues with the incarnation that the directory names as accepted.
 func (t *txn) acceptIncarnation(c AcceptIncarnation) error {
 	unsettled, ok := t.bookkeeping.unsettledIncarnation(c.Node, c.Store)
-	frozen := t.bookkeeping.Frozen.Since != 0
+	frozen := t.bookkeeping.Frozen.IsFrozen()
 	switch {
 	case !ok:
 		return fmt.Errorf("approve node %q with store %v: %w: no incarnation of it waits for approval", c.Node, c.Store, ErrStale)
@@ -247,10 +247,12 @@ func (m *bookkeeping) setUnsettled(u UnsettledIncarnation) {
 	m.Unsettled = list[max(0, len(list)-maxUnsettled):]
 }
 
-// forgetUnsettled forgets the unsettled incarnations of a node's store, or of all its stores if
-// store is zero.
+// allStores stands for every store of a node.
+const allStores = partition.NoStore
+
+// forgetUnsettled forgets the unsettled incarnations of a node on one store, or on allStores.
 func (m *bookkeeping) forgetUnsettled(node partition.NodeID, store partition.StoreID) {
 	m.Unsettled = slices.DeleteFunc(slices.Clone(m.Unsettled), func(u UnsettledIncarnation) bool {
-		return u.Node == node && (store == 0 || u.Store == store)
+		return u.Node == node && (store == allStores || u.Store == store)
 	})
 }

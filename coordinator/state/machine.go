@@ -35,12 +35,12 @@ func (m *Machine) Map() *partition.Map { return m.current.Load() }
 
 // Override is an operator's recovery of a partition. Overrides are never forgotten.
 type Override struct {
-	Index     uint64                  `json:"index"`  // of the Raft entry
+	Index     uint64                  `json:"index"`  // the index of the Raft entry
 	Unsafe    bool                    `json:"unsafe"` // acknowledged writes may be lost
 	Partition partition.ID            `json:"partition"`
 	Replica   partition.Replica       `json:"replica"` // the new primary
 	Epoch     partition.Epoch         `json:"epoch"`   // the first one with that primary
-	Lineage   uint32                  `json:"lineage"` // after the recovery
+	Lineage   uint32                  `json:"lineage"` // the lineage after the recovery
 	Before    partition.Configuration `json:"before"`  // the configuration that was replaced
 }
 
@@ -101,7 +101,7 @@ func (m *Machine) apply(index uint64, c Command) Result {
 	if _, creates := c.(CreateCluster); !creates && t.old.ClusterID == "" {
 		return Result{Err: fmt.Errorf("apply %T: %w", c, ErrNoCluster)}
 	}
-	if t.bookkeeping.Frozen.Since != 0 && !isAllowedWhileFrozen(c) {
+	if t.bookkeeping.Frozen.IsFrozen() && !isAllowedWhileFrozen(c) {
 		return Result{Err: fmt.Errorf("apply %T: %w", c, ErrMapFrozen)}
 	}
 	r := t.execute(c)
@@ -122,7 +122,7 @@ func (m *Machine) apply(index uint64, c Command) Result {
 	}
 	for i := range r.Partitions {
 		current, _ := m.Map().Partition(r.Partitions[i].Partition)
-		r.Partitions[i].Current = current.Clone() // a pointer into the map would keep all of it in memory
+		r.Partitions[i].Current = current.Clone() // a pointer into the map would keep the whole map in memory
 	}
 	return r
 }

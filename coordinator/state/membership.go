@@ -127,5 +127,5 @@ func (t *txn) deleteNodeWithReplicas(n *partition.Node, liveNodes []partition.No
 		}
 	}
 	t.deleteNode(n.ID)
-	t.bookkeeping.forgetUnsettled(n.ID, 0)
+	t.bookkeeping.forgetUnsettled(n.ID, allStores)
 }

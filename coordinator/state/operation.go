@@ -21,7 +21,7 @@ const (
 // OperationRecord is the recorded result of an admin command.
 type OperationRecord struct {
 	ID          string
-	Fingerprint uint64 // of the request
+	Fingerprint uint64 // the hash of the request
 	// Unfinished means that more steps follow.
 	Unfinished bool
 	// RemovedStore, of a coordinator's removal, is its data directory.
@@ -34,8 +34,8 @@ type OperationRecord struct {
 	Membership partition.Membership
 	Weight     uint32
 	Rebalance  partition.RebalanceSettings
-	Epoch      partition.Epoch // of the recovered partition
-	Note       string          // from the leader, for people
+	Epoch      partition.Epoch // the epoch of the recovered partition
+	Note       string          // the leader's text for people
 }
 
 // Operation returns the recorded result of the admin command with an ID.

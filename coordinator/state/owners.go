@@ -9,7 +9,7 @@ import (
 
 // Owner is the node that owns a partition alone. The zero value means that no node does.
 type Owner struct {
-	Token   uint64 // only grows from one owner of any partition to the next; 0: no owner
+	Token   uint64 // each owner of any partition gets a higher token than all owners before
 	Session partition.OwnerSession
 	// Revoked means that the owner must stop. It stays the owner until it gives the partition
 	// back, or until its lease has certainly run out.
@@ -38,7 +38,7 @@ type ChangeOwners struct {
 type EndOwners struct {
 	Term        uint64
 	Tokens      []partition.OwnerToken
-	AppliedTerm uint64 `codec:"-"` // of the command itself; ApplyEntry sets it
+	AppliedTerm uint64 `codec:"-"` // the term of this command itself, which ApplyEntry sets
 }
 
 // Owners returns the owner of each partition. The list is immutable, and nil before the first
@@ -91,7 +91,7 @@ func (t *txn) endOwners(c EndOwners) error {
 func (t *txn) revokeMovedOwners(next *partition.Map) {
 	for i := range t.bookkeeping.Owners {
 		id := partition.ID(i)
-		if o := t.owner(id); o.Token != 0 && !o.Revoked && !isPrimary(next, id, &o.Session) {
+		if o := t.owner(id); !o.IsZero() && !o.Revoked && !isPrimary(next, id, &o.Session) {
 			t.revokeOwner(id)
 		}
 	}
@@ -100,7 +100,7 @@ func (t *txn) revokeMovedOwners(next *partition.Map) {
 // canAcquire reports whether a session may become the owner of a partition: its incarnation is
 // the partition's primary, and the partition has no owner.
 func (t *txn) canAcquire(id partition.ID, s *partition.OwnerSession) bool {
-	return isPrimary(t.old, id, s) && t.owner(id).Token == 0
+	return isPrimary(t.old, id, s) && t.owner(id).IsZero()
 }
 
 func isPrimary(m *partition.Map, id partition.ID, s *partition.OwnerSession) bool {

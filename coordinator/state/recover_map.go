@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// recoveryEpochGap is added to the highest known epoch of each partition. It is more than the
-	// lost history can have had beyond that. So no epoch is used twice, and every primary takes
+	// recoveryEpochGap is added to the highest known epoch of each partition. The gap is more than the
+	// lost history can have added since. So no epoch is used twice, and every primary takes
 	// over anew.
 	recoveryEpochGap = 1 << 20
 	// recoveryVersionGap is added to the highest known version of the map, for the same reason.
@@ -20,7 +20,7 @@ const (
 // RecoveryPlan is what RecoverMap does, or would do.
 type RecoveryPlan struct {
 	ReportsRevision uint64             // the FrozenMap.ReportsRevision that the plan is based on
-	Version         uint64             // of the map after the recovery
+	Version         uint64             // the version of the map after the recovery
 	LostNodes       []partition.NodeID // their disks are lost
 	// MissingNodes must report first, or be named lost. Nodes whose certificates are revoked cannot report.
 	MissingNodes []partition.NodeID
@@ -28,7 +28,7 @@ type RecoveryPlan struct {
 	// operator must approve them with AcceptIncarnation, or name them lost.
 	UnapprovedNodes []partition.NodeID
 	Partitions      []RecoveredPartition
-	result          recoveredMap // valid if no node is missing
+	result          recoveredMap // result is valid if no node is missing
 }
 
 // recoveredMap is the map after a recovery.
@@ -39,7 +39,7 @@ type recoveredMap struct {
 
 // RecoveredPartition is a partition before and after a recovery of the map.
 type RecoveredPartition struct {
-	Before  partition.Configuration // in the frozen map
+	Before  partition.Configuration // the configuration in the frozen map
 	Source  partition.Configuration // the one that the partition continues from
 	After   partition.Configuration
 	MayLose string // which acknowledged writes may be lost, "" if none
@@ -80,7 +80,7 @@ func (t *txn) recoverMap(c RecoverMap) error {
 	}
 	t.nodes, t.partitions, t.moves, t.movesChanged, t.version = next.Nodes, next.Partitions, nil, true, p.Version
 	for i := range t.bookkeeping.Frozen.Reports {
-		t.bookkeeping.forgetUnsettled(t.bookkeeping.Frozen.Reports[i].Node.ID, 0)
+		t.bookkeeping.forgetUnsettled(t.bookkeeping.Frozen.Reports[i].Node.ID, allStores)
 	}
 	t.bookkeeping.markAllAdopted(len(next.Partitions))
 	if c.Access != nil {
@@ -95,7 +95,7 @@ func (t *txn) recoverMap(c RecoverMap) error {
 // planRecovery computes the new map from the reports.
 func (t *txn) planRecovery(lostNodes []partition.NodeID) (RecoveryPlan, error) {
 	b := &t.bookkeeping.Frozen
-	if b.Since == 0 {
+	if !b.IsFrozen() {
 		return RecoveryPlan{}, ErrMapNotFrozen
 	}
 	v := &recoveryPlanner{txn: t, reportOf: map[partition.NodeID]*RecoveryReport{}, lostNodes: map[partition.NodeID]bool{}, unapproved: map[partition.NodeID]bool{}}
@@ -136,7 +136,7 @@ func (t *txn) planRecovery(lostNodes []partition.NodeID) (RecoveryPlan, error) {
 // replicas.
 func (v *recoveryPlanner) planLearners(from, next *partition.Configuration, restarted []partition.Replica) []partition.Replica {
 	out := union(next.Eligible, exclude(restarted, next.Eligible))
-	for _, withReplica := range []bool{true, false} { // first the nodes that have a replica
+	for _, withReplica := range []bool{true, false} { // nodes that have a replica come first
 		for _, m := range from.Learners {
 			r, reported := v.report(m.Node)
 			if !reported || len(next.Replicas)+len(out) >= v.old.Settings.ReplicationFactor || next.InSync(m.Node) {
@@ -162,7 +162,7 @@ func (v *recoveryPlanner) unlistedReplicas(from, next *partition.Configuration, 
 	var out []partition.Replica
 	for _, r := range v.reports {
 		replica, ok := r.replica(from.ID)
-		if _, there := partition.FindReplica(listed, r.Node.ID); there || !ok || replica.Lineage == 0 || next.InSync(r.Node.ID) {
+		if _, there := partition.FindReplica(listed, r.Node.ID); there || !ok || replica.IsCorrupt() || next.InSync(r.Node.ID) {
 			continue
 		}
 		out = append(out, partition.Replica{Node: r.Node.ID, Store: r.Node.Store})
@@ -267,7 +267,7 @@ func (v *recoveryPlanner) mayHaveLostWrites(s *partitionSource) bool {
 }
 
 // addLostDisks adds the nodes of a configuration whose store was replaced, or whose replica is
-// corrupt. A node without a replica on the same store has deleted it, which it does only when the
+// corrupt. A node without a replica on the same store has deleted the replica. A node does that only when the
 // replica does not count any more.
 func (v *recoveryPlanner) addLostDisks(c *partition.Configuration, lost map[partition.NodeID]bool) {
 	for _, m := range slices.Concat(c.Replicas, c.Learners, c.Eligible, c.Unavailable) {
@@ -275,7 +275,7 @@ func (v *recoveryPlanner) addLostDisks(c *partition.Configuration, lost map[part
 		if !reported {
 			continue
 		}
-		if replica, ok := r.replica(c.ID); r.Node.Store != m.Store || ok && replica.Lineage == 0 {
+		if replica, ok := r.replica(c.ID); r.Node.Store != m.Store || ok && replica.IsCorrupt() {
 			lost[m.Node] = true
 		}
 	}

@@ -14,7 +14,7 @@ import (
 type recoveryPlanner struct {
 	*txn
 	lostNodes map[partition.NodeID]bool // the operator named them lost
-	reports   []*RecoveryReport         // those of the other nodes
+	reports   []*RecoveryReport         // the reports of the other nodes
 	// reportOf has the same reports by node. A plan looks up several for each partition.
 	reportOf map[partition.NodeID]*RecoveryReport
 	// unapproved are the nodes that have the only replicas of a partition, and have moved to
@@ -63,7 +63,7 @@ func (v *recoveryPlanner) planNodes() []partition.Node {
 // partitionSource is the configuration that a partition continues from.
 type partitionSource struct {
 	configuration *partition.Configuration
-	highestEpoch  partition.Epoch // that any node has adopted
+	highestEpoch  partition.Epoch // the highest epoch that any node has adopted
 	// isForked means that two histories wrote to the partition in the same epoch.
 	isForked bool
 	// isEmpty means that no remaining node has a replica.
@@ -208,7 +208,7 @@ func (v *recoveryPlanner) missingNodes(sources []partitionSource) []partition.No
 func (v *recoveryPlanner) planPartition(s *partitionSource, primaries map[partition.NodeID]int) (partition.Configuration, string) {
 	base := s.configuration
 	next := partition.Configuration{ID: base.ID, Lineage: base.Lineage, Epoch: max(s.highestEpoch, base.Epoch) + recoveryEpochGap}
-	var moved, restarted []partition.Replica // on nodes at another address; to be copied again
+	var moved, restarted []partition.Replica // moved replicas are at another address, restarted ones are copied again
 	for _, m := range base.Replicas {
 		switch r, reported := v.report(m.Node); {
 		case s.isForked:
@@ -284,10 +284,10 @@ func (v *recoveryPlanner) hasCountedReplica(from *partition.Configuration, m par
 		return false
 	}
 	replica, ok := r.replica(from.ID)
-	if !ok || replica.Lineage == 0 {
+	if !ok || replica.IsCorrupt() {
 		return false
 	}
-	if replica.Lineage != from.Lineage { // an unsafe recovery may have chosen it, and it has not adopted that yet
+	if replica.Lineage != from.Lineage { // an unsafe recovery may have chosen the replica, whose node has not learned of that yet
 		return len(from.Replicas) == 1 && from.InSync(m.Node) && replica.Epoch < from.Epoch
 	}
 	// A replica that was lost after the backup, and then copied again, was a learner.

@@ -23,12 +23,12 @@ func (t *txn) registerNode(c RegisterNode) Result {
 	if slices.ContainsFunc(t.bookkeeping.RemovedStores, func(r partition.Replica) bool { return r.Store == n.Store }) {
 		return Result{Err: fmt.Errorf("%w; to add it again, start it with an empty data directory", ErrStoreRemoved)}
 	}
-	if t.bookkeeping.Frozen.Since == 0 {
+	if !t.bookkeeping.Frozen.IsFrozen() {
 		if err := t.checkNotTaken(&n, &c); err != nil {
 			return Result{Err: err}
 		}
 	}
-	if t.bookkeeping.Frozen.Since != 0 || t.showsForeignHistory(&c) || errors.Is(incarnationErr, ErrMapFrozen) {
+	if t.bookkeeping.Frozen.IsFrozen() || t.showsForeignHistory(&c) || errors.Is(incarnationErr, ErrMapFrozen) {
 		return t.registerWhileFrozen(n, &c, incarnationErr)
 	}
 	known, exists := t.old.Node(n.ID)
@@ -70,7 +70,7 @@ func (t *txn) acceptRegistration(n partition.Node, known *partition.Node, c *Reg
 		b.replicas[have.Partition] = have
 	}
 	lostDisk := exists && known.Store != n.Store
-	t.bookkeeping.forgetUnsettled(n.ID, 0)
+	t.bookkeeping.forgetUnsettled(n.ID, allStores)
 	t.setNode(n)
 	if lostDisk {
 		t.bookkeeping.retireStore(known)
@@ -81,7 +81,7 @@ func (t *txn) acceptRegistration(n partition.Node, known *partition.Node, c *Reg
 	b.restartReplicas()
 	b.addEmptyLearners()
 	if exists && known.Membership == partition.Replaced {
-		t.cancelMovesFrom(n.ID) // it has returned before all its replicas were moved
+		t.cancelMovesFrom(n.ID) // the node has returned before all its replicas were moved
 	}
 	return b.lostReplicas
 }
@@ -132,7 +132,7 @@ func (t *txn) checkRegistration(n, known *partition.Node, c *RegisterNode, incar
 type nodeUpdate struct {
 	*txn
 	node      partition.Node
-	replicas  map[partition.ID]partition.StoredReplica // as the node reports them
+	replicas  map[partition.ID]partition.StoredReplica // the replicas that the node reports
 	liveNodes []partition.NodeID
 	// addressChanged means that the earlier incarnation was found silent. It may still run.
 	addressChanged bool
@@ -148,7 +148,7 @@ func (b *nodeUpdate) isOtherLiveNode(id partition.NodeID) bool {
 func (b *nodeUpdate) replaceStore() { b.loseReplicas(b.node.Store) }
 
 // removeStore removes the node from all its partitions.
-func (b *nodeUpdate) removeStore() { b.loseReplicas(0) }
+func (b *nodeUpdate) removeStore() { b.loseReplicas(partition.NoStore) }
 
 func (b *nodeUpdate) loseReplicas(newStore partition.StoreID) {
 	for i := range b.old.Partitions {
@@ -185,7 +185,7 @@ func (b *nodeUpdate) restartReplica(cur *partition.Configuration) partition.Conf
 		return next
 	}
 	replica, reported := b.replicas[cur.ID]
-	usable := reported && replica.Lineage != 0 && b.bookkeeping.continuesLineage(cur, partition.Replica{Node: b.node.ID, Store: b.node.Store}, &replica)
+	usable := reported && !replica.IsCorrupt() && b.bookkeeping.continuesLineage(cur, partition.Replica{Node: b.node.ID, Store: b.node.Store}, &replica)
 	counted := isCounted(cur, b.node.ID)
 	switch {
 	case counted && usable:
@@ -254,7 +254,7 @@ func (b *nodeUpdate) returnedStore(cur *partition.Configuration) (partition.Conf
 	_, eligible := partition.FindReplica(cur.Eligible, b.node.ID)
 	replica, reported := b.replicas[cur.ID]
 	if !unavailable || last != self[0] || eligible || len(cur.Replicas) > 0 ||
-		!reported || replica.Lineage == 0 || replica.Lineage != cur.Lineage || replica.Epoch == 0 {
+		!reported || replica.IsCorrupt() || replica.Lineage != cur.Lineage || replica.Epoch == 0 {
 		return partition.Configuration{}, false
 	}
 	next := *cur

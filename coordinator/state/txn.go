@@ -13,15 +13,15 @@ import (
 type txn struct {
 	index         uint64
 	old           *partition.Map
-	created       *CreateCluster               // nil unless the command creates the cluster
-	nodes         []partition.Node             // nil if unchanged
-	partitions    []partition.Configuration    // nil if unchanged
-	rebalance     *partition.RebalanceSettings // nil if unchanged
-	moves         []partition.Move             // valid if movesChanged
+	created       *CreateCluster               // created is nil unless the command creates the cluster
+	nodes         []partition.Node             // nodes is nil if unchanged
+	partitions    []partition.Configuration    // partitions is nil if unchanged
+	rebalance     *partition.RebalanceSettings // rebalance is nil if unchanged
+	moves         []partition.Move             // moves is valid if movesChanged
 	movesChanged  bool
-	primaryCounts map[partition.NodeID]int // nil until fewestPrimaries is called
-	version       uint64                   // of the new map; 0 for the next one
-	owners        []Owner                  // nil if unchanged
+	primaryCounts map[partition.NodeID]int // primaryCounts is nil until fewestPrimaries is called
+	version       uint64                   // the version of the new map, if RecoverMap has chosen one
+	owners        []Owner                  // owners is nil if unchanged
 	bookkeeping   *bookkeeping
 }
 
@@ -136,7 +136,7 @@ func (t *txn) setMove(id partition.ID, v *partition.Move) {
 }
 
 // fewestPrimaries returns the allowed node of the candidates that is primary of the fewest
-// partitions, including those that this command has changed. It returns the first one if
+// partitions, including those that this command has changed. It returns the first node if
 // several have the same number, and "" if none is allowed.
 func (t *txn) fewestPrimaries(candidates []partition.Replica, allowed func(partition.NodeID) bool) partition.NodeID {
 	if t.primaryCounts == nil {
@@ -178,7 +178,7 @@ func eligibleReplicas(cur *partition.Configuration, replicas, removed []partitio
 }
 
 // loseReplica returns the partition's next configuration after the node's replica was lost. The
-// node becomes a learner on its new store, unless store is zero. The last in-sync replica
+// node becomes a learner on its new store, unless store is partition.NoStore. The last in-sync replica
 // becomes unavailable. If the node was primary, the caller must choose another one.
 func loseReplica(cur *partition.Configuration, node partition.NodeID, store partition.StoreID) partition.Configuration {
 	removed := []partition.Replica{{Node: node}}
@@ -187,7 +187,7 @@ func loseReplica(cur *partition.Configuration, node partition.NodeID, store part
 	next.Replicas = exclude(cur.Replicas, removed)
 	next.Learners = exclude(cur.Learners, removed)
 	next.Eligible = exclude(cur.Eligible, removed)
-	if store != 0 {
+	if store != partition.NoStore {
 		next.Learners = union(next.Learners, []partition.Replica{{Node: node, Store: store}})
 	}
 	if last, ok := partition.FindReplica(cur.Replicas, node); ok && len(next.Replicas) == 0 {

@@ -70,7 +70,7 @@ type Nodes struct {
 type Coordinator struct {
 	ID       string `json:"id"`
 	PeerAddr string `json:"peer_addr"`
-	HTTPAddr string `json:"http_addr"` // "" if unknown
+	HTTPAddr string `json:"http_addr"` // HTTPAddr is "" if unknown
 	State    string `json:"state"`     // "leader", "follower", "lagging" or "unreachable"
 }
 
@@ -97,8 +97,8 @@ type Security string
 
 // The values of Security.
 const (
-	SecurityTLS      Security = "tls"      // it has certificates
-	SecurityLoopback Security = "loopback" // only this machine can reach it
+	SecurityTLS      Security = "tls"      // the server has certificates
+	SecurityLoopback Security = "loopback" // only this machine can reach the server
 	SecurityNone     Security = "insecure" // --insecure: no TLS and no authorization
 )
 
@@ -196,7 +196,7 @@ type Plan struct {
 // the log; the sequences show how far it is.
 type Progress struct {
 	CopiedBytes       int64  `json:"copied_bytes"`
-	TotalBytes        int64  `json:"total_bytes"` // estimate; 0 unless the content is being copied
+	TotalBytes        int64  `json:"total_bytes"` // an estimate, which is 0 unless the content is being copied
 	DurableSequence   uint64 `json:"durable_sequence"`
 	CommittedSequence uint64 `json:"committed_sequence"`
 	WaitReason        string `json:"wait_reason,omitempty"` // why the copy waits, for operators

@@ -24,7 +24,7 @@ var errAuthorizationOff = errors.New("authorization is off, so users, tokens and
 
 // AccessResult is the result of a change of users, tokens, roles or revoked certificates.
 type AccessResult struct {
-	Version uint64 `json:"version"` // of the access table
+	Version uint64 `json:"version"` // the version of the access table
 	// MissingNodes are the nodes and coordinators that have not confirmed the change within 5 s. Those
 	// without a connection are named at once. They may still judge by the old rights.
 	MissingNodes []string `json:"missing_nodes"`
@@ -81,7 +81,7 @@ func (c *Commands) checkNodesReported(current *access.Table) error {
 }
 
 // judges returns the other servers that judge requests by the access table and may not be connected. Servers with
-// the library do not judge; this coordinator cannot tell while they are away.
+// the library do not judge; this coordinator cannot recognise such servers while they are away.
 func (c *Commands) judges() (names []string) {
 	for _, id := range c.memberIDs {
 		if id != c.id && !c.voters.IsVacant(id) {
@@ -126,13 +126,13 @@ func (c *Commands) applyAccessChange(ctx context.Context, op *operation, m *prot
 		return c.recordRefusal(ctx, op, err)
 	}
 	command := state.ChangeAccess{Change: change, Time: now}
-	_, _ = rand.Read(command.SigningKey[:]) // never fails
+	_, _ = rand.Read(command.SigningKey[:]) // rand.Read never fails
 	return c.applyOperation(ctx, op, state.AdminCommand{Command: command})
 }
 
 // checkRevocation refuses to revoke all certificates of a coordinator that votes. Without a majority, the
 // coordinators could never accept them again. The same is true for an intermediate authority that has signed
-// them. It also refuses to revoke an authority of ca.crt, because no process looks for it: each trusts its own file.
+// these certificates. An authority of ca.crt cannot be revoked either: each process trusts its own file, and ignores the table.
 func (c *Commands) checkRevocation(change access.Change) error {
 	revocation, _ := change.(access.RevokeCertificate)
 	subject := revocation.Revocation.Subject

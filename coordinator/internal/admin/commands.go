@@ -98,7 +98,7 @@ type Commands struct {
 	rebalancer Rebalancer
 	nodes      Nodes
 
-	voterChangeSlot chan struct{} // has an element while a coordinator is added or removed
+	voterChangeSlot chan struct{} // voterChangeSlot has an element while a coordinator is added or removed
 }
 
 // NewCommands returns the admin commands of a coordinator.
@@ -136,11 +136,11 @@ func (c *Commands) Handle(ctx context.Context, m protocol.Message) protocol.Repl
 
 // operation identifies an admin command, so that it can be repeated safely.
 type operation struct {
-	name        string // for errors and the log: "drain n4"
+	name        string // the name in errors and in the log: "drain n4"
 	id          string
 	fingerprint uint64
-	node        partition.NodeID // that the result is about
-	partition   partition.ID     // that the result is about
+	node        partition.NodeID // the node that the result is about
+	partition   partition.ID     // the partition that the result is about
 }
 
 // fingerprintOf returns a hash of an admin command. The caller first clears the fields that may

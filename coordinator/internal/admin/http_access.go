@@ -116,7 +116,7 @@ func postAccess[Body any](s *Server, change func(id string, body Body) access.Ch
 // coordinator may have another setting.
 func (s *Server) serveAccessChange(w http.ResponseWriter, r *http.Request, m protocol.ChangeAccessRequest) {
 	if s.authorizer == nil {
-		w.Header()[OperationHeader] = r.Header[OperationHeader] // so that the client knows it as the result
+		w.Header()[OperationHeader] = r.Header[OperationHeader] // the header tells the client that this refusal is the result
 		problem(w, http.StatusConflict, "refused", errAuthorizationOff.Error())
 		return
 	}

@@ -46,7 +46,7 @@ func commandName(m protocol.Message) string {
 		if m.Action != protocol.ActionRebalance {
 			return op.name
 		}
-		change, _ := json.Marshal(m.Rebalance) // it has plain fields only
+		change, _ := json.Marshal(m.Rebalance) // the change has plain fields only
 		return op.name + " " + string(change)
 	case protocol.ChangeAccessRequest:
 		return accessChangeName(m.Change)
@@ -109,8 +109,8 @@ func (s *Server) postAdminCommand(action protocol.AdminAction) http.HandlerFunc 
 			Lost        bool              `json:"lost"`
 			Confirm     bool              `json:"confirm"`
 			Weight      uint32            `json:"weight"`
-			Incarnation uint64            `json:"incarnation"` // of the preview, for a lost disk
-			Store       partition.StoreID `json:"store_id"`    // for accept-start
+			Incarnation uint64            `json:"incarnation"` // the incarnation in the preview, for a lost disk
+			Store       partition.StoreID `json:"store_id"`    // the store to accept, for accept-start
 		}
 		if r.ContentLength != 0 {
 			if err := decodeBody(w, r, &body); err != nil {
@@ -146,7 +146,7 @@ func (s *Server) postRecover(unsafe bool) http.HandlerFunc {
 			Partition *partition.ID    `json:"partition"`
 			Node      partition.NodeID `json:"node"`
 			Confirm   bool             `json:"confirm"`
-			Epoch     partition.Epoch  `json:"epoch"` // of the preview
+			Epoch     partition.Epoch  `json:"epoch"` // the epoch in the preview
 		}
 		if err := decodeBody(w, r, &body); err != nil {
 			problem(w, http.StatusBadRequest, "bad-request", err.Error())
@@ -183,7 +183,7 @@ func (s *Server) postCancelMoves(w http.ResponseWriter, r *http.Request) {
 // postRecoverMap recovers the map, or previews that.
 func (s *Server) postRecoverMap(w http.ResponseWriter, r *http.Request) {
 	var body struct {
-		ReportsRevision uint64             `json:"reports_revision"` // of the preview
+		ReportsRevision uint64             `json:"reports_revision"` // the revision in the preview
 		Lost            []partition.NodeID `json:"lost"`
 		Confirm         bool               `json:"confirm"`
 	}

@@ -61,7 +61,7 @@ type ServerConfig struct {
 
 	Scope      *lifecycle.Scope
 	FSM        *fsm.FSM
-	Authorizer *httpaccess.Authorizer // is nil if authorization is off
+	Authorizer *httpaccess.Authorizer // Authorizer is nil if authorization is off
 	Router     Router
 	Commands   *Commands
 	Member     Member

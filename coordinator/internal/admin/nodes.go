@@ -16,12 +16,12 @@ import (
 // Result is the result of an admin command about a node, a coordinator or rebalancing. A
 // repeated command with the same operation ID returns the first result.
 type Result struct {
-	Version     uint64                      `json:"version"` // of the map after the command
+	Version     uint64                      `json:"version"` // the version of the map after the command
 	Node        partition.NodeID            `json:"node,omitempty"`
 	Membership  partition.Membership        `json:"membership"`
 	Weight      uint32                      `json:"weight,omitempty"`
 	Rebalance   partition.RebalanceSettings `json:"rebalance"`
-	Done        bool                        `json:"done"` // false: a preview, nothing has changed
+	Done        bool                        `json:"done"` // Done is false in a preview, which changes nothing
 	Operation   string                      `json:"operation_id,omitempty"`
 	MayLose     string                      `json:"may_lose,omitempty"`    // possible data loss, for people
 	Incarnation uint64                      `json:"incarnation,omitempty"` // the node's incarnation that a preview is about
@@ -125,7 +125,7 @@ func (c *Commands) planAdminCommand(m *partition.Map, o *protocol.AdminRequest, 
 
 // planDiskRemoval returns the command that removes a node whose disk is given up.
 func (c *Commands) planDiskRemoval(m *partition.Map, n *partition.Node, o *protocol.AdminRequest, preview *Result) (state.Command, error) {
-	if m.Settings.Ephemeral { // it may act until its lease has run out
+	if m.Settings.Ephemeral { // the node may act until its lease has run out
 		return nil, fmt.Errorf("%w: the cluster is ephemeral: stop the program, and its node is removed within 4 s", state.ErrInvalid)
 	}
 	if o.IncarnationNumber != 0 && o.IncarnationNumber != n.IncarnationNumber {
@@ -146,7 +146,7 @@ func lossWithoutNode(m *partition.Map, id partition.NodeID) string {
 	for i := range m.Partitions {
 		c := &m.Partitions[i]
 		switch {
-		case len(c.Replicas) == 0 && len(c.Eligible) == 1 && c.Eligible[0].Node == id: // it has every acknowledged write
+		case len(c.Replicas) == 0 && len(c.Eligible) == 1 && c.Eligible[0].Node == id: // the eligible replica has every acknowledged write
 			onlyReplicas++
 		case !c.InSync(id):
 		case len(c.Replicas) == 1 && len(c.Eligible) == 0:
@@ -182,7 +182,7 @@ func validateRebalance(m *partition.Map, change *partition.RebalanceChange) erro
 func (c *Commands) chooseIncarnation(o *protocol.AdminRequest) (state.Command, error) {
 	var command *state.AcceptIncarnation
 	for _, u := range c.fsm.Unsettled() {
-		if !u.Conflicting && !u.AddressChanged || u.Node != o.Node || o.Store != 0 && u.Store != o.Store {
+		if !u.Conflicting && !u.AddressChanged || u.Node != o.Node || o.Store != partition.NoStore && u.Store != o.Store {
 			continue
 		}
 		if command != nil {

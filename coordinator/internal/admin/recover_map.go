@@ -15,24 +15,24 @@ import (
 // MapRecovery is the result of recover-map.
 type MapRecovery struct {
 	Behind bool `json:"behind"` // the map is frozen until recover-map
-	Done   bool `json:"done"`   // false: a preview, nothing has changed
+	Done   bool `json:"done"`   // Done is false in a preview, which changes nothing
 	// ReportsRevision identifies the reports that a preview is based on. The command that confirms the
 	// preview repeats it.
 	ReportsRevision uint64             `json:"reports_revision,omitempty"`
-	Version         uint64             `json:"version"`  // of the map after the recovery; in a preview, before it
-	Reported        []partition.NodeID `json:"reported"` // nodes that have reported their replicas
-	Missing         []partition.NodeID `json:"missing"`  // nodes that must report, or be named lost
+	Version         uint64             `json:"version"`  // the map's version after the recovery; a preview has the present one
+	Reported        []partition.NodeID `json:"reported"` // the nodes that have reported their replicas
+	Missing         []partition.NodeID `json:"missing"`  // the nodes that must report, or be named lost
 	// UnapprovedNodes have the only replica of a partition, and run at another address than before. An
 	// operator must accept them with accept-start.
 	UnapprovedNodes []partition.NodeID `json:"unapproved_nodes"`
-	Waiting         []partition.NodeID `json:"waiting"` // nodes whose incarnation is not in the map; they serve nothing
-	Lost            []partition.NodeID `json:"lost"`    // nodes named lost
+	Waiting         []partition.NodeID `json:"waiting"` // these nodes serve nothing, because their incarnations are not in the map
+	Lost            []partition.NodeID `json:"lost"`    // the nodes named lost
 	// AccessFrom are the nodes whose users, tokens and roles the coordinators take over, because they have lost
 	// theirs. Most nodes have the same.
 	AccessFrom []partition.NodeID `json:"access_from,omitempty"`
 
-	Frozen     []partition.ID         `json:"frozen"`     // partitions whose nodes have a newer configuration than the map
-	Partitions []MapRecoveryPartition `json:"partitions"` // partitions whose replicas change, or that may lose data
+	Frozen     []partition.ID         `json:"frozen"`     // the partitions whose nodes have a newer configuration than the map
+	Partitions []MapRecoveryPartition `json:"partitions"` // the partitions whose replicas change, or that may lose data
 	Problem    string                 `json:"problem,omitempty"`
 	Operation  string                 `json:"operation_id,omitempty"`
 }
@@ -40,9 +40,9 @@ type MapRecovery struct {
 // MapRecoveryPartition is a partition before and after recover-map.
 type MapRecoveryPartition struct {
 	ID       partition.ID       `json:"id"`
-	Epoch    partition.Epoch    `json:"epoch"`   // in the map, before the recovery
-	Adopted  partition.Epoch    `json:"adopted"` // the nodes' epoch from which it continues
-	Primary  partition.NodeID   `json:"primary"` // after the recovery, like the fields below
+	Epoch    partition.Epoch    `json:"epoch"`   // the epoch in the map before the recovery
+	Adopted  partition.Epoch    `json:"adopted"` // the nodes' epoch from which the partition continues
+	Primary  partition.NodeID   `json:"primary"` // this field and those below describe the partition after the recovery
 	Replicas []partition.NodeID `json:"replicas"`
 	Learners []partition.NodeID `json:"learners"`
 	Eligible []partition.NodeID `json:"eligible"`
@@ -53,7 +53,7 @@ type MapRecoveryPartition struct {
 func (c *Commands) previewMapRecovery(lost []partition.NodeID) MapRecovery {
 	m, frozen := c.fsm.Map(), c.fsm.FrozenMap()
 	out := MapRecovery{
-		Behind: frozen.Since != 0, Version: m.Version,
+		Behind: frozen.IsFrozen(), Version: m.Version,
 		Reported: []partition.NodeID{}, Missing: []partition.NodeID{}, UnapprovedNodes: []partition.NodeID{}, Waiting: []partition.NodeID{},
 		Lost: append([]partition.NodeID{}, lost...), Frozen: []partition.ID{}, Partitions: []MapRecoveryPartition{},
 	}
@@ -64,7 +64,7 @@ func (c *Commands) previewMapRecovery(lost []partition.NodeID) MapRecovery {
 	for i := range frozen.Reports {
 		n := &frozen.Reports[i].Node
 		if revoked != nil && revoked.IsRevoked(access.NodeSubject(string(n.ID)), "") {
-			continue // its report does not count
+			continue // the report of a revoked node does not count
 		}
 		out.Reported = append(out.Reported, n.ID)
 		if known, ok := m.Node(n.ID); !ok || known.Store != n.Store || known.Incarnation() != n.Incarnation() {
@@ -153,7 +153,7 @@ func (c *Commands) planMapRecovery(m *protocol.RecoverMapRequest, preview *MapRe
 func (c *Commands) unknownNodes(lost []partition.NodeID) []partition.NodeID {
 	all := c.previewMapRecovery(nil)
 	if all.Problem != "" {
-		return nil // the backup is older than the first placement, so it names no nodes with replicas
+		return nil // the backup is older than the first placement, and names no nodes with replicas
 	}
 	return slices.DeleteFunc(slices.Clone(lost), func(id partition.NodeID) bool {
 		_, known := c.fsm.Map().Node(id)

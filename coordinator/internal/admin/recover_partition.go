@@ -19,9 +19,9 @@ import (
 // PartitionRecovery is the result of recover and unsafe-recover.
 type PartitionRecovery struct {
 	Partition partition.ID     `json:"partition"`
-	Node      partition.NodeID `json:"node"`  // whose replica becomes primary
-	Done      bool             `json:"done"`  // false: a preview, nothing has changed
-	Epoch     partition.Epoch  `json:"epoch"` // after the recovery; in a preview, before it
+	Node      partition.NodeID `json:"node"`  // the node whose replica becomes primary
+	Done      bool             `json:"done"`  // Done is false in a preview, which changes nothing
+	Epoch     partition.Epoch  `json:"epoch"` // the epoch after the recovery; a preview has the present one
 	MayLose   string           `json:"may_lose"`
 	Next      string           `json:"next,omitempty"` // how to confirm a preview
 	Operation string           `json:"operation_id,omitempty"`
@@ -176,8 +176,8 @@ type candidate struct {
 	live                  bool
 	inSync                bool
 	eligible              bool
-	hasReported           bool   // its node has reported the replica's progress in this epoch
-	entries, knownEntries uint64 // log entries that it has, and that it knows to be committed
+	hasReported           bool   // the node has reported the replica's progress in this epoch
+	entries, knownEntries uint64 // the log entries that the replica has, and knows to be committed
 }
 
 // String returns the node's name.

@@ -29,7 +29,7 @@ func refused(format string, args ...any) error { return refusal{fmt.Errorf(forma
 // command continues where the last attempt stopped. It never removes a later data directory.
 func (c *Commands) changeVoters(ctx context.Context, op *operation, command protocol.AdminAction) (state.OperationRecord, error) {
 	select {
-	case c.voterChangeSlot <- struct{}{}: // one change at a time
+	case c.voterChangeSlot <- struct{}{}: // only one change runs at a time
 		defer func() { <-c.voterChangeSlot }()
 	case <-ctx.Done():
 		return state.OperationRecord{}, fmt.Errorf("%w: another change of the coordinators is under way: %w", raftgroup.ErrNotApplied, ctx.Err())
@@ -67,7 +67,7 @@ func (c *Commands) removeCoordinator(ctx context.Context, op *operation, progres
 		return progress, err
 	}
 	switch err := c.checkMajorityWithout(names, id); {
-	case err != nil && progress.Unfinished: // they may be connecting again after the interruption
+	case err != nil && progress.Unfinished: // the other voters may be connecting again after the interruption
 		return progress, fmt.Errorf("%w: %w", raftgroup.ErrNotApplied, err)
 	case err != nil:
 		return progress, refusal{err}
@@ -164,7 +164,7 @@ func (c *Commands) finishOperation(ctx context.Context, op *operation) (state.Op
 // operation were applied.
 func markPartlyApplied(err error) error {
 	if errors.Is(err, raftgroup.ErrNotApplied) {
-		return fmt.Errorf("%w: the command is partly applied; repeat it to complete it: %v", raftgroup.ErrOutcomeUnknown, err) //nolint:errorlint // it must not match raftgroup.ErrNotApplied
+		return fmt.Errorf("%w: the command is partly applied; repeat it to complete it: %v", raftgroup.ErrOutcomeUnknown, err) //nolint:errorlint // the error must not match raftgroup.ErrNotApplied
 	}
 	return err
 }

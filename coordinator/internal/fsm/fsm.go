@@ -22,10 +22,10 @@ import (
 // concurrent use.
 type FSM struct {
 	current       atomic.Pointer[partition.Map]
-	changed       chan struct{}                // has an element after a change, for the map stream
-	access        atomic.Pointer[access.Table] // nil before the cluster exists
-	rightsLostAt  atomic.Uint64                // version of the last access table with which a caller may have lost a right
-	accessChanged chan struct{}                // has an element after a change, for the access stream
+	changed       chan struct{}                // changed has an element after a change, for the map stream
+	access        atomic.Pointer[access.Table] // access is nil before the cluster exists
+	rightsLostAt  atomic.Uint64                // the version of the last access table with which a caller may have lost a right
+	accessChanged chan struct{}                // accessChanged has an element after a change, for the access stream
 	onFailure     func(error)
 	onAccess      func(*access.Table)
 
@@ -33,7 +33,7 @@ type FSM struct {
 		sync.Mutex
 		machine *state.Machine
 		err     error         // after this error nothing is applied
-		nextMap chan struct{} // closed when the next map is published
+		nextMap chan struct{} // nextMap is closed when the next map is published
 	}
 }
 
@@ -110,7 +110,7 @@ func (f *FSM) publish(isRestored bool) {
 		if earlier := f.access.Load(); t != nil && (earlier == nil || isRestored || !t.KeepsRights(earlier)) {
 			f.rightsLostAt.Store(t.Version)
 		}
-		f.onAccess(t) // first, so that no caller is judged by an older table than AccessVersion says
+		f.onAccess(t) // onAccess comes first, so no caller is judged by an older table than AccessVersion says
 		f.access.Store(t)
 		select {
 		case f.accessChanged <- struct{}{}:
@@ -212,7 +212,7 @@ func (f *FSM) CheckLease(c *state.RegisterNode) error {
 }
 
 // IsFrozen reports whether the map is frozen until recover-map.
-func (f *FSM) IsFrozen() bool { return f.FrozenMap().Since != 0 }
+func (f *FSM) IsFrozen() bool { return f.FrozenMap().IsFrozen() }
 
 // FrozenMap returns since when the map is frozen, and what the nodes have reported.
 func (f *FSM) FrozenMap() state.FrozenMap {

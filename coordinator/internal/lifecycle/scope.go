@@ -20,7 +20,7 @@ var errStopping = errors.New("the coordinator is stopping")
 type Scope struct {
 	log       *slog.Logger
 	startedAt time.Time
-	ctx       context.Context // ends when the coordinator stops
+	ctx       context.Context // ctx ends when the coordinator stops
 	cancel    context.CancelFunc
 	shutDown  func(context.Context) error
 
@@ -34,7 +34,7 @@ type Scope struct {
 	steps pendingSteps
 
 	stopOnce sync.Once
-	stopped  chan struct{} // is closed when shutDown has returned
+	stopped  chan struct{} // stopped is closed when shutDown has returned
 	stopErr  error         // the result of shutDown
 }
 

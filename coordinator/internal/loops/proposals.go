@@ -82,9 +82,9 @@ type proposals struct {
 // batch is the changes of one future Raft entry.
 type batch struct {
 	changes []partition.Change
-	encoded map[string]struct{} // to recognise repeated changes
+	encoded map[string]struct{} // the encoded changes, by which commit recognises repeated ones
 	done    chan struct{}
-	err     error // valid when done is closed
+	err     error // err is valid when done is closed
 }
 
 func newProposals(apply func([]partition.Change) error) *proposals {

@@ -16,9 +16,9 @@ const rebalanceInterval = 50 * time.Millisecond
 
 // rebalancing is the rebalancer, and what other goroutines exchange with its loop.
 type rebalancing struct {
-	rebalancer       *rebalance.Rebalancer // for rebalanceLoop only
+	rebalancer       *rebalance.Rebalancer // only rebalanceLoop uses the rebalancer
 	cancelledTargets cancelledTargets
-	outlook          atomic.Pointer[rebalance.Outlook] // of the last tick
+	outlook          atomic.Pointer[rebalance.Outlook] // the outlook of the last tick
 }
 
 // cancelledTargets holds the targets of cancelled moves until the rebalancer's goroutine takes them.

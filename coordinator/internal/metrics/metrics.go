@@ -11,8 +11,8 @@ import (
 // Set is the metrics of one coordinator. They have its ID as a label, because several coordinators
 // may run in one process.
 type Set struct {
-	registerer  prometheus.Registerer // is nil if only registry has the metrics
-	registry    *prometheus.Registry  // serves /metrics, if no gatherer is configured
+	registerer  prometheus.Registerer // registerer is nil if only registry has the metrics
+	registry    *prometheus.Registry  // registry serves /metrics, if no gatherer is configured
 	collectors  []prometheus.Collector
 	Heartbeats  prometheus.Counter
 	Elections   prometheus.Counter

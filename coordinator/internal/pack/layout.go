@@ -20,22 +20,22 @@ const (
 	scalarShape  shape = iota // an integer or a bool
 	textShape                 // a string of valid UTF-8
 	binaryShape               // a string of any bytes
-	bytesShape                // []byte
-	arrayShape                // [N]byte
+	bytesShape                // a []byte
+	arrayShape                // an [N]byte
 	structShape               // an array of the fields
 	sliceShape                // an array of the elements
-	mapShape                  // map[string]string
+	mapShape                  // a map[string]string
 	pointerShape              // nil, or the value
 )
 
 // layout describes a Go type to the scanner. It is immutable.
 type layout struct {
 	shape  shape
-	size   int64   // of the type in memory, in bytes
-	elem   *layout // of a slice or a pointer; the keys and values of a map
+	size   int64   // the size of the type in memory, in bytes
+	elem   *layout // the elements of a slice or a pointer, or the keys and values of a map
 	fields []field // the encoded fields of a struct
 
-	check     func(reflect.Value) error // from valueChecks; nil if the type has none
+	check     func(reflect.Value) error // the entry of valueChecks, or nil if the type has none
 	hasChecks bool                      // the type or one of its parts has a check
 }
 
@@ -45,11 +45,11 @@ func (l *layout) isList() bool {
 }
 
 type field struct {
-	index  int // in the struct
+	index  int // the index in the struct
 	layout *layout
 }
 
-var layouts sync.Map // *layout by reflect.Type
+var layouts sync.Map // the keys are reflect.Type, the values *layout
 
 // layoutOf returns the layout of a type, which must not contain itself. It panics if the library would
 // drop a part of the type, or could not decode it. The tests encode every type.

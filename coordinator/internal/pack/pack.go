@@ -30,7 +30,7 @@ func (e *VersionError) Error() string {
 var handle = func() *codec.MsgpackHandle {
 	h := &codec.MsgpackHandle{}
 	h.StructToArray = true
-	h.Canonical = true                                  // sorts the keys of maps
+	h.Canonical = true                                  // the library sorts the keys of maps
 	h.TypeInfos = codec.NewTypeInfos([]string{tagName}) // a JSON tag must not change the format
 	h.MaxInitLen = math.MaxInt32                        // the scanner has checked all lengths
 	return h

@@ -59,14 +59,14 @@ var families = [...]family{
 // it accepts more than the encoder writes, so the scanner reads all input first.
 type scanner struct {
 	b      []byte
-	at     int   // offset of the next byte
-	memory int64 // that the decoded slices, maps and pointers take, in bytes
+	at     int   // the offset of the next byte
+	memory int64 // the bytes that the decoded slices, maps and pointers take
 
 	// repairs means that b is the library's output. The scanner then copies b to out, and replaces
 	// what it would refuse in an input.
 	repairs bool
 	out     []byte
-	copied  int // offset in b up to which out is complete
+	copied  int // the offset in b up to which out is complete
 }
 
 // checkEncoding returns the size of the value at the start of b, if it is safe to decode.

@@ -20,11 +20,11 @@ const maxCallers = 1024
 // existing cluster.
 type callers struct {
 	mu     sync.Mutex
-	byNode map[string]caller // by node ID; "" for all followers, which have no IDs
+	byNode map[string]caller // the key is the node ID, or "" for all followers, which have no IDs
 }
 
 type caller struct {
-	clusterID string // "" if it belongs to no cluster yet
+	clusterID string // clusterID is "" if the caller belongs to no cluster yet
 	store     partition.StoreID
 }
 
@@ -36,7 +36,7 @@ func (c *callers) record(h protocol.Handshake) bool {
 	case protocol.RoleNode:
 	case protocol.RoleFollower:
 		if name = ""; h.ClusterID == "" {
-			return false // it may follow any cluster
+			return false // a follower without a cluster may follow any
 		}
 	case protocol.RoleCoordinator:
 		return false

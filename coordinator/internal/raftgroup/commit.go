@@ -67,7 +67,7 @@ func (mb *Member) Commit(ctx context.Context, command state.Command) (state.Resu
 }
 
 // CanChangeMap reports whether this coordinator leads, and knows which map each node has. Until then
-// the coordinators may have been restored from an old backup without knowing it. Their changes could
+// the coordinators cannot tell whether they were restored from an old backup. Their changes could
 // contradict what the nodes have adopted.
 func (mb *Member) CanChangeMap() bool {
 	return mb.Leading() && mb.detector.AllMapsCompared(mb.fsm.Map())
@@ -83,7 +83,7 @@ func changesMap(command state.Command) bool {
 }
 
 // CommitInternal is Commit for commands that no request waits for. The caller proposes a failed
-// command again if it is still needed.
+// command again if the change is still needed.
 func (mb *Member) CommitInternal(command state.Command) (state.Result, error) {
 	ctx, cancel := context.WithTimeout(mb.scope.Context(), mb.config.RequestTimeout)
 	defer cancel()

@@ -38,8 +38,8 @@ type directory struct {
 	log    *slog.Logger
 	scope  *lifecycle.Scope
 
-	lock    *flock.Flock // is nil until open has locked the directory
-	writing sync.Mutex   // is held while member.json is changed
+	lock    *flock.Flock // lock is nil until open has locked the directory
+	writing sync.Mutex   // writing is held while member.json is changed
 	current atomic.Pointer[memberRecord]
 }
 
@@ -81,7 +81,7 @@ func (d *directory) update(change func(*memberRecord)) error {
 type memberRecord struct {
 	Format int               `json:"format"`
 	ID     string            `json:"id"`
-	Store  partition.StoreID `json:"store_id"` // identifies the data directory
+	Store  partition.StoreID `json:"store_id"` // Store identifies the data directory
 	// Founders are the founding members with their data directories. They are written before Raft has
 	// any state.
 	Founders []founder `json:"group,omitempty"`
@@ -200,7 +200,7 @@ func (m *memberRecord) save(dir string) error {
 }
 
 func newStoreID() (id partition.StoreID) {
-	for id == 0 {
+	for id == partition.NoStore {
 		var b [8]byte
 		_, _ = rand.Read(b[:]) // rand.Read never fails
 		id = partition.StoreID(binary.LittleEndian.Uint64(b[:]))

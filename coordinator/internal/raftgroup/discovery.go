@@ -13,6 +13,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/internal/fsm"
 	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 // errGroupIncomplete means that the coordinators have not founded their group yet.
@@ -37,12 +38,12 @@ type Discovery struct {
 	fsm      *fsm.FSM
 	dir      *directory
 	peers    map[string]*peer
-	httpAddr string // is set by Member.Connect, before the first handshake
+	httpAddr string // httpAddr is set by Member.Connect, before the first handshake
 
 	requests *discoveryRequests
 	callers  callers
 	blockers atomic.Pointer[[]protocol.ForeignNode] // why no cluster was created at the last attempt
-	waiting  atomic.Pointer[groupDecision]          // is nil once the group is founded
+	waiting  atomic.Pointer[groupDecision]          // waiting is nil once the group is founded
 }
 
 // waitReason returns what a coordinator without a group waits for.
@@ -90,7 +91,7 @@ func (d *Discovery) discover(ctx context.Context, timeout time.Duration) error {
 			return err
 		}
 		if decision.founders != nil && !anyInGroup(answers) && !d.canFoundCluster(answers) {
-			decision.founders = nil // it would be a new group
+			decision.founders = nil // these founders would begin a new group
 		}
 		if decision.founders != nil {
 			d.waiting.Store(nil)
@@ -175,10 +176,10 @@ func (d *Discovery) askPeers(self protocol.CoordinatorIdentity, answers map[stri
 }
 
 // discoveryRequests remembers the requests of other members. A member that asks has no group, so its
-// request says as much as an answer. It often arrives earlier, because this member's own link may be
+// request says as much as an answer. The request often arrives earlier, because this member's own link may be
 // waiting to reconnect.
 type discoveryRequests struct {
-	wake    chan struct{} // has an element after a request with new content
+	wake    chan struct{} // wake has an element after a request with new content
 	mu      sync.Mutex
 	answers map[string]protocol.DiscoveryResponse // each request as an answer
 }
@@ -213,8 +214,8 @@ func (a *discoveryRequests) addMissing(answers map[string]protocol.DiscoveryResp
 	}
 }
 
-// AnswerDiscovery returns what another coordinator needs to know to found or join the group. It
-// names the data directories that vote, or the founding ones until Raft runs. Until then it has no token.
+// AnswerDiscovery returns what another coordinator needs to know to found or join the group. The answer
+// names the data directories that vote. Until Raft runs, it names the founding ones, and has no token.
 func (mb *Member) AnswerDiscovery(request protocol.DiscoveryRequest) protocol.DiscoveryResponse {
 	own, caller := mb.dir.record(), request.Self
 	if _, isPeer := mb.peers[caller.ID]; isPeer && len(own.Founders) == 0 {
@@ -230,7 +231,7 @@ func (mb *Member) AnswerDiscovery(request protocol.DiscoveryRequest) protocol.Di
 	if voters := mb.voters.Stores(); len(voters) > 0 {
 		a.RaftToken = own.groupToken()
 		isFounder := !own.isReplacement() && slices.Contains(a.Group, caller)
-		a.VoterVacant, a.VoterAssigned = voters[caller.ID] == 0, voters[caller.ID] == caller.Store && !isFounder
+		a.VoterVacant, a.VoterAssigned = voters[caller.ID] == partition.NoStore, voters[caller.ID] == caller.Store && !isFounder
 		for i := range a.Group {
 			a.Group[i].Store = voters[a.Group[i].ID]
 		}

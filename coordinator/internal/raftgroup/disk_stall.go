@@ -16,7 +16,7 @@ var errDiskStalled = errors.New("the disk of Raft's log does not respond")
 const probeInterval = 500 * time.Millisecond
 
 // stallResetAfter is how long after giving up leadership the stall limit returns to its configured
-// value. Until then it doubles with each stall. Otherwise no coordinator could lead if all disks are
+// value. Until then the limit doubles with each stall. Otherwise no coordinator could lead if all disks are
 // slow.
 const stallResetAfter = time.Minute
 
@@ -180,7 +180,7 @@ const lagAfter = 3 * time.Second
 // followerLag is what a leader knows about the other coordinators' logs.
 type followerLag struct {
 	mu      sync.Mutex
-	awaited map[string]awaitedEntry // by coordinator; empty on followers
+	awaited map[string]awaitedEntry // the key is the coordinator; only the leader has entries
 }
 
 // awaitedEntry is an entry that a follower should have soon.
@@ -189,8 +189,8 @@ type awaitedEntry struct {
 	since time.Time
 }
 
-// update compares each follower's last entry with the one that it should have. If the follower has
-// it, the newest committed entry is next.
+// update compares each follower's last entry with the one that it should have. A follower that has
+// the awaited entry must next get the newest committed one.
 func (l *followerLag) update(now time.Time, followers []string, committed uint64, lastIndexes map[string]uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -30,9 +30,9 @@ func AddCoordinatorCommand(id string) string { return "holdfast coordinators add
 
 // groupDecision is what a coordinator without Raft state does next.
 type groupDecision struct {
-	founders []founder // found or join this group; nil: wait
-	missing  []string  // wait for these coordinators, sorted
-	vacant   bool      // wait for the operator to add this coordinator
+	founders []founder // the group to found or join, or nil if the coordinator must wait
+	missing  []string  // the coordinators to wait for, sorted
+	vacant   bool      // the coordinator waits for an operator to add it
 }
 
 // decideGroup decides what a coordinator without Raft state does, from the answers of the others.

@@ -68,8 +68,8 @@ func (d *Discovery) IsForeign(sender protocol.Handshake) bool {
 	return own != "" && sender.ClusterID != "" && sender.ClusterID != own
 }
 
-// IsMember reports whether a caller is another coordinator of the group. The answer to a discovery request
-// tells others what is wrong with their configuration. They may do nothing else.
+// IsMember reports whether a caller is another coordinator of the group. Any other coordinator may only
+// send a discovery request. The answer shows what is wrong with its configuration.
 func (d *Discovery) IsMember(sender protocol.Handshake) bool {
 	_, isPeer := d.peers[sender.Name]
 	return isPeer && sender.Role == protocol.RoleCoordinator
@@ -88,9 +88,9 @@ func (d *Discovery) checkMember(peer *certs.Peer) error {
 }
 
 // checkClusterOfPeers stops the coordinator if most of the group's members say that it belongs to another
-// cluster. It has the data directory of that cluster then. It also stops if they say that another
-// directory has replaced its own. Once the coordinator has seen a leader, its directory is the right one,
-// and the check ends.
+// cluster: the coordinator then has the wrong data directory. The coordinator also stops if most members
+// say that another directory has replaced its own. Once the coordinator has seen a leader, its directory
+// is the right one, and the check ends.
 func (d *Discovery) checkClusterOfPeers(leader func() string) {
 	for d.scope.Context().Err() == nil && leader() == "" {
 		if refusing := d.peersOfOtherCluster(); len(refusing) > len(d.config.InitialCluster)/2 {

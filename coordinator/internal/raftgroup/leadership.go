@@ -15,9 +15,9 @@ import (
 
 // leadership is a coordinator's view of its own leadership.
 type leadership struct {
-	ready            atomic.Bool   // it leads, and has applied everything committed before its election
-	diskStalled      atomic.Bool   // a write of Raft's log takes too long, so it must not lead
-	diskResumed      chan struct{} // has an element when the disk answers again
+	ready            atomic.Bool   // this coordinator leads, and has applied everything committed before its election
+	diskStalled      atomic.Bool   // a write of Raft's log takes too long, so this coordinator must not lead
+	diskResumed      chan struct{} // diskResumed has an element when the disk answers again
 	checkingRollback atomic.Bool   // CheckRollback is running
 	followerLag      followerLag
 }
@@ -111,7 +111,7 @@ func (mb *Member) becomeLeader(g *runningRaft) {
 			continue
 		}
 		if g.raft.State() != raft.Leader || g.raft.CurrentTerm() != term {
-			continue // it was elected again, and other leaders may have led in between
+			continue // this coordinator was elected again, and other leaders may have led in between
 		}
 		mb.leases.BecameLeader(term, mb.fsm.Owners())
 		mb.metrics.Elections.Inc()
@@ -120,10 +120,10 @@ func (mb *Member) becomeLeader(g *runningRaft) {
 	}
 }
 
-// ConfirmTerm reports whether this coordinator leads in a term, and a majority is still in it.
+// ConfirmTerm reports whether this coordinator leads in a term, and a majority is still in that term.
 func (mb *Member) ConfirmTerm(ctx context.Context, term uint64) bool {
 	votes := ownership.NewTermVotes(term, len(mb.peers)+1)
-	if !mb.Leading() || votes.Add(mb.config.ID, mb.Term()) { // alone in its group
+	if !mb.Leading() || votes.Add(mb.config.ID, mb.Term()) { // its own vote suffices if the group has one member
 		return mb.Leading() && mb.Term() == term
 	}
 	type vote struct {
@@ -136,7 +136,7 @@ func (mb *Member) ConfirmTerm(ctx context.Context, term uint64) bool {
 		p.link.Call(question, lifecycle.TimeLeft(ctx, ownership.Lease), func(raw []byte, err error) {
 			reply := protocol.Reply{}
 			if err == nil {
-				reply, _ = decodeReply(raw) // without a term it does not count
+				reply, _ = decodeReply(raw) // a reply without a term does not count
 			}
 			replies <- vote{id, reply.Term}
 		})

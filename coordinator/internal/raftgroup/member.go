@@ -89,7 +89,7 @@ type Member struct {
 	peers      map[string]*peer // the other members; only Connect changes the map
 	discovery  *Discovery
 	voters     *Voters
-	running    atomic.Pointer[runningRaft] // is nil until the group is founded
+	running    atomic.Pointer[runningRaft] // running is nil until the group is founded
 	leadership leadership
 }
 

@@ -25,7 +25,7 @@ var errNoLeader = errors.New("the coordinators have no leader")
 type peer struct {
 	addr       string
 	link       transport.Link
-	dialFailed chan struct{} // closed when an attempt to connect has failed
+	dialFailed chan struct{} // dialFailed is closed when an attempt to connect has failed
 	failOnce   sync.Once
 }
 

@@ -28,10 +28,10 @@ type runningRaft struct {
 	layer     *streamLayer
 	files     io.Closer // the file of the log, the term and the vote
 	stores    *failStop
-	disk      *timedStores // measures writes to that file
+	disk      *timedStores // disk measures the writes to files
 	leaderCh  <-chan bool
 
-	unanswered atomic.Int64 // goroutines that wait for a result of Raft
+	unanswered atomic.Int64 // the goroutines that wait for a result of Raft
 	closeOnce  sync.Once
 	closeErr   error
 }
@@ -193,7 +193,7 @@ func (g *runningRaft) close() error {
 			<-ticks.C
 		}
 		ended := g.raft.Shutdown()
-		_ = g.layer.Close() // ends Raft's requests, which may be waiting for another member
+		_ = g.layer.Close() // this ends Raft's requests, which may be waiting for another member
 		err := ended.Error()
 		if err != nil {
 			err = fmt.Errorf("stop Raft: %w", err)

@@ -20,13 +20,13 @@ type Stores struct {
 
 // failStop stops the coordinator when Raft's log, term or vote cannot be written or read. Raft itself
 // would continue with a log that may lack entries which it believes written, and no leader could repair
-// that. If it cannot write its term, or cannot read a committed entry, it panics.
+// that. If Raft cannot write its term or read a committed entry, it panics.
 type failStop struct {
 	raft.LogStore
 	raft.StableStore
-	onFailure func(err error) // called with the first failure; must not block
-	applied   func() uint64   // index of the last entry that Raft has applied
-	stopped   <-chan struct{} // closed when the coordinator stops
+	onFailure func(err error) // onFailure gets the first failure, and must not block
+	applied   func() uint64   // the index of the last entry that Raft has applied
+	stopped   <-chan struct{} // stopped is closed when the coordinator stops
 
 	mu  sync.Mutex
 	err error // the first failure; all later writes fail too
@@ -135,8 +135,8 @@ func (s *failStop) Set(key, value []byte) error {
 	return s.write("vote", func() error { return s.StableStore.Set(key, value) })
 }
 
-// SetUint64 implements raft.StableStore. Raft panics if it returns an error for the term. So after a
-// failure it blocks until the coordinator stops, and then returns nil. That is safe: Set and StoreLogs
+// SetUint64 implements raft.StableStore. Raft panics if the term cannot be written. So after a
+// failure SetUint64 blocks until the coordinator stops, and then returns nil. That is safe: Set and StoreLogs
 // fail from then on, so Raft can neither vote nor append.
 func (s *failStop) SetUint64(key []byte, value uint64) error {
 	if s.write("term", func() error { return s.StableStore.SetUint64(key, value) }) != nil {

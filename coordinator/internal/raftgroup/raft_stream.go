@@ -24,7 +24,7 @@ const raftStreamKind = 'R'
 type streamLayer struct {
 	addr     streamAddr // the advertised address
 	token    uint64
-	store    partition.StoreID // of this data directory
+	store    partition.StoreID // the ID of this data directory
 	dial     func(ctx context.Context, addr string) (net.Conn, error)
 	log      *slog.Logger
 	accepted chan net.Conn
@@ -184,11 +184,11 @@ func (c *raftConn) Close() error {
 type raftTransport struct {
 	*raft.NetworkTransport
 
-	heartbeatMu sync.Mutex // held while a heartbeat is handled
+	heartbeatMu sync.Mutex // heartbeatMu is held while a heartbeat is handled
 
 	mu          sync.RWMutex
 	stopped     bool
-	lastIndexes map[string]uint64 // of the last entry in each follower's log
+	lastIndexes map[string]uint64 // the index of the last entry in each follower's log
 }
 
 // SetHeartbeatHandler implements raft.Transport.

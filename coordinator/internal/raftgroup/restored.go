@@ -18,7 +18,7 @@ import (
 
 // RestoredDir is the result of MarkRestored.
 type RestoredDir struct {
-	ID        string             `json:"id"` // of the coordinator
+	ID        string             `json:"id"` // the coordinator's ID
 	ClusterID string             `json:"cluster_id"`
 	Last      state.RaftPosition `json:"last"` // the last Raft entry in the backup
 }
@@ -33,7 +33,7 @@ func MarkRestored(dir string) (RestoredDir, error) {
 }
 
 func markRestored(dir string) (*memberRecord, error) {
-	if _, err := os.Stat(filepath.Join(dir, memberFile)); err != nil { // before lockDir creates a file
+	if _, err := os.Stat(filepath.Join(dir, memberFile)); err != nil { // lockDir would create a file
 		return nil, fmt.Errorf("it is not a coordinator's data directory: %w", err)
 	}
 	lock, err := lockDir(dir)
@@ -48,7 +48,7 @@ func markRestored(dir string) (*memberRecord, error) {
 	case !m.RaftStarted:
 		return nil, fmt.Errorf("coordinator %s has not joined a group yet, so there is nothing to restore", m.ID)
 	}
-	if err := m.checkRaftFile(dir); err != nil { // before openRaftFiles creates it
+	if err := m.checkRaftFile(dir); err != nil { // openRaftFiles would create the file
 		return nil, err
 	}
 	if m.RestoredThrough, err = lastEntry(dir); err != nil {
@@ -93,8 +93,8 @@ func lastEntry(dir string) (last state.RaftPosition, err error) {
 	return last, nil
 }
 
-// commitRestored freezes the map if this member's directory is marked. A new leader calls it before it
-// leads. It returns false if that failed.
+// commitRestored freezes the map if this member's directory is marked. A new leader calls
+// commitRestored before it accepts commands. The result is false if the commit failed.
 func (mb *Member) commitRestored() bool {
 	own := mb.dir.record()
 	if !own.isRestored() {
@@ -151,7 +151,7 @@ func (mb *Member) clearRestored() {
 	}
 }
 
-// MapMayBeStale reports whether this coordinator's map may belong to a lost history. It is then sent
+// MapMayBeStale reports whether this coordinator's map may belong to a lost history. The map is then sent
 // only to processes without a map.
 func (mb *Member) MapMayBeStale() bool {
 	return mb.dir.record().isRestored() || mb.fsm.IsFrozen()
@@ -164,13 +164,13 @@ const rollbackCheckPause = 100 * time.Millisecond
 // when another process has a map that this coordinator does not know.
 //
 // A leader that has applied everything committed, and still does not know the map, belongs to another
-// history. It then freezes the map. Processes with a newer map keep it.
+// history. That leader freezes the map. Processes with a newer map keep it.
 func (mb *Member) CheckRollback(seen partition.Stamp) {
 	g := mb.running.Load()
 	if g == nil || !mb.Leading() {
 		return
 	}
-	if b := mb.fsm.FrozenMap(); b.Since != 0 && b.HighestVersion >= seen.Version || !mb.leadership.checkingRollback.CompareAndSwap(false, true) {
+	if b := mb.fsm.FrozenMap(); b.IsFrozen() && b.HighestVersion >= seen.Version || !mb.leadership.checkingRollback.CompareAndSwap(false, true) {
 		return
 	}
 	started := mb.scope.Go(func() {

@@ -35,7 +35,7 @@ func (mb *Member) createCluster() bool {
 	}
 	if command.ClusterID == "" {
 		var id [16]byte
-		_, _ = rand.Read(id[:]) // never fails
+		_, _ = rand.Read(id[:]) // rand.Read never fails
 		command.ClusterID = hex.EncodeToString(id[:])
 	}
 	if command.Application == "" {
@@ -58,7 +58,7 @@ func (mb *Member) createCluster() bool {
 }
 
 // saveClusterSettings waits until this member has applied the cluster's creation, and writes the
-// settings to member.json. It stops the coordinator if its own configuration differs.
+// settings to member.json. It stops the coordinator if the configured settings differ.
 func (mb *Member) saveClusterSettings() {
 	for mb.fsm.Map().ClusterID == "" {
 		next := mb.fsm.NextMap()

@@ -37,7 +37,7 @@ type Voters struct {
 func (v *Voters) Stores() map[string]partition.StoreID {
 	voters := map[string]partition.StoreID{}
 	if g := v.running.Load(); g != nil {
-		for _, s := range g.raft.GetConfiguration().Configuration().Servers { // neither blocks nor fails
+		for _, s := range g.raft.GetConfiguration().Configuration().Servers { // GetConfiguration neither blocks nor fails
 			id, store := splitStore(s.ID)
 			voters[id] = store
 		}
@@ -48,7 +48,7 @@ func (v *Voters) Stores() map[string]partition.StoreID {
 // IsVacant reports whether a coordinator was removed, and no data directory has its vote.
 func (v *Voters) IsVacant(id string) bool {
 	voters := v.Stores()
-	return len(voters) > 0 && voters[id] == 0
+	return len(voters) > 0 && voters[id] == partition.NoStore
 }
 
 // IsReachable reports whether a member is this coordinator, or is connected.
@@ -62,7 +62,7 @@ func (v *Voters) IsReachable(id string) bool {
 func (v *Voters) RunningStore(id string) (partition.StoreID, bool) {
 	link := v.peers[id].link
 	handshake, connected := link.Identity().(protocol.Handshake)
-	return handshake.Store, connected && link.Connected() && handshake.Store != 0
+	return handshake.Store, connected && link.Connected() && handshake.Store != partition.NoStore
 }
 
 // Add gives a data directory the vote of another member, as the leader. Its error wraps ErrNotApplied or

@@ -105,12 +105,12 @@ func (r *Registrar) Register(ctx context.Context, m protocol.Register) protocol.
 	if refusal != nil {
 		return *refusal
 	}
-	// A removed node learns that it was removed, also if its certificate is already revoked, and no check reaches it.
+	// A removed node learns that it was removed, also if its certificate is already revoked, and no address check reaches the node.
 	if !r.fsm.IsFrozen() && !r.fsm.IsRemoved(m.Node.ID, m.Node.Store) {
 		if err := r.checkAddresses(ctx, current, &m); err != nil {
 			return protocol.Reply{Code: r.slowAddressChecks.replyCode(m.Node.Incarnation(), err), Text: fmt.Sprintf("%s: %v", operation, err)}
 		}
-		if silent, refusal = r.checkPreviousIncarnation(&m.Node); refusal != nil { // it may have sent a heartbeat meanwhile
+		if silent, refusal = r.checkPreviousIncarnation(&m.Node); refusal != nil { // the earlier incarnation may have sent a heartbeat meanwhile
 			return *refusal
 		}
 	}
@@ -202,7 +202,7 @@ func checkIdentity(current *partition.Map, m *protocol.Register, operation strin
 	if m.ClusterID != "" && m.ClusterID != current.ClusterID {
 		code := protocol.Refused
 		if m.MapStamp.Version > 0 {
-			code = protocol.Retry // it already runs in its cluster, and continues
+			code = protocol.Retry // the node already runs in its cluster, and continues
 		}
 		return &protocol.Reply{Code: code, Text: fmt.Sprintf(
 			"%s: its data directory belongs to cluster %s, but these coordinators belong to another one", operation, m.ClusterID)}
@@ -228,9 +228,9 @@ func supersededBy(current *partition.Map, m *protocol.Register) (*partition.Node
 // for each code.
 func registrationCode(err error) protocol.Code {
 	switch {
-	case errors.Is(err, state.ErrMapFrozen), // until an operator recovers the map
-		errors.Is(err, state.ErrOnlyReplica),  // until an operator accepts the data directory
-		errors.Is(err, state.ErrAddressTaken): // until the other node is no longer live
+	case errors.Is(err, state.ErrMapFrozen), // an operator must recover the map
+		errors.Is(err, state.ErrOnlyReplica),  // an operator must accept the data directory
+		errors.Is(err, state.ErrAddressTaken): // the other node must stop being live
 		return protocol.Wait
 	case errors.Is(err, state.ErrInvalid):
 		return protocol.Invalid
@@ -251,8 +251,8 @@ func (r *Registrar) SetMetadata(ctx context.Context, m protocol.SetMetadataReque
 	return protocol.Reply{Code: protocol.OK, Version: r.fsm.Map().Version}
 }
 
-// refusals remembers the last registration of each store that must wait for an operator. The node repeats it
-// each second, with up to 1.2 MB. While nothing has changed, it is answered from here, without an entry in
+// refusals remembers the last registration of each store that must wait for an operator. The node registers
+// again each second, with up to 1.2 MB. While nothing has changed, the reply comes from here, without an entry in
 // Raft's log.
 type refusals struct {
 	mu   sync.Mutex

@@ -104,7 +104,7 @@ type accessOffers struct {
 }
 
 // maxOfferedVersion limits the versions of these tables. recover-map continues above the version that it brings back.
-// Close to the highest valid one, it would write a snapshot that no coordinator can read.
+// Near the highest valid version, recover-map would write a snapshot that no coordinator can read.
 const maxOfferedVersion = 1 << 61
 
 // add notes the table that a node has, unless its version cannot be real.
@@ -169,7 +169,7 @@ func (s *Streams) WaitForOffers(ctx context.Context) {
 	}
 }
 
-// ChooseAccess returns the access table that recover-map brings back, and the nodes that have it. It is nil if the
+// ChooseAccess returns the access table that recover-map brings back, and the nodes that have it. The table is nil if the
 // coordinators have not lost theirs.
 func (s *Streams) ChooseAccess(reported, lost []partition.NodeID) (*access.Table, []partition.NodeID) {
 	if !s.fsm.HasLostAccess() {

@@ -16,8 +16,8 @@ const (
 	// accessRetryInterval is the time after which a node gets a message again that its connection had no
 	// room for, or that it has not answered.
 	accessRetryInterval = time.Second
-	// adoptTimeout is how long changes wait for the newer table that a node says it has. Otherwise a node
-	// without such a table could prevent that its own certificate is revoked.
+	// adoptTimeout is how long changes wait for the newer table that a node says it has. Without a limit, a
+	// node without such a table could prevent the revocation of its own certificate.
 	adoptTimeout = 3 * time.Second
 	// maxClaims limits the nodes that are remembered for that.
 	maxClaims = 1000
@@ -26,17 +26,17 @@ const (
 // accessStream sends the access table to the data nodes. The table is small, so it is always sent as a
 // whole. A node says which version it has stored, and gets only newer ones.
 type accessStream struct {
-	current   func() *access.Table // nil before the cluster exists
+	current   func() *access.Table // current is nil before the cluster exists
 	isLeading func() bool
-	wake      chan struct{} // has an element if a node may lack something
-	published chan struct{} // has an element after a change, for confirmAccess
+	wake      chan struct{} // wake has an element if a node may lack something
+	published chan struct{} // published has an element after a change, for confirmAccess
 
 	mu struct {
 		sync.Mutex
 		nodes   map[transport.Conn]*accessNode
-		changed chan struct{} // closed when a node has stored another version, or has disconnected
+		changed chan struct{} // changed is closed when a node has stored another version, or has disconnected
 		// claims has when each node first said that it has a newer table. A new connection of the node does
-		// not change it.
+		// not change the time.
 		claims map[string]time.Time
 	}
 }
@@ -44,8 +44,8 @@ type accessStream struct {
 // accessNode is a connected node or coordinator that judges requests.
 type accessNode struct {
 	name   string
-	stored uint64 // version that it has on disk
-	sent   uint64 // version that it got last on this connection
+	stored uint64 // the version that the server has on disk
+	sent   uint64 // the version that the server got last on this connection
 	isPeer bool   // another coordinator, which gets the table from Raft's log
 }
 
@@ -130,12 +130,12 @@ func (s *accessStream) sendAll() {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var table []byte // encoded once for all nodes
+	var table []byte // the table is encoded once for all nodes
 	for conn, n := range s.mu.nodes {
 		switch {
 		case n.isPeer:
 		case n.stored > t.Version && s.isLeading():
-			_ = conn.Send(protocol.Encode(protocol.AccessVersion{Version: t.Version})) // repeated until the node has answered
+			_ = conn.Send(protocol.Encode(protocol.AccessVersion{Version: t.Version})) // the message is repeated until the node has answered
 		case n.stored < t.Version && n.sent != t.Version:
 			if table == nil {
 				table = protocol.Encode(protocol.AccessTable{Table: t})
@@ -143,14 +143,14 @@ func (s *accessStream) sendAll() {
 			if err := conn.Send(table); err == nil {
 				n.sent = t.Version
 			} else if !errors.Is(err, transport.ErrBacklog) {
-				_ = conn.Close() // it is broken; the node connects again
+				_ = conn.Close() // the connection is broken; the node connects again
 			}
 		}
 	}
 }
 
 // newerThan returns a node that has a newer table than a version, or "". After adoptTimeout, the
-// coordinators would have taken the table over if it was theirs.
+// coordinators would have adopted any table that they had signed.
 func (s *accessStream) newerThan(version uint64) string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -197,7 +197,7 @@ func (s *accessStream) waitStored(ctx context.Context, version uint64, judges fu
 		changed := s.mu.changed
 		missing = []string{}
 		connected := map[string]bool{}
-		newest := version // read after the versions of the nodes, which are never ahead
+		newest := version // the table is read under the lock, so no node with one of the coordinators' tables is ahead
 		if t := s.current(); t != nil {
 			newest = max(newest, t.Version)
 		}

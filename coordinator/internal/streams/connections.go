@@ -46,7 +46,7 @@ func (r *hintRelay) removeConn(conn transport.Conn) {
 }
 
 // isConnected reports whether a node's incarnation is connected to this coordinator. When a process
-// ends, its kernel closes the connections at once. When a machine is cut off, they last until a
+// ends, its kernel closes the connections at once. When a machine is cut off, the connections last until a
 // timeout.
 func (r *hintRelay) isConnected(n *partition.Node) bool {
 	r.mu.Lock()
@@ -54,7 +54,7 @@ func (r *hintRelay) isConnected(n *partition.Node) bool {
 	return r.mu.conns[protocol.NodeIncarnation{Node: n.ID, Store: n.Store, Incarnation: n.Incarnation()}] != nil
 }
 
-// forward sends hints to the incarnation that they are for. It drops them if that one is not connected
+// forward sends hints to the incarnation that they are for. It drops them if the incarnation is not connected
 // here, or reads too slowly.
 func (r *hintRelay) forward(sender protocol.Handshake, m protocol.CopyHints) {
 	r.mu.Lock()
@@ -79,7 +79,7 @@ type nodeConns struct {
 
 type trackedConn struct {
 	since      time.Time
-	wasRemoved bool // at the last check
+	wasRemoved bool // the last check found the node removed
 }
 
 func (n *nodeConns) add(conn transport.Conn) {

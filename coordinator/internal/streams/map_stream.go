@@ -20,7 +20,7 @@ const (
 	// slowFollowerRetry is the pause after a follower's connection was full.
 	slowFollowerRetry = 100 * time.Millisecond
 	// unchangedKeepaliveInterval is the time between equal keepalives to a node that follows another
-	// coordinator. They tell it nothing new, and each one wakes an idle program.
+	// coordinator. They tell the node nothing new, and each one wakes an idle program.
 	unchangedKeepaliveInterval = time.Second
 	// maxMessageSize is the largest message to a follower, in bytes. Larger ones are sent in chunks, so
 	// that heartbeats and hints on the same connection do not wait long.
@@ -43,7 +43,7 @@ type mapSource struct {
 type mapStream struct {
 	source       mapSource
 	wake         chan struct{}
-	messageLimit int // maxMessageSize
+	messageLimit int // messageLimit is maxMessageSize, except in tests
 
 	mu struct {
 		sync.Mutex
@@ -52,11 +52,11 @@ type mapStream struct {
 	// The fields below belong to the sending goroutine.
 	last          *partition.Map
 	deltas        []encodedDelta // each continues the previous one
-	snapshot      []byte         // of the map with snapshotStamp
+	snapshot      []byte         // the encoded map that has snapshotStamp
 	snapshotStamp partition.Stamp
 	frozen        bool      // the last keepalive said that the map is frozen
 	keepalive     []byte    // the last one
-	newKeepalive  time.Time // when it first differed from the one before
+	newKeepalive  time.Time // when keepalive last changed
 }
 
 type encodedDelta struct {
@@ -67,12 +67,12 @@ type encodedDelta struct {
 // follower is a connection that gets the map, or only keepalives.
 type follower struct {
 	conn transport.Conn
-	// keepaliveOnly is set for a node that follows another coordinator. Keepalives show it whether that
-	// one is behind.
+	// keepaliveOnly is set for a node that follows another coordinator. Keepalives show the node whether its
+	// own coordinator is behind.
 	keepaliveOnly bool
-	keepaliveAt   time.Time       // when it got the last keepalive
-	have          partition.Stamp // of the follower's map
-	clusterID     string          // of the follower's map; "" if it has none
+	keepaliveAt   time.Time       // when the follower got the last keepalive
+	have          partition.Stamp // the stamp of the follower's map
+	clusterID     string          // the cluster of the follower's map, or "" if the follower has no map
 	verified      bool            // compareStamp has found have in this history
 	// foreign means that have belongs to another history. The follower then gets no maps. It gets
 	// keepalives only while the map is frozen, because others would say that its map is current.
@@ -245,8 +245,8 @@ func (s *mapStream) catchUp(f *follower, mayBeStale bool) error {
 		return nil
 	}
 	if f.clusterID != "" && f.clusterID != s.last.ClusterID {
-		// It connected before this cluster was created. Its map has nothing to do with this one. The
-		// next handshake says why it is refused.
+		// The follower connected before this cluster was created. Its map has nothing to do with this one. The
+		// next handshake says why the follower is refused.
 		return errOtherCluster
 	}
 	if f.unsent != nil {
@@ -307,7 +307,7 @@ func (s *mapStream) deltaIndex(have partition.Stamp) int {
 }
 
 // send sends a snapshot or a delta, after which the follower has the map with this stamp. A large
-// message is sent in chunks, and continued later if the connection is full. If it restarted each time,
+// message is sent in chunks, and continued later if the connection is full. If the message restarted each time,
 // a map larger than the connection's buffer would never arrive. The caller holds mu.
 func (s *mapStream) send(f *follower, body []byte, stamp partition.Stamp) error {
 	if len(body) > s.messageLimit {
@@ -328,7 +328,7 @@ func (s *mapStream) sendChunks(f *follower) error {
 		err := f.conn.Send(protocol.Encode(protocol.Chunk{Offset: uint64(f.unsentOffset), Size: uint64(len(f.unsent)), Body: f.unsent[f.unsentOffset:to]}))
 		if err != nil {
 			if f.unsentOffset == 0 {
-				f.unsent = nil // nothing was sent, so a newer map can replace it
+				f.unsent = nil // nothing was sent, so a newer map can replace the message
 			}
 			return err
 		}

@@ -104,7 +104,7 @@ func (n *filler) fill(v reflect.Value) {
 	case v.Type() == reflect.TypeFor[partition.KeyHash](): // only zero is valid
 	case kind == reflect.Bool:
 		v.SetBool(true)
-	case kind == reflect.Uint8: // mostly an enumeration
+	case kind == reflect.Uint8: // such a number is mostly an enumeration
 		v.SetUint(1)
 	case v.CanUint():
 		v.SetUint(uint64(*n))
