@@ -105,13 +105,14 @@ func fieldsOf(t reflect.Type) (fields []field) {
 }
 
 // valueChecks limit the types that log entries, snapshots and messages share. The decoder applies a
-// check wherever its type occurs.
+// check wherever its type occurs. shareNodeIDs refuses nothing: it only saves memory.
 var valueChecks = map[reflect.Type]func(reflect.Value) error{
 	reflect.TypeFor[partition.Membership]():        checkWith(checkMembership),
 	reflect.TypeFor[partition.Settings]():          checkWith(checkSettings),
 	reflect.TypeFor[partition.RebalanceSettings](): checkWith((*partition.RebalanceSettings).Validate),
 	reflect.TypeFor[access.Table]():                checkWith((*access.Table).Validate),
 	reflect.TypeFor[access.Role]():                 checkWith(checkRole),
+	reflect.TypeFor[[]partition.Configuration]():   checkWith(shareNodeIDs),
 }
 
 func checkWith[T any](check func(*T) error) func(reflect.Value) error {
@@ -146,6 +147,28 @@ func checkRole(r *access.Role) error {
 	for _, g := range r.Grants {
 		if g.Verbs > access.AllVerbs {
 			return fmt.Errorf("unknown verbs %d", g.Verbs)
+		}
+	}
+	return nil
+}
+
+// shareNodeIDs makes equal node IDs share their bytes. The library allocates a string for each
+// occurrence, and a map names each node thousands of times.
+func shareNodeIDs(list *[]partition.Configuration) error {
+	first := map[partition.NodeID]partition.NodeID{}
+	share := func(id *partition.NodeID) {
+		if _, known := first[*id]; !known {
+			first[*id] = *id
+		}
+		*id = first[*id]
+	}
+	for i := range *list {
+		c := &(*list)[i]
+		share(&c.Primary)
+		for _, replicas := range [...][]partition.Replica{c.Replicas, c.Learners, c.Eligible, c.Unavailable} {
+			for j := range replicas {
+				share(&replicas[j].Node)
+			}
 		}
 	}
 	return nil

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"unsafe"
 
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/access"
@@ -253,5 +254,25 @@ func TestTypeThatWouldLoseDataPanics(t *testing.T) {
 			}()
 			encode(v)
 		})
+	}
+}
+
+// Without sharing, each occurrence of a node ID in a decoded map has a string of its own.
+func TestDecodedNodeIDsAreShared(t *testing.T) {
+	t.Parallel()
+	on := []partition.Replica{{Node: "node-1", Store: 1}}
+	b := Append(Begin(version), partition.Map{Partitions: []partition.Configuration{
+		{Primary: "node-1", Replicas: on}, {Learners: on, Eligible: on, Unavailable: on},
+	}})
+	var m partition.Map
+	d := NewDecoder(b, version)
+	if d.Read(&m); d.Finish() != nil {
+		t.Fatal(d.Finish())
+	}
+	first, second := m.Partitions[0], m.Partitions[1]
+	for i, r := range slices.Concat(first.Replicas, second.Learners, second.Eligible, second.Unavailable) {
+		if r.Node != "node-1" || unsafe.StringData(string(r.Node)) != unsafe.StringData(string(first.Primary)) {
+			t.Errorf("list %d: got %q with bytes of its own, want those of the first occurrence", i, r.Node)
+		}
 	}
 }
