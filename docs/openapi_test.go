@@ -86,7 +86,7 @@ func sentProblems(t *testing.T) map[string]bool {
 	for status := 400; status < 600; status++ {
 		numbers["http.Status"+strings.ReplaceAll(http.StatusText(status), " ", "")] = strconv.Itoa(status)
 	}
-	sources, err := filepath.Glob("../coordinator/*.go")
+	sources, err := filepath.Glob("../coordinator/internal/admin/*.go")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -16,7 +16,7 @@ var coordinatorRules = []rule{
 	{"4 the failure detector identifies processes by their incarnation number only", []edit{{"coordinator/liveness/detector.go",
 		"return NodeIncarnation{n.ID, n.Store, n.Incarnation()}", "return NodeIncarnation{n.ID, n.Store, partition.Incarnation{Number: n.IncarnationNumber}}"}}},
 	{"4 a damaged copy counts as present", []edit{{stateDir + "register.go",
-		"usable := reported && replica.Lineage != 0 && ", "usable := true || reported && "}}},
+		"usable := reported && !replica.IsCorrupt() && ", "usable := true || reported && "}}},
 	{"4 recover-map ignores configurations newer than the coordinators' map", []edit{{stateDir + "recover_map_plan.go",
 		"case c == nil || s.configuration != nil && c.Epoch < s.configuration.Epoch:", "case c == nil || s.configuration != nil:"}}},
 	{"4 recover-map runs before all nodes have reported", []edit{{stateDir + "recover_map_plan.go",

@@ -144,6 +144,7 @@ func decodeReply(raw []byte) (protocol.Reply, error) {
 	return r, nil
 }
 
+// NotLeaderReply returns Retry, with the reason why this coordinator reaches no leader.
 func (mb *Member) NotLeaderReply() protocol.Reply {
 	text := errNoLeader.Error()
 	if reason := mb.Ready(); reason != nil {
