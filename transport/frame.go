@@ -163,3 +163,96 @@ func (f *frameReader) unreadByte(b byte) {
 	f.makeRoom(1)
 	f.buf[0], f.end = b, 1
 }
+
+// assembly is a large message that is being received. Each priority has at most one at a
+// time.
+type assembly struct {
+	kind     kind
+	id       uint64
+	size     int // 0 if there is no message
+	body     []byte
+	deadline int64 // for the next piece; 0 if it is not set yet
+}
+
+// startLarge handles the announcement of a large message.
+func (f *frameReader) startLarge(id uint64, body []byte) error {
+	if len(body) != 6 || body[0] >= byte(priorityCount) {
+		return fmt.Errorf("%w: malformed announcement of a large message, %d bytes", ErrProtocol, len(body))
+	}
+	a := &f.largeMessages[body[0]]
+	k, size := kind(body[1]), int(binary.LittleEndian.Uint32(body[2:]))
+	switch {
+	case a.size > 0:
+		return fmt.Errorf("%w: a large message starts before the previous one has ended", ErrProtocol)
+	case k != messageFrame && k != requestFrame && k != replyFrame || size <= pieceBytes:
+		return fmt.Errorf("%w: a message of kind %d and %d bytes must not come in pieces", ErrProtocol, k, size)
+	case size > f.maxBody:
+		return fmt.Errorf("%w: message of %d bytes, the limit is %d", ErrProtocol, size, f.maxBody)
+	}
+	*a = assembly{kind: k, id: id, size: size, body: make([]byte, 0, min(size, initialAllocation))}
+	f.openLarge++
+	return nil
+}
+
+// readPiece reads a piece of length bytes into its message. header is the header of the
+// piece's frame. readPiece returns the message when it is complete, and pieceFrame
+// otherwise.
+func (f *frameReader) readPiece(header [headerSize]byte, length int) (k kind, id uint64, body []byte, err error) {
+	stream := binary.LittleEndian.Uint64(header[8:]) & idMask
+	if stream >= uint64(priorityCount) || length == 0 || length > f.largeMessages[stream].size-len(f.largeMessages[stream].body) {
+		return 0, 0, nil, fmt.Errorf("%w: a piece of %d bytes does not belong to a message", ErrProtocol, length)
+	}
+	a := &f.largeMessages[stream]
+	if had := len(a.body); had+length > cap(a.body) {
+		a.body = append(make([]byte, 0, a.size), a.body...)
+	}
+	room := a.body[len(a.body) : len(a.body)+length]
+	n := copy(room, f.buf[f.start:f.end])
+	f.start += n
+	for n < length {
+		read, err := f.r.Read(room[n:])
+		if n += read; err != nil && n < length {
+			return 0, 0, nil, unexpectedEOF(err)
+		}
+	}
+	sum := crc32.Update(crc32.Checksum(header[4:], castagnoli), castagnoli, room)
+	if sum != binary.LittleEndian.Uint32(header[:]) {
+		return 0, 0, nil, fmt.Errorf("%w: wrong checksum of a piece of %d bytes", ErrProtocol, length)
+	}
+	a.deadline = 0
+	if a.body = a.body[:len(a.body)+length]; len(a.body) < a.size {
+		return pieceFrame, 0, nil, nil
+	}
+	k, id, body = a.kind, a.id, a.body
+	*a = assembly{}
+	f.openLarge--
+	return k, id, body, nil
+}
+
+// deadline returns the earliest time by which a large message must continue, or 0 if there
+// is none. It gives a message whose deadline is not set the timeout from now.
+func (f *frameReader) deadline(now, timeout int64) (earliest int64) {
+	for i := range f.largeMessages {
+		a := &f.largeMessages[i]
+		if a.size == 0 {
+			continue
+		}
+		if a.deadline == 0 {
+			a.deadline = now + timeout
+		}
+		if earliest == 0 || a.deadline < earliest {
+			earliest = a.deadline
+		}
+	}
+	return earliest
+}
+
+// extendDeadlines extends the deadlines of all large messages by the time in which this
+// side did not read.
+func (f *frameReader) extendDeadlines(by int64) {
+	for i := range f.largeMessages {
+		if f.largeMessages[i].deadline != 0 {
+			f.largeMessages[i].deadline += by
+		}
+	}
+}
