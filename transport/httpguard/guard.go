@@ -1,13 +1,17 @@
 // Package httpguard protects an HTTP port: from web pages of other origins, from clients that open too
 // many connections, from requests that waited while the process was paused, and from handlers that panic.
-// With certificates it adds TLS, and says who sent a request.
-// Data nodes and coordinators use it. The package serves no routes.
+// With certificates the package adds TLS, and says who sent a request.
+// Data nodes and coordinators use the package, which serves no routes.
 package httpguard
 
 import (
+	"errors"
+	"fmt"
+	"log/slog"
 	"net"
 	"net/http"
 	"net/netip"
+	"runtime/debug"
 	"strings"
 )
 
@@ -39,7 +43,7 @@ func New(hosts ...string) *Guard {
 	for _, host := range hosts {
 		g.hosts[hostName(host)] = true
 	}
-	delete(g.hosts, "") // an address that is unset or has no host
+	delete(g.hosts, "") // an address may be unset, or have no host
 	g.allowAll = g.hosts["*"]
 	return g
 }
@@ -80,7 +84,7 @@ func (g *Guard) CheckOrigin(r *http.Request) *Refusal {
 }
 
 // IsBrowser reports whether a request may come from a web page. All browsers begin their User-Agent like this, and a
-// page cannot change it in the requests that need no permission of the server.
+// page cannot change that header in the requests that need no permission of the server.
 func IsBrowser(r *http.Request) bool {
 	agent := r.Header["User-Agent"]
 	return len(agent) > 0 && strings.HasPrefix(agent[0], "Mozilla/")
@@ -93,4 +97,65 @@ func CheckExpectation(r *http.Request) *Refusal {
 		return nil
 	}
 	return &badExpectation
+}
+
+// CheckCertificate returns a Refusal if the client's certificate has ended or was revoked since the
+// connection began, or if its authority is not trusted any more. The connection is then closed after
+// the response. The connection is also closed if the server has a new certificate.
+func CheckCertificate(w http.ResponseWriter, r *http.Request) *Refusal {
+	if r.TLS == nil {
+		return nil
+	}
+	c, ok := r.Context().Value(connKey{}).(*clientConn)
+	if ok && c.outdated.Load() {
+		w.Header().Set("Connection", "close")
+	}
+	if len(r.TLS.PeerCertificates) == 0 {
+		return nil
+	}
+	err := errors.New("the certificate cannot be checked")
+	if ok {
+		err = c.secured.Err()
+	}
+	if err == nil {
+		return nil
+	}
+	w.Header().Set("Connection", "close")
+	return &Refusal{http.StatusUnauthorized, "certificate-refused", "your certificate is not valid any more: " + err.Error() + ". Nothing was applied"}
+}
+
+// IsLocal reports whether a request comes from the server's own machine: its source is a loopback address,
+// or the same as its destination. Requests that a proxy forwards are not local.
+func IsLocal(r *http.Request) bool {
+	if r.Header["Forwarded"] != nil || r.Header["X-Forwarded-For"] != nil || r.Header["Via"] != nil {
+		return false
+	}
+	remote, err := netip.ParseAddrPort(r.RemoteAddr)
+	if err != nil {
+		return false
+	}
+	caller := remote.Addr().Unmap()
+	if caller.IsLoopback() {
+		return true
+	}
+	local, ok := r.Context().Value(http.LocalAddrContextKey).(net.Addr)
+	if !ok {
+		return false
+	}
+	localAddr, err := netip.ParseAddrPort(local.String())
+	return err == nil && localAddr.Addr().Unmap().WithZone("") == caller.WithZone("")
+}
+
+// LogPanic recovers a panic of the handler that defers the call, logs the panic and closes the
+// connection. The client then knows that the outcome is unknown.
+func LogPanic(log *slog.Logger, r *http.Request) {
+	reason := recover()
+	if reason == nil {
+		return
+	}
+	if reason != http.ErrAbortHandler { //nolint:errorlint // the value of a panic is never a wrapped error
+		log.Error("HTTP handler panicked; connection closed", slog.String("method", r.Method),
+			slog.String("panic", fmt.Sprint(reason)), slog.String("stack", string(debug.Stack())))
+	}
+	panic(http.ErrAbortHandler)
 }

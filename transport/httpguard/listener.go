@@ -1,18 +1,15 @@
 package httpguard
 
 import (
-	"errors"
 	"log/slog"
 	"net"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"golang.org/x/time/rate"
 
 	"github.com/holdfast-io/holdfast/transport"
-	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
 // maxSpare limits the connections beyond the limit. At maxSpare, the oldest one is closed.
@@ -20,8 +17,8 @@ const maxSpare = 128
 
 // Listener guards the connections of a net.Listener, below TLS.
 //
-// It limits them as transport.Limiter does. A connection beyond the limit is a spare one: it may send one
-// request, and Admit lets only a probe pass. It also closes all connections after a pause of the process.
+// A Listener limits them as transport.Limiter does. A connection beyond the limit is a spare one, which may send one
+// request, and Admit lets only a probe pass. The Listener also closes all connections after a pause of the process.
 type Listener struct {
 	net.Listener
 	limit, maxSpare int
@@ -31,12 +28,12 @@ type Listener struct {
 
 	mu     sync.Mutex
 	conns  map[*limitedConn]struct{}
-	spare  []*limitedConn // oldest first
+	spare  []*limitedConn // has the oldest connection first
 	closed bool
 
-	refused, wrongTLS rate.Sometimes // warnings
+	refused, wrongTLS rate.Sometimes // limit the warnings
 
-	isSecure bool // TLS runs over the connections; set before the first one
+	isSecure bool // TLS runs over the connections; Secure sets this before the first connection
 }
 
 // onceAMinute limits equal warnings.
@@ -74,7 +71,7 @@ func (l *Listener) Accept() (net.Conn, error) {
 	}
 }
 
-// add counts a connection. It returns false if the connection may have arrived during a pause.
+// add counts a connection. add returns false if the connection may have arrived during a pause.
 func (l *Listener) add(c *limitedConn) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -84,7 +81,7 @@ func (l *Listener) add(c *limitedConn) bool {
 	l.conns[c] = struct{}{}
 	if c.isSpare = !l.acquire(c.from); c.isSpare {
 		if l.spare = append(l.spare, c); len(l.spare) > l.maxSpare {
-			_ = l.spare[0].Conn.Close() // its goroutine then calls Close
+			_ = l.spare[0].Conn.Close() // the connection's goroutine then calls Close
 			l.spare = l.spare[1:]
 		}
 	}
@@ -100,7 +97,7 @@ func (l *Listener) acquire(from string) bool {
 	return err == nil
 }
 
-// remove ends the counting of a connection. It may be called more than once.
+// remove ends the counting of a connection. remove may be called more than once.
 func (l *Listener) remove(c *limitedConn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -121,47 +118,4 @@ func (l *Listener) Close() error {
 	l.closed = true
 	l.mu.Unlock()
 	return l.Listener.Close()
-}
-
-// limitedConn counts until it is closed.
-type limitedConn struct {
-	net.Conn
-	l        *Listener
-	from     string
-	isSpare  bool         // it is beyond the limit, and has no slot
-	hasData  bool         // the client has sent something; only the reading goroutine uses it
-	isStale  atomic.Bool  // the process was paused while the connection was open
-	requests atomic.Int32 // that Admit counts
-}
-
-// Read implements net.Conn. It warns if the client uses TLS and the server does not: the client sees
-// only that the response makes no sense.
-func (c *limitedConn) Read(b []byte) (int, error) {
-	n, err := c.Conn.Read(b)
-	if n > 0 && c.wasPaused() {
-		return 0, &net.OpError{Op: "read", Err: net.ErrClosed} // net/http sends no response for such an error
-	}
-	if n > 0 && !c.hasData {
-		if c.hasData = true; b[0] == certs.FirstByte && !c.l.isSecure {
-			c.l.wrongTLS.Do(func() {
-				c.l.log.Warn("an HTTP client uses TLS, but this server has no certificates: set --certs-dir, or use http://", slog.String("addr", c.from))
-			})
-		}
-	}
-	return n, err
-}
-
-// Close implements net.Conn.
-func (c *limitedConn) Close() error {
-	c.l.remove(c)
-	return c.Conn.Close()
-}
-
-// CloseWrite closes the sending side. net/http uses it to finish a response before it has
-// read the whole request.
-func (c *limitedConn) CloseWrite() error {
-	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
-		return half.CloseWrite()
-	}
-	return errors.ErrUnsupported
 }

@@ -1,21 +1,19 @@
 package httpguard
 
 import (
-	"context"
-	"net/http"
 	"sync/atomic"
 	"time"
 )
 
-// The system keeps the requests that arrive while a process is paused. Their clients repeat them at other
-// nodes, and the replicas forget their Idempotency-Keys after 10 minutes. So a process that continues must not
-// serve them: an old write would replace a newer one.
+// The system keeps the requests that arrive while a process is paused. The clients repeat those requests at other
+// nodes, and the replicas forget an Idempotency-Key after 10 minutes. So a process that continues must not
+// serve the kept requests: an old write would replace a newer one.
 const (
 	// maxPause is how long a process may not run without losing its connections.
 	maxPause = 10 * time.Second
 	// tickInterval is how often a Listener notes that the process runs.
 	tickInterval = 500 * time.Millisecond
-	// drainTicks is for how many ticks after a pause new connections are closed: they have waited in the
+	// drainTicks is for how many ticks after a pause new connections are closed: such connections have waited in the
 	// system's queue. Ticks are counted, not seconds, because the process may be paused again.
 	drainTicks = 3
 )
@@ -23,8 +21,8 @@ const (
 // pauseDetector is the part of a Listener that notices pauses.
 type pauseDetector struct {
 	clock      func() time.Duration
-	ranAt      atomic.Int64 // by clock; it changes only under Listener.mu, after old connections are marked
-	drainTicks int          // left; Listener.mu guards it
+	ranAt      atomic.Int64 // follows clock, and changes only under Listener.mu, after old connections are marked
+	drainTicks int          // this many ticks are left; Listener.mu guards the field
 }
 
 func (l *Listener) startTicks(clock func() time.Duration) {
@@ -52,30 +50,9 @@ func (l *Listener) closeAllIfPaused() {
 			"duration", pause.Round(time.Second), "connections", len(l.conns))
 		for c := range l.conns {
 			c.isStale.Store(true)
-			_ = c.Conn.Close() // its goroutine then calls Close
+			_ = c.Conn.Close() // the connection's goroutine then calls Close
 		}
 		l.pauses.drainTicks = drainTicks
 	}
 	l.pauses.ranAt.Store(int64(now))
-}
-
-// wasPaused reports whether the process has been paused since the connection was accepted. It does not wait
-// for the next tick: after a pause, goroutines continue in any order.
-func (c *limitedConn) wasPaused() bool {
-	l := c.l
-	if l.pauses.clock()-time.Duration(l.pauses.ranAt.Load()) >= maxPause {
-		l.mu.Lock()
-		l.closeAllIfPaused()
-		l.mu.Unlock()
-	}
-	return c.isStale.Load()
-}
-
-// AbortIfPaused ends a handler without a response if the process has been paused since the request's connection
-// was accepted. Such a request may have been read just before the pause. Call AbortIfPaused after the request's
-// deadline is set: a later pause then ends the request by its deadline. ctx is that of the request.
-func AbortIfPaused(ctx context.Context) {
-	if c := connOf(ctx); c != nil && c.wasPaused() {
-		panic(http.ErrAbortHandler)
-	}
 }

@@ -2,15 +2,15 @@ package httpguard
 
 import "sync"
 
-// ResponseCache keeps a response body that is expensive to encode. It is encoded once for
-// each state, by one request at a time. All readers share its memory.
+// ResponseCache keeps a response body that is expensive to encode. The body is encoded once for
+// each state, by one request at a time. All readers share the body's memory.
 type ResponseCache[State comparable] struct {
 	mu    sync.Mutex
 	state State
 	body  []byte
 }
 
-// Get returns the body for a state. It calls encode if the cached body is of another state.
+// Get returns the body for a state. Get calls encode if the cached body is of another state.
 // The caller must not modify the body.
 func (c *ResponseCache[State]) Get(state State, encode func() []byte) []byte {
 	c.mu.Lock()

@@ -2,7 +2,6 @@ package httpguard
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"io"
 	"log/slog"
@@ -20,14 +19,14 @@ import (
 
 // SecureOptions configure Secure.
 type SecureOptions struct {
-	Certificates *certs.Store  // nil: no TLS
-	Timeout      time.Duration // of a TLS handshake
-	Header       string        // a header field for the answer to a client that does not use TLS
+	Certificates *certs.Store  // if this is nil, there is no TLS
+	Timeout      time.Duration // limits a TLS handshake
+	Header       string        // is a header field of the answer to a client that does not use TLS
 	Logger       *slog.Logger
 }
 
-// Secure returns l with TLS. Accept then returns a *tls.Conn whose handshake has finished. It
-// supports HTTP/2. A client may have a certificate. Without certificates, Secure returns l.
+// Secure returns l with TLS. Accept then returns a *tls.Conn whose handshake has finished. The
+// listener supports HTTP/2. A client may have a certificate. Without certificates, Secure returns l.
 func Secure(l *Listener, o SecureOptions) net.Listener {
 	if o.Certificates == nil {
 		return l
@@ -45,7 +44,7 @@ type secureListener struct {
 	net.Listener
 	SecureOptions
 	accepted   chan acceptResult
-	plain      rate.Sometimes  // warnings about clients without TLS
+	plain      rate.Sometimes  // limits the warnings about clients without TLS
 	ctx        context.Context // ends with Close
 	cancel     context.CancelFunc
 	goroutines sync.WaitGroup
@@ -135,7 +134,7 @@ func (s *secureListener) Accept() (net.Conn, error) {
 	}
 }
 
-// Close implements net.Listener. It ends handshakes in progress.
+// Close implements net.Listener. Close ends handshakes in progress.
 func (s *secureListener) Close() error {
 	s.cancel()
 	err := s.Listener.Close()
@@ -146,10 +145,10 @@ func (s *secureListener) Close() error {
 // clientConn is a client's connection below TLS.
 type clientConn struct {
 	net.Conn
-	first    [1]byte // was read before the handshake
+	first    [1]byte // this byte was read before the handshake
 	isUnread bool
 	secured  *certs.Conn
-	stop     func()      // ends secured.Watch; nil before the end of the handshake
+	stop     func()      // ends secured.Watch; is nil before the end of the handshake
 	outdated atomic.Bool // the client should open another connection, because of a certificate
 }
 
@@ -170,61 +169,11 @@ func (c *clientConn) Close() error {
 	return c.Conn.Close()
 }
 
-type (
-	connKey    struct{} // of a *clientConn
-	limitedKey struct{} // of a *limitedConn
-)
-
-// ConnContext adds a connection of Secure to the context of its requests. All functions of this package that
-// judge a request by its connection need it. Use it as http.Server.ConnContext.
-func ConnContext(ctx context.Context, c net.Conn) context.Context {
-	if secured, ok := c.(*tls.Conn); ok {
-		if client, ok := secured.NetConn().(*clientConn); ok {
-			ctx, c = context.WithValue(ctx, connKey{}, client), client.Conn
-		}
-	}
-	if limited, ok := c.(*limitedConn); ok {
-		return context.WithValue(ctx, limitedKey{}, limited)
-	}
-	return ctx
-}
-
-// connOf returns the connection of a request's context, or nil if no Listener has accepted it.
-func connOf(ctx context.Context) *limitedConn {
-	c, _ := ctx.Value(limitedKey{}).(*limitedConn)
-	return c
-}
-
-// Client returns who a request comes from, as the certificate of the connection proves it. It returns
+// Client returns who a request comes from, as the certificate of the connection proves. The result is
 // nil without a certificate of this cluster.
 func Client(r *http.Request) *certs.Peer {
 	if c, ok := r.Context().Value(connKey{}).(*clientConn); ok && r.TLS != nil {
 		return c.secured.Peer()
 	}
 	return nil
-}
-
-// CheckCertificate returns a Refusal if the client's certificate has ended or was revoked since the
-// connection began, or if its authority is not trusted any more. The connection is then closed after
-// the response. It is also closed if the server has a new certificate.
-func CheckCertificate(w http.ResponseWriter, r *http.Request) *Refusal {
-	if r.TLS == nil {
-		return nil
-	}
-	c, ok := r.Context().Value(connKey{}).(*clientConn)
-	if ok && c.outdated.Load() {
-		w.Header().Set("Connection", "close")
-	}
-	if len(r.TLS.PeerCertificates) == 0 {
-		return nil
-	}
-	err := errors.New("the certificate cannot be checked")
-	if ok {
-		err = c.secured.Err()
-	}
-	if err == nil {
-		return nil
-	}
-	w.Header().Set("Connection", "close")
-	return &Refusal{http.StatusUnauthorized, "certificate-refused", "your certificate is not valid any more: " + err.Error() + ". Nothing was applied"}
 }

@@ -1,0 +1,155 @@
+package httpguard
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"log/slog"
+	"net"
+	"net/http"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/holdfast-io/holdfast/transport/certs"
+)
+
+// limitedConn is a connection of a Listener. The connection counts until it is closed.
+type limitedConn struct {
+	net.Conn
+	l        *Listener
+	from     string
+	isSpare  bool         // the connection is beyond the limit, and has no slot
+	hasData  bool         // the client has sent something; only the reading goroutine uses this field
+	isStale  atomic.Bool  // the process was paused while the connection was open
+	requests atomic.Int32 // Admit counts the requests here
+}
+
+// Read implements net.Conn. Read warns if the client uses TLS and the server does not: the client sees
+// only that the response makes no sense.
+func (c *limitedConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if n > 0 && c.wasPaused() {
+		return 0, &net.OpError{Op: "read", Err: net.ErrClosed} // net/http sends no response for such an error
+	}
+	if n > 0 && !c.hasData {
+		if c.hasData = true; b[0] == certs.FirstByte && !c.l.isSecure {
+			c.l.wrongTLS.Do(func() {
+				c.l.log.Warn("an HTTP client uses TLS, but this server has no certificates: set --certs-dir, or use http://", slog.String("addr", c.from))
+			})
+		}
+	}
+	return n, err
+}
+
+// Close implements net.Conn.
+func (c *limitedConn) Close() error {
+	c.l.remove(c)
+	return c.Conn.Close()
+}
+
+// CloseWrite closes the sending side. net/http calls CloseWrite to finish a response before the
+// whole request is read.
+func (c *limitedConn) CloseWrite() error {
+	if half, ok := c.Conn.(interface{ CloseWrite() error }); ok {
+		return half.CloseWrite()
+	}
+	return errors.ErrUnsupported
+}
+
+// wasPaused reports whether the process has been paused since the connection was accepted. wasPaused does not wait
+// for the next tick: after a pause, goroutines continue in any order.
+func (c *limitedConn) wasPaused() bool {
+	l := c.l
+	if l.pauses.clock()-time.Duration(l.pauses.ranAt.Load()) >= maxPause {
+		l.mu.Lock()
+		l.closeAllIfPaused()
+		l.mu.Unlock()
+	}
+	return c.isStale.Load()
+}
+
+// AbortIfPaused ends a handler without a response if the process has been paused since the request's connection
+// was accepted. Such a request may have been read just before the pause. Call AbortIfPaused after the request's
+// deadline is set: a later pause then ends the request by its deadline. ctx is the request's context.
+func AbortIfPaused(ctx context.Context) {
+	if c := connOf(ctx); c != nil && c.wasPaused() {
+		panic(http.ErrAbortHandler)
+	}
+}
+
+type (
+	connKey    struct{} // the value is a *clientConn
+	limitedKey struct{} // the value is a *limitedConn
+)
+
+// ConnContext adds a connection of Secure to the context of its requests. All functions of this package that
+// judge a request by its connection need that context. Use ConnContext as http.Server.ConnContext.
+func ConnContext(ctx context.Context, c net.Conn) context.Context {
+	if secured, ok := c.(*tls.Conn); ok {
+		if client, ok := secured.NetConn().(*clientConn); ok {
+			ctx, c = context.WithValue(ctx, connKey{}, client), client.Conn
+		}
+	}
+	if limited, ok := c.(*limitedConn); ok {
+		return context.WithValue(ctx, limitedKey{}, limited)
+	}
+	return ctx
+}
+
+// connOf returns the connection of a request's context, or nil if no Listener has accepted the connection.
+func connOf(ctx context.Context) *limitedConn {
+	c, _ := ctx.Value(limitedKey{}).(*limitedConn)
+	return c
+}
+
+// probes are the paths that a client reaches at the limit of connections. Otherwise an orchestrator would
+// restart a process for being busy.
+var probes = []string{"/livez", "/readyz", "/startupz", "/syncz", "/metrics"}
+
+var tooManyConnections = Refusal{http.StatusTooManyRequests, "too-many-connections",
+	"this server has as many connections as it may have, or your address has as many as are still free; " +
+		"use fewer, or try again after Retry-After. Nothing was applied"}
+
+// Admit calls serve unless the request is beyond the limit of its Listener. Then Admit responds with 429, by
+// refuse. Over HTTP/2, a connection's slot covers one request. Each further request in progress takes a slot
+// of its own, because a request takes as much memory as a connection.
+func Admit(w http.ResponseWriter, r *http.Request, refuse func(http.ResponseWriter, *Refusal), serve func()) {
+	c, isHTTP2 := connOf(r.Context()), r.ProtoMajor >= 2
+	switch {
+	case c == nil, !c.isSpare && !isHTTP2:
+		serve()
+		return
+	case c.isSpare:
+		w.Header().Set("Connection", "close")
+		if c.requests.Add(1) == 1 && slices.Contains(probes, r.URL.Path) {
+			serve()
+			return
+		}
+	case c.requests.CompareAndSwap(0, 1):
+		defer c.requests.Store(0)
+		serve()
+		return
+	case c.l.acquire(c.from):
+		defer c.l.slots.Release(c.from)
+		serve()
+		return
+	}
+	w.Header().Set("Retry-After", "1")
+	if isHTTP2 {
+		w = withoutBody{w}
+	}
+	refuse(w, &tooManyConnections)
+}
+
+// withoutBody sends only the header of a response. Over HTTP/2, a body waits in memory until the client asks
+// for the body, and a header does not.
+type withoutBody struct{ http.ResponseWriter }
+
+func (w withoutBody) WriteHeader(status int) {
+	w.Header().Del("Content-Length")
+	w.Header().Del("Content-Type")
+	w.ResponseWriter.WriteHeader(status)
+}
+
+func (withoutBody) Write(b []byte) (int, error) { return len(b), nil }
