@@ -7,15 +7,21 @@ import (
 
 // Decision is the next step of a request. Step decides which of the other fields are set.
 type Decision struct {
-	Step       Step
-	To         partition.NodeID // Send
-	Epoch      partition.Epoch  // Send
-	Attempt    int              // Send: for replica.Operation.Attempt
-	MapVersion uint64           // WaitForMap: the version of the map that the decision is based on
-	Until      replica.Time     // Send, WaitForMap, WaitForAnswer: call Next at this time at the latest
-	Verdict    Verdict          // Finish
-	Answer     replica.Answer   // Finish, if the verdict is Answered
-	Reason     Reason           // WaitForMap; Finish, if the verdict is not Answered
+	Step  Step
+	Until replica.Time // every step but Finish lasts until this time at the latest
+
+	// Send sets these fields.
+	To      partition.NodeID
+	Epoch   partition.Epoch
+	Attempt int // goes into replica.Operation.Attempt
+
+	// WaitForMap sets MapVersion. The decision is based on the map with that version.
+	MapVersion uint64
+
+	// Finish sets these fields.
+	Verdict Verdict
+	Answer  replica.Answer // is set if the verdict is Answered
+	Reason  Reason         // is set for the other verdicts, and by WaitForMap
 }
 
 // Step is what the caller does next with a request.
@@ -23,7 +29,7 @@ type Step uint8
 
 const (
 	// Send means: send the operation to node To, in epoch Epoch. If another attempt is in
-	// flight, it is given up, and its end is no longer reported.
+	// flight, that attempt is given up, and its end is no longer reported.
 	Send Step = iota + 1
 	// WaitForMap means: wait for a map that is newer than MapVersion.
 	WaitForMap
@@ -45,7 +51,7 @@ const (
 	OutcomeUnknown
 )
 
-// Reason explains a wait or an end without an answer. It is for error messages only.
+// Reason explains a wait or an end without an answer. Only error messages use a Reason.
 type Reason uint8
 
 const (
@@ -63,7 +69,7 @@ const (
 	WrongPrimary
 	// NotReady means that the primary did not process the operation before the deadline.
 	NotReady
-	// LeaseLost means that the primary's lease expired before it could answer.
+	// LeaseLost means that the primary's lease expired before the primary could answer.
 	LeaseLost
 	// ReplicaFailed means that the primary cannot read its storage.
 	ReplicaFailed

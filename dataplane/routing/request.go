@@ -1,8 +1,8 @@
 // Package routing decides where a client's request goes next: to which node and in which
-// epoch, or whether it waits for a newer partition map. At the end it says what is known of
-// the outcome. The gateway and the simulator drive it.
+// epoch, or whether the request waits for a newer partition map. At the end the package says what is known of
+// the outcome. The gateway and the simulator drive each Request.
 //
-// It is pure: it has no goroutines, no clock and no I/O. The caller passes in the time.
+// The package is pure: it has no goroutines, no clock and no I/O. The caller passes in the time.
 package routing
 
 import (
@@ -12,7 +12,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Waits between attempts. They double from minBackoff to maxBackoff and have no jitter,
+// The waits between attempts double from minBackoff to maxBackoff and have no jitter,
 // because a run of the simulator must be repeatable. A newer epoch ends a wait early.
 const (
 	minBackoff = 5 * time.Millisecond
@@ -31,15 +31,18 @@ const DeadlineGrace = 500 * time.Millisecond
 // primary may be paused or unreachable, and another node may be primary by then.
 const mapCheckInterval = 250 * time.Millisecond
 
+// notInDoubt is Request.inDoubt while no attempt can be in a log.
+const notInDoubt partition.Epoch = 0
+
 // Request is the state of one client request. At most one attempt is in flight. A Request is
-// not safe for concurrent use. Reset starts it.
+// not safe for concurrent use. Reset starts a request.
 type Request struct {
 	partition partition.ID
 	action    replica.Action
-	deadline  replica.Time // by the clock of the node that received the request
+	deadline  replica.Time // follows the clock of the node that received the request
 
 	// inDoubt is the highest epoch of an attempt that may be in a log, or may still get
-	// there (rule Q4). Zero: there is none. It is always zero for reads.
+	// there (rule Q4). Reads are always notInDoubt.
 	inDoubt partition.Epoch
 	// newerConf is the newest configuration that an answer contained.
 	newerConf *partition.Configuration
@@ -47,8 +50,8 @@ type Request struct {
 	attempts int
 	last     attempt
 	backoff  time.Duration
-	retryAt  replica.Time // no attempt before this time, unless there is a newer epoch
-	reason   Reason       // why the last attempt did not answer the request
+	retryAt  replica.Time // no attempt begins before this time, unless there is a newer epoch
+	reason   Reason       // says why the last attempt did not answer the request
 
 	finished bool
 	result   Decision
@@ -73,7 +76,7 @@ func (r *Request) isWrite() bool { return r.action != replica.Get }
 // Attempts returns the number of attempts so far.
 func (r *Request) Attempts() int { return r.attempts }
 
-// Next returns what to do now. The caller calls it at the start, after Answered and Failed,
+// Next returns what to do now. The caller calls Next at the start, after Answered and Failed,
 // when a newer map arrives, and at Decision.Until. m may be nil.
 func (r *Request) Next(now replica.Time, m *partition.Map) Decision {
 	switch {
@@ -102,7 +105,7 @@ func (r *Request) Next(now replica.Time, m *partition.Map) Decision {
 }
 
 // abandonOldPrimary gives up the attempt in flight if the map has another primary now. The
-// old primary may be dead. It may also have logged the write, so the outcome is in doubt.
+// old primary may be dead. That node may also have logged the write, so the outcome is in doubt.
 func (r *Request) abandonOldPrimary(now replica.Time, m *partition.Map) bool {
 	if now < r.last.nextMapCheck || now >= r.deadline || m == nil || !isPlaced(m) {
 		return false
@@ -116,7 +119,7 @@ func (r *Request) abandonOldPrimary(now replica.Time, m *partition.Map) bool {
 }
 
 // configuration returns the partition's newest known configuration, from the map or from an
-// answer. It returns nil if the map does not have the partition.
+// answer. The result is nil if the map does not have the partition.
 func (r *Request) configuration(m *partition.Map) *partition.Configuration {
 	if int(r.partition) >= len(m.Partitions) {
 		return nil
@@ -162,7 +165,7 @@ func (r *Request) waitForAnswer(now replica.Time) Decision {
 // finishUnanswered ends the request without an answer. The verdict is Unavailable only if no
 // attempt can be in a log.
 func (r *Request) finishUnanswered(reason Reason) Decision {
-	if r.isWrite() && r.inDoubt != 0 {
+	if r.isWrite() && r.inDoubt != notInDoubt {
 		return r.finish(Decision{Step: Finish, Verdict: OutcomeUnknown, Reason: reason})
 	}
 	return r.finish(Decision{Step: Finish, Verdict: Unavailable, Reason: reason})
@@ -174,3 +177,123 @@ func (r *Request) finish(d Decision) Decision {
 }
 
 func isPlaced(m *partition.Map) bool { return len(m.Partitions) > 0 }
+
+// Answered takes the answer to the attempt in flight. The node that gave the answer has
+// checked its lease (replica.Answer.CheckLease). Answered ignores answers to attempts that
+// have ended.
+func (r *Request) Answered(now replica.Time, a replica.Answer) {
+	if r.finished || !r.last.inFlight {
+		return
+	}
+	r.last.inFlight = false
+	if c := a.Configuration; c != nil && c.ID == r.partition && (r.newerConf == nil || c.Epoch > r.newerConf.Epoch) {
+		r.newerConf = c
+	}
+	switch a.Outcome {
+	case replica.Done:
+		r.handleDone(now, a)
+	case replica.Found, replica.NotFound:
+		switch {
+		case !r.isWrite():
+			r.finishAnswered(a)
+		case r.action == replica.Touch && a.Outcome == replica.NotFound:
+			r.handleUnlogged(now, a)
+		default: // the answer does not match the request
+			r.retryLater(now, WrongPrimary)
+		}
+	case replica.PreconditionFailed, replica.InProgress, replica.KeyReused, replica.Decided:
+		r.handleUnlogged(now, a)
+	case replica.Overloaded, replica.DiskFull:
+		// There is no retry here: the waiting request would hold its value in memory, which
+		// is what the nodes are short of. The client gets the answer and may try again.
+		r.handleUnlogged(now, a)
+	case replica.NotPrimary:
+		r.retryLater(now, WrongPrimary)
+	case replica.TimedOut:
+		r.retryLater(now, NotReady)
+	case replica.LeaseExpired:
+		r.retryLater(now, LeaseLost)
+	case replica.StorageFailed:
+		r.retryLater(now, ReplicaFailed)
+	case replica.Forgotten:
+		// The request ID was closed, so an earlier attempt may have been applied and its
+		// result dropped. No other attempt can find out more.
+		r.markInDoubt()
+		r.finishUnanswered(NoAnswer)
+	default: // the outcome is Unknown, or one of a later release
+		r.markInDoubt()
+		r.retryLater(now, NoAnswer)
+	}
+}
+
+// handleDone takes the answer to an applied write. A DELETE of a missing key logs nothing
+// (rule W5), so its answer has no sequence and proves as little as a failed condition.
+func (r *Request) handleDone(now replica.Time, a replica.Answer) {
+	switch {
+	case !r.isWrite(): // the answer does not match the request
+		r.retryLater(now, WrongPrimary)
+	case a.Result.Sequence == 0:
+		r.handleUnlogged(now, a)
+	default:
+		r.finishAnswered(a)
+	}
+}
+
+// Failed ends the attempt in flight without an answer. maybeSent says whether the operation
+// may have left this node.
+func (r *Request) Failed(now replica.Time, maybeSent bool) {
+	if r.finished || !r.last.inFlight {
+		return
+	}
+	r.last.inFlight = false
+	if maybeSent {
+		r.markInDoubt()
+		r.retryLater(now, NoAnswer)
+		return
+	}
+	r.retryLater(now, Unreachable)
+	r.backoff = min(r.backoff, maxUnsentBackoff)
+	r.retryAt = now.Add(r.backoff)
+}
+
+// Abandon ends the request because the caller stops waiting. Abandon returns what is known of the
+// outcome. An attempt in flight may still be applied.
+func (r *Request) Abandon(now replica.Time) Decision {
+	r.Failed(now, true)
+	if r.finished {
+		return r.result
+	}
+	return r.finishUnanswered(Abandoned)
+}
+
+// handleUnlogged takes an answer which says that the request is not in the log. The primary
+// looked up the request ID first. That answer is final, because the primary refuses all earlier
+// attempts from then on: by their epoch, or by their number (rule Q4). An answer without an
+// epoch has not come from the primary, and proves nothing.
+func (r *Request) handleUnlogged(now replica.Time, a replica.Answer) {
+	if r.isWrite() && r.inDoubt != notInDoubt {
+		if a.Epoch < r.inDoubt {
+			r.retryLater(now, NoAnswer)
+			return
+		}
+		r.inDoubt = notInDoubt
+	}
+	r.finishAnswered(a)
+}
+
+func (r *Request) finishAnswered(a replica.Answer) {
+	r.finish(Decision{Step: Finish, Verdict: Answered, Answer: a})
+}
+
+func (r *Request) markInDoubt() {
+	if r.isWrite() {
+		r.inDoubt = max(r.inDoubt, r.last.epoch)
+	}
+}
+
+// retryLater sets the time of the next attempt.
+func (r *Request) retryLater(now replica.Time, reason Reason) {
+	r.reason = reason
+	r.backoff = min(max(2*r.backoff, minBackoff), maxBackoff)
+	r.retryAt = now.Add(r.backoff)
+}

@@ -156,7 +156,7 @@ var nodeRules = []rule{
 	{"Q4 a refusal in the same epoch settles an attempt of unknown outcome", []edit{{routingDir + "request.go",
 		"d.Attempt = r.attempts", "d.Attempt = 0"}}},
 	{"Q4 a write is reported as not applied after an attempt of unknown outcome", []edit{{routingDir + "request.go",
-		"if r.isWrite() && r.inDoubt != 0 {\n		return r.finish(Decision{Step: Finish, Verdict: OutcomeUnknown", "if false {\n		return r.finish(Decision{Step: Finish, Verdict: OutcomeUnknown"}}},
+		"if r.isWrite() && r.inDoubt != notInDoubt {\n		return r.finish(Decision{Step: Finish, Verdict: OutcomeUnknown", "if false {\n		return r.finish(Decision{Step: Finish, Verdict: OutcomeUnknown"}}},
 	{"W4 a node acts before the map names its incarnation", []edit{{replicaDir + "adopt.go",
 		"	if !s.registered {\n		return\n	}\n	for i := range m.Partitions", "	for i := range m.Partitions"}}},
 	{"K2 a learner counts as caught up when everything was sent to it", []edit{{replicaDir + "promotion.go",
