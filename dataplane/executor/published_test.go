@@ -1,10 +1,12 @@
 package executor
 
 import (
+	"slices"
 	"testing"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/dataplane/listing"
 	"github.com/holdfast-io/holdfast/dataplane/metrics"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/dataplane/storage"
@@ -198,3 +200,22 @@ func (d *storageDriver) Open(id partition.ID, lineage uint32) replica.State {
 }
 
 func (d *storageDriver) Publish(_ partition.ID, view *replica.View) { d.view = view }
+
+// A flush that needs a larger memory map waits for the scans of its file, and blocks new scans. So two lists with
+// opposite orders could wait for each other, and a list with two scans of one file for itself.
+func TestListScansEachPartitionOnceInOrder(t *testing.T) {
+	t.Parallel()
+	engine, p := openStorage(t), make(Published, 3)
+	for id := range partition.ID(len(p)) {
+		p.Install(id, engine.CreatePartition(id, 7))
+	}
+	q := &listing.Query{Limit: 1, MaxBytes: 1 << 10, Stale: true, Offsets: true}
+	page, _ := p.List(q, []partition.ID{2, 0, 1, 2}, func() replica.Time { return 1 })
+	var scanned []partition.ID
+	for _, at := range page.Offsets { // each scan adds one, in the order in which the scans began
+		scanned = append(scanned, at.Partition)
+	}
+	if want := []partition.ID{0, 1, 2}; !slices.Equal(scanned, want) {
+		t.Errorf("got scans of %v, want %v", scanned, want)
+	}
+}
