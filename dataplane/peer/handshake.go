@@ -16,16 +16,16 @@ type handshake struct {
 	Cluster string
 	Self    replica.Peer
 
-	// Only the dialing node sets the fields below: the connection's class, and the node that it wants
+	// Only the dialing node sets the fields below: the connection's class, and the node that the dialer wants
 	// to reach.
 	Class       Class
 	Target      partition.NodeID
 	TargetStore partition.StoreID
-	Addr        string // the dialing node's peer address in its own map
+	Addr        string // is the dialing node's peer address in its own map
 }
 
 // handshakeVersion is the version of the format below. The version of the wire format and the
-// number of shards follow it. Both nodes must have the same.
+// number of shards come next. Both nodes must have the same.
 const handshakeVersion = 4
 
 var (
@@ -78,18 +78,18 @@ func decodeHandshake(b []byte) (h handshake, err error) {
 }
 
 // verifyDialer checks the handshake of a node that dialed this one. The incarnation in the map is accepted
-// at any address: its ID is random, so no other cluster has it. A newer one may be in the next map, and is
-// accepted at the map's address only. At another address it may belong to a copy of the cluster, whose
+// at any address: its ID is random, so no other cluster has that ID. A newer incarnation may be in the next map, and is
+// accepted at the map's address only. At another address, that incarnation may belong to a copy of the cluster, whose
 // epochs would make the replicas here refuse their own primaries.
 func verifyDialer(h *handshake, cluster Cluster, self replica.Peer) error {
 	m := cluster.Map()
 	if cluster.ID() == "" || m == nil {
 		return fmt.Errorf("node %s %w", self.Node, errNotJoined)
 	}
-	if h.Class == 0 {
+	if h.Class == noClass {
 		return errMalformed
 	}
-	if err := verifyMember(h, cluster.ID(), m); err != nil {
+	if err := verifyInMap(h, cluster.ID(), m); err != nil {
 		return err
 	}
 	if n, _ := m.Node(h.Self.Node); h.Self.Incarnation != n.Incarnation() && h.Addr != n.PeerAddr {
@@ -111,12 +111,12 @@ func verifyListener(h *handshake, cluster Cluster, target *partition.Node) error
 		return fmt.Errorf("%w: got node %s with store %v, want node %s with store %v",
 			errWrongTarget, h.Self.Node, h.Self.Store, target.ID, target.Store)
 	}
-	return verifyMember(h, cluster.ID(), cluster.Map())
+	return verifyInMap(h, cluster.ID(), cluster.Map())
 }
 
-// verifyMember checks that the map has the other node with its store, and no later incarnation of
-// it. The error is sent to the other node, so it must not contain this cluster's ID.
-func verifyMember(h *handshake, cluster string, m *partition.Map) error {
+// verifyInMap checks that the map has the other node with its store, and no later incarnation of
+// that node. The error is sent to the other node, so the text must not contain this cluster's ID.
+func verifyInMap(h *handshake, cluster string, m *partition.Map) error {
 	if h.Cluster != cluster {
 		return fmt.Errorf("node %s %w, %q", h.Self.Node, errCluster, h.Cluster)
 	}

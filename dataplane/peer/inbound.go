@@ -2,19 +2,22 @@ package peer
 
 import (
 	"log/slog"
+	"slices"
+	"sync"
 
 	"github.com/holdfast-io/holdfast/dataplane/listing"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
+	"github.com/holdfast-io/holdfast/dataplane/watch"
 	"github.com/holdfast-io/holdfast/dataplane/wire"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
 )
 
-// Message handles a frame of replication messages. It passes them to each executor in the order in
+// Message handles a frame of replication messages. Each executor gets its messages in the order in
 // which they were sent.
 func (h *inboundHandler) Message(c transport.Conn, body []byte) {
 	s, ok := c.Identity().(*Session)
-	if !ok || s.class == Bulk || h.node.Fenced() != nil || !h.isMember(c, s) {
+	if !ok || s.class == Bulk || h.node.Fenced() != nil || !h.isInMap(c, s) {
 		return
 	}
 	decode := wire.DecodeMessage
@@ -42,22 +45,22 @@ func (h *inboundHandler) Message(c transport.Conn, body []byte) {
 	h.deliver(s)
 }
 
-// isMember reports whether the other node is still in the map. If it was removed, or has restarted, isMember
+// isInMap reports whether the other node is still in the map. If that node was removed, or has restarted, isInMap
 // closes the connection.
-func (h *inboundHandler) isMember(c transport.Conn, s *Session) bool {
+func (h *inboundHandler) isInMap(c transport.Conn, s *Session) bool {
 	m := h.Cluster.Map()
 	if m.Version == s.mapVersion {
 		return true
 	}
-	if !h.closeUnlessMember(c, s, m) {
+	if !h.closeUnlessInMap(c, s, m) {
 		return false
 	}
 	s.mapVersion = m.Version
 	return true
 }
 
-func (h *inboundHandler) closeUnlessMember(c transport.Conn, s *Session, m *partition.Map) (isMember bool) {
-	err := verifyMember(&handshake{Cluster: h.Cluster.ID(), Self: s.Peer}, h.Cluster.ID(), m)
+func (h *inboundHandler) closeUnlessInMap(c transport.Conn, s *Session, m *partition.Map) (isInMap bool) {
+	err := verifyInMap(&handshake{Cluster: h.Cluster.ID(), Self: s.Peer}, h.Cluster.ID(), m)
 	if err != nil {
 		h.Logger.Info("connection of another node closed", slog.Any("reason", err))
 		_ = c.Close() // the connection is of no use in any case
@@ -65,13 +68,13 @@ func (h *inboundHandler) closeUnlessMember(c transport.Conn, s *Session, m *part
 	return err == nil
 }
 
-// closeOthers closes the connections of nodes that are not members any more, also if they send nothing.
+// closeOthers closes the connections of nodes that have left the map, also if those nodes send nothing.
 func (h *inboundHandler) closeOthers(m *partition.Map) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for c := range h.open {
 		if s, ok := c.Identity().(*Session); ok {
-			h.closeUnlessMember(c, s, m)
+			h.closeUnlessInMap(c, s, m)
 		}
 	}
 }
@@ -90,8 +93,8 @@ func (h *inboundHandler) deliver(s *Session) {
 	}
 }
 
-// accepts counts a message, and reports whether its partition and kind exist. It refuses a beacon
-// with a longer lease than this node's, because the promise for it might not hold across a restart
+// accepts counts a message, and reports whether its partition and kind exist. accepts refuses a beacon
+// with a longer lease than this node's, because the promise for that lease might not hold across a restart
 // (L2).
 func (h *inboundHandler) accepts(s *Session, m *replica.Message) bool {
 	if int(m.Kind) >= len(h.Metrics.MessagesReceived) || h.Metrics.MessagesReceived[m.Kind] == nil {
@@ -116,7 +119,7 @@ func (h *inboundHandler) accepts(s *Session, m *replica.Message) bool {
 func (h *inboundHandler) Request(c transport.Conn, body []byte, reply func(body []byte)) {
 	s, ok := c.Identity().(*Session)
 	switch {
-	case h.node.Fenced() != nil || ok && !h.isMember(c, s): // the other node tries another one
+	case h.node.Fenced() != nil || ok && !h.isInMap(c, s): // the sender tries another node
 		reply(nil)
 	case ok && s.class == Large && wire.IsListRequest(body):
 		h.list(s, body, reply)
@@ -153,4 +156,56 @@ func (h *inboundHandler) operation(s *Session, body []byte, reply func(body []by
 	}
 	h.Metrics.OperationsForwarded.Inc()
 	h.node.Operation(op, reply)
+}
+
+// poll answers a request for changes.
+func (h *inboundHandler) poll(s *Session, body []byte, reply func(body []byte)) {
+	p, err := wire.DecodePoll(body)
+	if err != nil || len(p.Partitions) > s.partitions {
+		reply(nil)
+		return
+	}
+	h.node.Poll(p, func(r *watch.PollResult) { reply(wire.AppendPollResult(nil, r)) })
+}
+
+// Session is one connection that another node opened. Only the connection's goroutine uses the
+// unexported fields.
+type Session struct {
+	// Peer is the incarnation of the other node, as the handshake has proved.
+	Peer replica.Peer
+	// Number is higher than that of every earlier session of this process.
+	Number uint64
+
+	class        Class
+	partitions   int       // the cluster has this many partitions
+	mapVersion   uint64    // the other node was last found in the map with this version
+	leaseWarning sync.Once // logs that the other node has longer leases
+	// batches has the messages of the frame that is being read, by executor.
+	batches [replica.Shards]batch
+}
+
+// Message is a replication message with its shard and its sender.
+type Message struct {
+	Shard   int
+	From    replica.Peer
+	Message replica.Message
+}
+
+// batch has messages of one frame for one executor, with their size in bytes.
+type batch struct {
+	messages []Message
+	bytes    int64
+}
+
+// keptCapacity is the largest capacity, in messages, that an emptied batch keeps.
+const keptCapacity = 4096
+
+// empty removes and clears the messages, so that the batch keeps nothing alive.
+func (b *batch) empty() {
+	b.bytes = 0
+	if cap(b.messages) > keptCapacity {
+		b.messages = nil
+		return
+	}
+	b.messages = slices.Delete(b.messages, 0, len(b.messages))
 }

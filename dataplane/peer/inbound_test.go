@@ -57,7 +57,7 @@ func TestRemovedNodeIsDisconnected(t *testing.T) {
 	t.Parallel()
 	h := &inboundHandler{Config: Config{Cluster: testCluster{twoNodes}, Logger: slog.New(slog.DiscardHandler)}}
 	s, conn := &Session{Peer: peerOf("n2", 22, 7)}, &closedConn{}
-	if !h.isMember(conn, s) || conn.closed {
+	if !h.isInMap(conn, s) || conn.closed {
 		t.Error("a node in the map was disconnected")
 	}
 	silent, late := &closedConn{session: s}, &closedConn{session: s}
@@ -66,7 +66,7 @@ func TestRemovedNodeIsDisconnected(t *testing.T) {
 		t.Error("a node in the map was disconnected at once")
 	}
 	h.Cluster = testCluster{&partition.Map{Version: twoNodes.Version + 1, ClusterID: "c", Nodes: twoNodes.Nodes[:1]}}
-	if h.isMember(conn, s) || !conn.closed {
+	if h.isInMap(conn, s) || !conn.closed {
 		t.Error("a removed node is still connected")
 	}
 	(&Listener{handler: h}).SetMap(h.Cluster.Map())

@@ -1,15 +1,21 @@
 package peer
 
 import (
+	"bytes"
+	"context"
+	"errors"
 	"log/slog"
-	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/listing"
 	"github.com/holdfast-io/holdfast/dataplane/metrics"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
+	"github.com/holdfast-io/holdfast/dataplane/routing"
+	"github.com/holdfast-io/holdfast/dataplane/watch"
+	"github.com/holdfast-io/holdfast/dataplane/wire"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/certs"
@@ -20,13 +26,13 @@ type Config struct {
 	Self    replica.Peer
 	Cluster Cluster
 	Network transport.Network
-	// Certificates secure the connections with TLS, and belong to Self. Nil: plain TCP.
+	// Certificates secure the connections with TLS, and belong to Self. Without them, the connections are plain TCP.
 	Certificates *certs.Store
 	Now          func() replica.Time
-	Lease        time.Duration // the longest lease for which this node gives promises (L2)
+	Lease        time.Duration // is the longest lease for which this node gives promises (L2)
 	Metrics      *metrics.Counters
 	Logger       *slog.Logger
-	HTTPResponse []byte // what HTTP clients get at the peer address
+	HTTPResponse []byte // is what HTTP clients get at the peer address
 }
 
 // Links are the connections that this node dials: one of each class to every other node in the map.
@@ -46,11 +52,13 @@ type Links struct {
 
 // remote is another node with the links to its address.
 type remote struct {
-	node        partition.Node // as in the map when the links were dialed
-	links       [lastClass + 1]transport.Link
-	incarnation partition.Incarnation // the latest in the map; guarded by Links.mu
-	conn        transport.Conn        // the newest of the data link; guarded by Links.mu
-	downSince   time.Time             // of the data link; zero while it is up; guarded by Links.mu
+	node  partition.Node // is the entry of the map when the links were dialed
+	links [lastClass + 1]transport.Link
+
+	// Links.mu guards these fields.
+	incarnation partition.Incarnation // is the latest in the map
+	conn        transport.Conn        // is the newest connection of the data link
+	downSince   time.Time             // the data link went down at this time; is zero while the link is up
 }
 
 // NewLinks returns links to no node: SetMap dials. Links calls onChange when the data link to a
@@ -89,130 +97,143 @@ func (l *Links) Unreachable(atLeast time.Duration) []partition.NodeID {
 	return out
 }
 
-// SetMap dials the nodes that are new in the map. It closes the links to nodes that are gone, or
-// have another address or store. It does not block.
-func (l *Links) SetMap(m *partition.Map) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.closed {
+// replyGrace is how long to wait for an answer after the operation's deadline. The other node
+// answers at the deadline, and the answer takes time to arrive.
+const replyGrace = 500 * time.Millisecond
+
+// classOf returns the link of an operation. Entries must not wait behind a large request or reply.
+func classOf(op *replica.Operation) Class {
+	if wire.IsLarge(op.Value) || op.MaxValueSize > replica.LargeValue {
+		return Large
+	}
+	return Data
+}
+
+// Forward sends an operation to another node. Forward calls done once, on any goroutine: with the
+// answer, or with what is known about the operation.
+func (l *Links) Forward(to partition.NodeID, op *replica.Operation, done func(replica.Answer, routing.Delivery)) {
+	link := l.Get(to, classOf(op))
+	remaining := op.Deadline.Sub(l.Now())
+	if link == nil || remaining <= 0 {
+		done(replica.Answer{}, routing.NeverSent)
 		return
 	}
-	old := map[partition.NodeID]*remote{}
-	if nodes := l.nodes.Load(); nodes != nil {
-		old = maps.Clone(*nodes)
-	}
-	next := make(map[partition.NodeID]*remote, len(m.Nodes))
-	for i := range m.Nodes {
-		n := m.Nodes[i]
-		if n.ID == l.Self.Node || n.PeerAddr == "" {
-			continue
+	frame := frames.Get().(*[]byte)
+	var detached []wire.DetachedValue
+	*frame = wire.AppendOperationDetached((*frame)[:0], &detached, op, remaining)
+	link.CallShared(*frame, Shared(detached), remaining+replyGrace, func(reply []byte, err error) {
+		a, delivery := decodeAnswer(reply, err)
+		if errors.Is(err, transport.ErrBacklog) {
+			l.Metrics.OperationsRefused[metrics.RefusedByLink].Inc()
 		}
-		r := old[n.ID]
-		if r == nil || r.node.Store != n.Store || r.node.PeerAddr != n.PeerAddr {
-			next[n.ID] = l.dial(n)
-			continue
-		}
-		r.retryIfRestarted(n.Incarnation())
-		next[n.ID] = r
-		delete(old, n.ID)
-	}
-	l.nodes.Store(&next)
-	for id := range old {
-		l.onChange(id, false)
-	}
-	l.closeInBackground(old)
+		done(a, delivery)
+	})
+	release(frame)
 }
 
-// retryIfRestarted ends the pause before the next attempt to connect, if the node has restarted.
-func (r *remote) retryIfRestarted(incarnation partition.Incarnation) {
-	if !r.incarnation.SupersededBy(incarnation) {
-		return
+// decodeAnswer returns the answer in a reply. If there is none, the delivery says whether the other
+// node may have logged the operation.
+func decodeAnswer(reply []byte, err error) (replica.Answer, routing.Delivery) {
+	switch {
+	case errors.Is(err, transport.ErrBacklog): // one of the two nodes has too many bytes waiting
+		return replica.Answer{Outcome: replica.Overloaded}, routing.Replied
+	case errors.Is(err, transport.ErrDown), errors.Is(err, transport.ErrTooLarge):
+		return replica.Answer{}, routing.NeverSent
+	case err != nil:
+		return replica.Answer{}, routing.MaybeSent
+	case len(reply) == 0: // the other node refused the request, and did not log the operation
+		return replica.Answer{}, routing.NeverSent
 	}
-	r.incarnation = incarnation
-	for _, link := range r.links {
-		if link != nil {
-			link.RetryNow()
-		}
+	a, err := wire.DecodeAnswer(reply)
+	if err != nil {
+		return replica.Answer{}, routing.MaybeSent
+	}
+	return a, routing.Replied
+}
+
+// Reply answers a forwarded operation. reply must copy the body.
+func Reply(reply func(body []byte), a *replica.Answer) {
+	frame := frames.Get().(*[]byte)
+	*frame = wire.AppendAnswer((*frame)[:0], a)
+	reply(*frame)
+	release(frame)
+}
+
+// Shared returns the values that an encoding left out, for the transport. The transport writes the values
+// at their place in the frame without a copy.
+func Shared(detached []wire.DetachedValue) []transport.Shared {
+	if len(detached) == 0 {
+		return nil
+	}
+	out := make([]transport.Shared, len(detached))
+	for i, d := range detached {
+		out[i] = transport.Shared{Offset: d.Offset, Bytes: d.Value}
+	}
+	return out
+}
+
+// frames has buffers for operations and their answers.
+var frames = sync.Pool{New: func() any { return new([]byte) }}
+
+// keptFrame is the size of the largest buffer that is reused, in bytes.
+const keptFrame = 1 << 20
+
+func release(frame *[]byte) {
+	if cap(*frame) <= keptFrame {
+		frames.Put(frame)
 	}
 }
 
-func (l *Links) dial(n partition.Node) *remote {
-	r := &remote{node: n, incarnation: n.Incarnation(), downSince: time.Now()}
-	for c := Data; c <= lastClass; c++ {
-		options := transport.Options{
-			Certificates: l.Certificates, Logger: l.Logger, MaxMessage: maxFrame, SendBuffer: sendBuffer,
-			Handshake: func() []byte {
-				h := handshake{Cluster: l.Cluster.ID(), Self: l.Self, Class: c, Target: n.ID, TargetStore: n.Store}
-				if self, known := l.Cluster.Map().Node(l.Self.Node); known {
-					h.Addr = self.PeerAddr
-				}
-				return h.append(nil)
-			},
-			Verify: func(theirs []byte, peer *certs.Peer) (any, error) {
-				h, err := decodeHandshake(theirs)
-				if err == nil {
-					err = peer.Check(certs.Node, string(h.Self.Node))
-				}
-				if err == nil {
-					err = verifyListener(&h, l.Cluster, &n)
-				}
-				return nil, err
-			},
-		}
-		if c == Data {
-			options.Handler = linkHandler{links: l, remote: r}
-		}
-		r.links[c] = l.Network.Dial(n.PeerAddr, options)
+// List asks another node for a page of partitions. List also returns the partitions that the page lacks:
+// all of them if there is no answer. List waits for half of the time until the end of ctx, so that there
+// is time to ask another node.
+func (l *Links) List(ctx context.Context, to partition.NodeID, q *listing.Query, partitions []partition.ID) (listing.Page, []partition.ID) {
+	link := l.Get(to, Large)
+	deadline, ok := ctx.Deadline()
+	if link == nil || !ok {
+		return listing.Page{}, partitions
 	}
-	return r
-}
-
-// closeInBackground closes links without waiting until their last bytes are sent.
-func (l *Links) closeInBackground(gone map[partition.NodeID]*remote) {
-	for _, r := range gone {
-		for _, link := range r.links {
-			if link != nil {
-				l.closing.Go(func() { _ = link.Close() }) // replicas repeat messages that were lost
+	type answer struct {
+		page   listing.Page
+		others []partition.ID
+	}
+	answers := make(chan answer, 1)
+	link.Call(wire.AppendListRequest(nil, q, partitions), time.Until(deadline)/2, func(reply []byte, err error) {
+		a := answer{others: partitions}
+		if err == nil && len(reply) > 0 {
+			if page, others, err := wire.DecodePage(bytes.Clone(reply)); err == nil {
+				a = answer{page, others}
 			}
 		}
+		answers <- a
+	})
+	select {
+	case a := <-answers:
+		return a.page, a.others
+	case <-ctx.Done():
+		return listing.Page{}, partitions
 	}
 }
 
-// Close closes all links, and waits for them.
-func (l *Links) Close() {
-	l.mu.Lock()
-	l.closed = true
-	if nodes := l.nodes.Swap(nil); nodes != nil {
-		l.closeInBackground(*nodes)
-	}
-	l.mu.Unlock()
-	l.closing.Wait()
-}
+// pollGrace is how long to wait for the answer to a poll after the poll's own time.
+const pollGrace = time.Second
 
-// linkHandler reports when the data link to a node goes up or down. Other nodes send no messages
-// and no requests on links that this node dialed.
-type linkHandler struct {
-	links  *Links
-	remote *remote
-}
-
-func (h linkHandler) Up(c transport.Conn)                                         { h.links.setConnected(h.remote, c, true) }
-func (h linkHandler) Down(c transport.Conn, _ error)                              { h.links.setConnected(h.remote, c, false) }
-func (h linkHandler) Message(transport.Conn, []byte)                              {}
-func (h linkHandler) Request(_ transport.Conn, _ []byte, reply func(body []byte)) { reply(nil) }
-
-// setConnected records and reports the state of a data link, unless another link to the node has
-// replaced it. The end of a connection does not count if the link has a newer one.
-func (l *Links) setConnected(r *remote, c transport.Conn, up bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if nodes := l.nodes.Load(); nodes == nil || (*nodes)[r.node.ID] != r || !up && r.conn != c {
+// Poll asks another node for changes. Poll calls done once, on any goroutine: with nil if there is no answer.
+func (l *Links) Poll(to partition.NodeID, p *watch.Poll, done func(*watch.PollResult)) {
+	link := l.Get(to, Large)
+	if link == nil {
+		done(nil)
 		return
 	}
-	r.conn = c
-	r.downSince = time.Time{}
-	if !up {
-		r.downSince = time.Now()
-	}
-	l.onChange(r.node.ID, up)
+	link.Call(wire.AppendPoll(nil, p), p.Wait+pollGrace, func(reply []byte, err error) {
+		if err != nil || len(reply) == 0 {
+			done(nil)
+			return
+		}
+		r, err := wire.DecodePollResult(reply)
+		if err != nil {
+			r = nil
+		}
+		done(r)
+	})
 }

@@ -23,15 +23,15 @@ type Handler interface {
 	Fenced() error
 	// Executor returns the index of the executor that owns a shard.
 	Executor(shard int) int
-	// Deliver gives messages to an executor, in the order in which they were sent. It returns false if
+	// Deliver gives messages to an executor, in the order in which they were sent. Deliver returns false if
 	// the executor has no room for them. The slice is reused after the call.
 	Deliver(executor int, c Class, messages []Message, bytes int64) bool
-	// Operation handles a forwarded operation. It answers with Reply, once, on any goroutine.
+	// Operation handles a forwarded operation. The backend answers with Reply, once, on any goroutine.
 	Operation(op replica.Operation, reply func(body []byte))
-	// List makes a page of the partitions that the node can serve. It calls done once, on another
+	// List makes a page of the partitions that the node can serve. The backend calls done once, on another
 	// goroutine, with the other partitions too.
 	List(q *listing.Query, partitions []partition.ID, done func(listing.Page, []partition.ID))
-	// Poll waits for changes of followed partitions. It calls done once, on another goroutine.
+	// Poll waits for changes of followed partitions. The backend calls done once, on another goroutine.
 	Poll(p *watch.Poll, done func(*watch.PollResult))
 	// Snapshots returns the receiver of the snapshots that other nodes send.
 	Snapshots() SnapshotReceiver
@@ -84,7 +84,7 @@ func (l *Listener) SetMap(m *partition.Map) { l.handler.closeOthers(m) }
 type inboundHandler struct {
 	Config
 	node     Handler
-	sessions atomic.Uint64 // accepted so far
+	sessions atomic.Uint64 // counts the sessions that were accepted
 
 	mu   sync.Mutex // guards open
 	open map[transport.Conn]struct{}
@@ -121,7 +121,7 @@ func (h *inboundHandler) Up(c transport.Conn) {
 	h.open[c] = struct{}{}
 	h.mu.Unlock()
 	if s, ok := c.Identity().(*Session); ok { // SetMap may have run since the handshake
-		h.closeUnlessMember(c, s, h.Cluster.Map())
+		h.closeUnlessInMap(c, s, h.Cluster.Map())
 	}
 }
 

@@ -14,15 +14,17 @@ import (
 type Class uint8
 
 const (
+	// noClass is the class in the handshake of a listener.
+	noClass Class = iota
 	// Data connections carry replication messages, and forwarded operations with their answers.
 	// Separate connections for operations cost 10 % more processor time for each put, because two
 	// frames are written and read instead of one.
-	Data Class = iota + 1
-	// Beacon connections carry beacons and their replies. Leases depend on these, so they must not
+	Data
+	// Beacon connections carry beacons and their replies. Leases depend on these messages, which must not
 	// wait behind other messages.
 	Beacon
-	// Large connections carry entries and forwarded operations with large values, so that small ones
-	// do not wait behind them.
+	// Large connections carry entries and forwarded operations with large values, so that small messages
+	// do not wait behind large ones.
 	Large
 	// Bulk connections carry snapshots.
 	Bulk
