@@ -1,132 +1,174 @@
 package gateway
 
 import (
-	"fmt"
 	"net/http"
-	"time"
+	"slices"
 
 	"github.com/holdfast-io/holdfast/dataplane/replica"
+	"github.com/holdfast-io/holdfast/dataplane/routing"
 	"github.com/holdfast-io/holdfast/partition"
-	"github.com/holdfast-io/holdfast/transport/httpguard"
+	"github.com/holdfast-io/holdfast/transport/access"
 )
 
-const maxBatchOperations = 1000
+const (
+	// firstReadSize is the largest value that a batch reads at once, in bytes. The batch learns the sizes of
+	// larger values, reserves memory for them, and reads them again.
+	firstReadSize = 4 << 10
+	// maxLargeValues limits these larger values together, in bytes.
+	maxLargeValues = 16 << 20
+)
 
-// batchRequest is the body of a request for several operations, which have no order.
+// batchRequest is a request for several operations, each for itself.
 type batchRequest struct {
-	Operations []jsonOperation `json:"operations"`
+	exchange
+	operations []replica.Operation
+	conditions []replica.Condition // belong to reads: a replica ignores such conditions, so the response applies them
+	results    []batchResult
+	pending    []int // these operations have no result yet
+	reads      int
+	largeBytes int  // is the size of the response's values above firstReadSize
+	isShort    bool // the batch has got no memory, and does not wait for memory again
 }
 
-// batchResponse has the results of a batch in the order of its operations.
-type batchResponse struct {
-	Results []batchResult `json:"results"`
-}
-
-// batchResult is the result of an operation of a batch.
-type batchResult struct {
-	Status int `json:"status"` // as for a request for one key
-	operationResult
-	Code   string `json:"code,omitempty"` // of a problem
-	Detail string `json:"detail,omitempty"`
-}
-
-// batchMembers has the members that the operations of a batch may have.
-var batchMembers = map[string]members{
-	"get": conditionMembers, "put": valueMembers | memberTTL | formatMembers | conditionMembers,
-	"delete": conditionMembers, "touch": memberTTL | conditionMembers,
-}
-
-var batchActions = map[string]replica.Action{"get": replica.Get, "put": replica.Put, "delete": replica.Delete, "touch": replica.Touch}
-
-// batch runs several operations, each for itself.
 func (g *Gateway) batch(w http.ResponseWriter, r *http.Request) {
-	req := kvRequest{gateway: g, w: w.(*responseWriter), r: r, action: actionBatch, startedAt: time.Now()}
+	req := batchRequest{exchange: g.newExchange(w, r, kindBatch)}
 	defer req.finish()
-	if p, detail := req.parseJSONHeader(); p != nil {
-		req.reject(p, detail)
-		return
+	req.fail(req.serve())
+}
+
+// serve responds, or returns a problem.
+func (req *batchRequest) serve() *problem {
+	if p := req.parse(); p != nil {
+		return p
 	}
-	if req.idempotencyKey != "" {
-		req.reject(&badIdempotencyKey, "a batch has no Idempotency-Key; make its operations safe to repeat with conditions. Nothing was applied")
-		return
+	req.results = make([]batchResult, len(req.operations))
+	if len(req.operations) > 0 {
+		if p := req.prepare(); p != nil {
+			return p
+		}
+		req.run()
 	}
-	if !req.readBody(maxJSONBytes) {
-		return
-	}
-	operations, p, detail := parseBatch(req.body.bytes)
+	defer req.stopWithRight(req.valuesRight)()
+	req.respondJSON(batchResponse{Results: req.results})
+	return nil
+}
+
+// parse reads and parses the request.
+func (req *batchRequest) parse() *problem {
+	idempotencyKey, p := req.parseJSONHeader()
 	if p != nil {
-		req.reject(p, detail)
-		return
+		return p
 	}
-	if len(operations) == 0 {
-		req.respondJSON(batchResponse{Results: []batchResult{}})
-		return
+	if idempotencyKey != noIdempotencyKey {
+		return badIdempotencyKey.with("a batch has no Idempotency-Key; make its operations safe to repeat with conditions. Nothing was applied")
 	}
-	if req.key = string(operations[0].Key); !req.awaitPartition() {
-		return
+	if p = req.readBody(maxJSONBytes); p != nil {
+		return p
 	}
-	deadline := g.backend.Now().Add(req.query.timeout - req.mapWait)
-	httpguard.AbortIfPaused(r.Context())
-	for i := range operations {
-		op := &operations[i]
-		op.Partition, op.Deadline = partition.Of(op.Key, req.partition.count), deadline
-	}
-	run := newBatchRun(&req, operations)
-	if !req.reserveResponse(run.responseBytes()) {
-		req.reject(&overloaded, "")
-		return
-	}
-	results := run.run()
-	req.valuesRight = run.valuesRight
-	req.respondJSON(batchResponse{Results: results})
+	req.operations, p = parseBatch(req.body.bytes)
+	return p
 }
 
-// parseBatch returns the operations of a batch, without their partitions.
-func parseBatch(body []byte) (operations []replica.Operation, p *problem, detail string) {
-	var b batchRequest
-	if detail := decodeJSON(body, &b); detail != "" {
-		return nil, &badBody, detail
+// prepare finds the partitions of the operations, judges each operation, and reserves memory for the response.
+func (req *batchRequest) prepare() *problem {
+	m, p := req.awaitMap()
+	if p != nil {
+		return p
 	}
-	if b.Operations == nil {
-		return nil, &badBody, "the body has no operations; send a list. Nothing was applied"
-	}
-	if len(b.Operations) > maxBatchOperations {
-		return nil, &tooManyOperations, ""
-	}
-	operations = make([]replica.Operation, len(b.Operations))
-	seen := make(map[string]int, len(operations))
-	for i := range b.Operations {
-		if detail := b.Operations[i].fill(&operations[i]); detail != "" {
-			return nil, &badOperation, fmt.Sprintf("operation %d is not valid: %s. Nothing was applied", i, detail)
+	deadline, s := req.newDeadline(req.gateway.backend.Now()), req.session()
+	req.conditions, req.pending = make([]replica.Condition, len(req.operations)), make([]int, 0, len(req.operations))
+	for i := range req.operations {
+		op := &req.operations[i]
+		op.Partition, op.Deadline = partition.Of(op.Key, len(m.Partitions)), deadline
+		if p := denied(s.CheckKey(verbsFor(op.Action, isConditional(&op.Condition)), string(op.Key))); p != nil {
+			req.results[i] = problemResult(p)
+			continue
 		}
-		if first, twice := seen[string(operations[i].Key)]; twice {
-			return nil, &duplicateKey, fmt.Sprintf("operations %d and %d have the same key, and a batch has no order. Nothing was applied", first, i)
+		if int64(len(op.Value)) > req.gateway.limits.MaxValueBytes {
+			req.results[i] = problemResult(valueTooLarge)
+			continue
 		}
-		seen[string(operations[i].Key)] = i
+		if op.Action == replica.Get {
+			req.reads++
+			op.MaxValueSize, req.conditions[i], op.Condition = firstReadSize, op.Condition, replica.Condition{}
+		} else if !s.MayRead(string(op.Key)) {
+			hideAbsence(op)
+		}
+		req.pending = append(req.pending, i)
 	}
-	return operations, nil, ""
+	if !req.reserveResponse(req.responseBytes()) {
+		return overloaded
+	}
+	return nil
 }
 
-// fill sets an operation of a batch. detail says what is wrong with its JSON.
-func (o *jsonOperation) fill(op *replica.Operation) (detail string) {
-	if detail = o.checkMembers(batchMembers); detail != "" {
-		return detail
+// responseBytes returns how much memory the response needs. The response has each value a second time, as JSON.
+func (req *batchRequest) responseBytes() int { return 2 * (req.reads*firstReadSize + req.largeBytes) }
+
+// run runs the operations. A later round reads the values that were too large for the first round.
+func (req *batchRequest) run() {
+	for len(req.pending) > 0 {
+		running := req.pending
+		req.pending = nil
+		req.runRound(running)
 	}
-	op.Action = batchActions[o.Op]
-	if op.Key, detail = o.jsonKey.bytes(); detail != "" {
-		return detail
+}
+
+// runRound runs the operations with the given indices once.
+func (req *batchRequest) runRound(indices []int) {
+	f := req.gateway.acquireForwarder(req.handOverBody())
+	defer f.finish()
+	sent := make([]int, 0, len(indices))
+	for n, i := range indices {
+		op := &req.operations[i]
+		if op.Action == replica.Get {
+			if a, ok := req.gateway.backend.Read(op); ok {
+				req.take(i, &routing.Decision{Verdict: routing.Answered, Answer: a})
+				continue
+			}
+		}
+		f.operations = slices.Grow(f.operations, len(indices)-n)
+		f.add(*op)
+		sent = append(sent, i)
 	}
-	if op.Action == replica.Put {
-		if op.Value, detail = o.jsonValue.bytes(); detail != "" {
-			return detail
+	f.run(req.r.Context(), req.gateway.backend.Now())
+	for n, i := range sent {
+		req.take(i, &f.operations[n].decision)
+	}
+}
+
+// valuesRight returns an error if a caller has lost the right to a value in the response.
+func (req *batchRequest) valuesRight(c *access.Caller) (err error) {
+	for i := 0; err == nil && i < len(req.operations); i++ {
+		if op := &req.operations[i]; op.Action == replica.Get && req.results[i].Status == http.StatusOK {
+			err = c.CheckKey(access.Read, string(op.Key))
 		}
 	}
-	if op.TTL, detail = o.ttl(); detail != "" {
-		return detail
+	return err
+}
+
+// take notes the result of an operation, or reserves memory to read its value.
+func (req *batchRequest) take(i int, d *routing.Decision) {
+	op, condition := &req.operations[i], &req.conditions[i]
+	if d.Verdict != routing.Answered || d.Answer.OmittedSize == 0 || readStatus(condition, etagOf(&d.Answer)) != http.StatusOK {
+		req.results[i] = newBatchResult(op, condition, d)
+		if op.Action != replica.Get && !req.session().MayRead(string(op.Key)) {
+			req.results[i].Existed = nil
+		}
+		return
 	}
-	if op.Format, detail = o.format(); detail != "" {
-		return detail
+	before := req.largeBytes
+	if req.largeBytes += d.Answer.OmittedSize; op.MaxValueSize > firstReadSize {
+		req.largeBytes -= op.MaxValueSize // the value has grown since
 	}
-	op.Condition, detail = o.condition()
-	return detail
+	switch {
+	case req.largeBytes > maxLargeValues:
+		req.results[i], req.largeBytes = problemResult(answerTooLarge), before
+	case req.isShort || !req.reserveResponse(req.responseBytes()):
+		req.isShort = true
+		req.results[i], req.largeBytes = problemResult(overloaded), before
+	default:
+		op.MaxValueSize = d.Answer.OmittedSize
+		req.pending = append(req.pending, i)
+	}
 }

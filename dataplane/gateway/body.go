@@ -7,18 +7,22 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"strconv"
 	"time"
 )
 
 const (
 	// smallBodySize is the largest body, in bytes, whose memory is reserved and allocated at
-	// once. For a larger one, memory is reserved as it arrives, so that a stalled upload does
-	// not hold the memory that it declared.
+	// once. For a larger body, memory is reserved as the bytes arrive. So a stalled upload does
+	// not hold all the memory that its header declares.
 	smallBodySize = 16 << 10
 	// preallocateAfter is how many bytes must arrive before the whole declared length is
 	// allocated.
 	preallocateAfter = 256 << 10
 )
+
+// slowBodyTime is how long a body may take before its caller is judged again.
+const slowBodyTime = time.Second
 
 var (
 	errBodyTooLarge    = errors.New("the body is larger than the limit")
@@ -28,20 +32,37 @@ var (
 // body is a request body in memory.
 type body struct {
 	bytes    []byte
-	reserved int64 // of requestMemory, in bytes
+	reserved int64 // the body holds these bytes of requestMemory
 }
 
-// bodyReader reads a request body.
+// readBody reads a request body of up to limit bytes. The caller may lose its rights during a slow body. So
+// readBody renews them, and the handler judges the keys afterwards.
+func (e *exchange) readBody(limit int64) *problem {
+	if err := (bodyReader{e, limit}).read(); err != nil {
+		return bodyProblem(err, limit)
+	}
+	if e.gateway.authorizer == nil || time.Since(e.startedAt) < slowBodyTime {
+		return nil
+	}
+	return denied(e.session().Renew())
+}
+
+// handOverBody returns the bytes of requestMemory that the body holds. The caller releases them.
+func (e *exchange) handOverBody() (reserved int64) {
+	reserved, e.body = e.body.reserved, body{}
+	return reserved
+}
+
+func (e *exchange) releaseBody() { e.gateway.requestMemory.release(e.handOverBody()) }
+
+// bodyReader reads the body of an exchange.
 type bodyReader struct {
-	gateway *Gateway
-	w       *responseWriter
-	r       *http.Request
-	limit   int64 // of the body, in bytes
-	body
+	*exchange
+	limit int64 // the body may have this many bytes
 }
 
-// read reads the request body. The caller releases its memory, also after an error.
-func (b *bodyReader) read() error {
+// read reads the body. The exchange holds the body's memory, also after an error.
+func (b bodyReader) read() error {
 	size := b.r.ContentLength
 	switch {
 	case size > b.limit:
@@ -56,12 +77,12 @@ func (b *bodyReader) read() error {
 	if !b.reserveSmall(size) {
 		return errNoRequestMemory
 	}
-	b.bytes = make([]byte, size)
+	b.body.bytes = make([]byte, size)
 	return b.readSmall()
 }
 
-// reserveSmall reserves memory for a small body. It waits if necessary.
-func (b *bodyReader) reserveSmall(size int64) bool {
+// reserveSmall reserves memory for a small body. The request waits if necessary.
+func (b bodyReader) reserveSmall(size int64) bool {
 	budget := &b.gateway.requestMemory
 	if !budget.tryReserve(size) {
 		t := budget.add(func() {})
@@ -70,16 +91,16 @@ func (b *bodyReader) reserveSmall(size int64) bool {
 			return false
 		}
 	}
-	b.reserved = size
+	b.body.reserved = size
 	return true
 }
 
 // readSmall fills the buffer of a small body.
-func (b *bodyReader) readSmall() error {
+func (b bodyReader) readSmall() error {
 	conn, startedAt := http.NewResponseController(b.w), time.Now()
-	for rest := b.bytes; len(rest) > 0; {
-		arrived := int64(len(b.bytes) - len(rest))
-		_ = conn.SetReadDeadline(b.gateway.limits.bodyDeadline(startedAt, arrived)) // if it fails, the server's ReadTimeout applies
+	for rest := b.body.bytes; len(rest) > 0; {
+		arrived := int64(len(b.body.bytes) - len(rest))
+		_ = conn.SetReadDeadline(b.gateway.limits.bodyDeadline(startedAt, arrived)) // if this fails, the server's ReadTimeout applies
 		n, err := b.readPart(rest)
 		if rest = rest[n:]; err != nil && len(rest) > 0 {
 			return err // the deadline stays: net/http reads the rest of the body
@@ -90,7 +111,7 @@ func (b *bodyReader) readSmall() error {
 
 // readPart reads the next bytes. net/http may send 100 Continue first, which needs a write deadline. The read
 // itself ends before that deadline.
-func (b *bodyReader) readPart(part []byte) (n int, err error) {
+func (b bodyReader) readPart(part []byte) (n int, err error) {
 	if len(b.r.Header["Expect"]) == 0 {
 		return b.r.Body.Read(part)
 	}
@@ -103,14 +124,14 @@ func (b *bodyReader) readPart(part []byte) (n int, err error) {
 }
 
 // readLarge reads a large body, or one of unknown length.
-func (b *bodyReader) readLarge() error {
+func (b bodyReader) readLarge() error {
 	conn := http.NewResponseController(b.w)
-	t := b.gateway.requestMemory.add(func() { _ = conn.SetReadDeadline(aLongTimeAgo) }) // if it fails, the transfer's own deadline ends it
+	t := b.gateway.requestMemory.add(func() { _ = conn.SetReadDeadline(aLongTimeAgo) }) // if this fails, the body's own deadline ends the read
 	err := b.readGrowing(t, conn)
 	if stopped := b.gateway.requestMemory.remove(t); stopped {
 		// The whole body may have arrived just before. Even then the deadline may have failed a read of the
 		// connection, and net/http cancels this request and all later ones on such a connection.
-		if b.r.ProtoMajor < 2 {
+		if !b.w.isHTTP2 {
 			b.w.Header()[headerConnection] = closeConnection
 		}
 		return errNoRequestMemory
@@ -119,28 +140,28 @@ func (b *bodyReader) readLarge() error {
 }
 
 // readGrowing reads the body into a buffer that grows as the body arrives.
-func (b *bodyReader) readGrowing(t *transfer, conn *http.ResponseController) error {
+func (b bodyReader) readGrowing(t *transfer, conn *http.ResponseController) error {
 	limit := b.limit
 	if b.r.ContentLength > 0 {
 		limit = b.r.ContentLength
 	}
 	for {
-		hasRoom := len(b.bytes) < cap(b.bytes)
+		hasRoom := len(b.body.bytes) < cap(b.body.bytes)
 		if !hasRoom {
-			if int64(len(b.bytes)) == limit {
+			if int64(len(b.body.bytes)) == limit {
 				return expectEOF(b.r.Body)
 			}
 			t.ifNotStopped(func() { _ = conn.SetReadDeadline(noDeadline) }) // see pauseBody
 			hasRoom = b.grow(t, limit)
 		}
 		t.ifNotStopped(func() {
-			_ = conn.SetReadDeadline(b.gateway.limits.bodyDeadline(t.startedAt.Add(t.waitTime), t.transferred.Load())) // if it fails, the server's ReadTimeout applies
+			_ = conn.SetReadDeadline(b.gateway.limits.bodyDeadline(t.startedAt.Add(t.waitTime), t.transferred.Load())) // if this fails, the server's ReadTimeout applies
 		})
 		if !hasRoom {
 			return errNoRequestMemory
 		}
-		n, err := b.readPart(b.bytes[len(b.bytes):cap(b.bytes)])
-		b.bytes = b.bytes[:len(b.bytes)+n]
+		n, err := b.readPart(b.body.bytes[len(b.body.bytes):cap(b.body.bytes)])
+		b.body.bytes = b.body.bytes[:len(b.body.bytes)+n]
 		t.addProgress(n)
 		if errors.Is(err, io.EOF) {
 			return nil
@@ -153,19 +174,19 @@ func (b *bodyReader) readGrowing(t *transfer, conn *http.ResponseController) err
 
 // grow makes the buffer four times as large. After preallocateAfter bytes it makes the
 // buffer as large as the declared length.
-func (b *bodyReader) grow(t *transfer, limit int64) bool {
-	size := max(4*int64(cap(b.bytes)), smallBodySize)
-	if size > limit || b.r.ContentLength > 0 && len(b.bytes) >= preallocateAfter {
+func (b bodyReader) grow(t *transfer, limit int64) bool {
+	size := max(4*int64(cap(b.body.bytes)), smallBodySize)
+	if size > limit || b.r.ContentLength > 0 && len(b.body.bytes) >= preallocateAfter {
 		size = limit
 	}
-	more := size - int64(cap(b.bytes))
+	more := size - int64(cap(b.body.bytes))
 	if !b.gateway.requestMemory.reserve(b.r.Context(), t, more) {
 		return false
 	}
-	b.reserved += more
-	grown := make([]byte, len(b.bytes), size)
-	copy(grown, b.bytes)
-	b.bytes = grown
+	b.body.reserved += more
+	grown := make([]byte, len(b.body.bytes), size)
+	copy(grown, b.body.bytes)
+	b.body.bytes = grown
 	return true
 }
 
@@ -183,7 +204,7 @@ func expectEOF(r io.Reader) error {
 }
 
 // bodyDeadline returns the deadline for the next bytes of a body that began at startedAt.
-// arrived is the number of its bytes so far. The next ones must arrive within BodyStallTimeout,
+// arrived is the number of its bytes so far. The next bytes must arrive within BodyStallTimeout,
 // and earlier if the body as a whole is slower than MinBodyRate.
 func (l *Limits) bodyDeadline(startedAt time.Time, arrived int64) time.Time {
 	stall := time.Now().Add(l.BodyStallTimeout)
@@ -200,22 +221,22 @@ func (l *Limits) bodyTime(size int64) time.Duration {
 
 // pauseBody clears the read deadline of an unread body until resume is called. The deadline must not pass while
 // the node itself waits, because net/http does not extend a deadline that has passed.
-func pauseBody(w http.ResponseWriter, l *Limits) (resume func()) {
-	conn := http.NewResponseController(w)
+func (e *exchange) pauseBody() (resume func()) {
+	conn, timeout := http.NewResponseController(e.w), e.gateway.limits.BodyStallTimeout
 	_ = conn.SetReadDeadline(noDeadline) // if this fails, the server's ReadTimeout applies
-	return func() { _ = conn.SetReadDeadline(time.Now().Add(l.BodyStallTimeout)) }
+	return func() { _ = conn.SetReadDeadline(time.Now().Add(timeout)) }
 }
 
-// bodyProblem returns the problem for an error of readBody.
-func bodyProblem(err error) *problem {
+// bodyProblem returns the problem for an error of a bodyReader.
+func bodyProblem(err error, limit int64) *problem {
 	var network net.Error
 	switch {
 	case errors.Is(err, errBodyTooLarge):
-		return &valueTooLarge
+		return valueTooLarge.with("the body is too large; the limit is " + strconv.FormatInt(limit, 10) + " bytes. Nothing was applied")
 	case errors.Is(err, errNoRequestMemory):
-		return &overloaded
+		return overloaded
 	case errors.Is(err, os.ErrDeadlineExceeded), errors.As(err, &network) && network.Timeout():
-		return &bodyTimeout
+		return bodyTimeout
 	}
-	return &badBody
+	return badBody
 }

@@ -20,14 +20,14 @@ const (
 // memoryBudget limits the memory of request bodies, or of responses. A transfer that finds no
 // free memory waits. Waiting transfers get memory in the order in which they started.
 //
-// A body grows while it arrives, so bodies that wait for each other could use up the budget
+// A body grows while its bytes arrive, so bodies that wait for each other could use up the budget
 // together. The oldest transfer may therefore exceed the budget by oldestExtra bytes, which is
-// enough for the largest body. It can always complete, and then the next one is the oldest.
+// enough for the largest body. That transfer can always complete, and then the next one is the oldest.
 //
 // Memory beyond the first smallBodySize bytes of a body counts as large. largeLimit keeps a
 // part of the budget for small bodies.
 type memoryBudget struct {
-	size        int64 // bytes
+	size        int64 // all limits are in bytes
 	largeLimit  int64
 	oldestExtra int64
 	usedGauge   prometheus.Gauge
@@ -35,9 +35,9 @@ type memoryBudget struct {
 
 	mu        sync.Mutex
 	used      int64
-	usedLarge int64     // part of used
-	transfers list.List // of *transfer, the oldest first
-	waiting   int       // number of transfers that wait for memory
+	usedLarge int64     // is a part of used
+	transfers list.List // has *transfer, the oldest first
+	waiting   int       // this many transfers wait for memory
 }
 
 // waitingTransfers returns how many transfers wait for memory.
@@ -62,7 +62,7 @@ func (b *memoryBudget) fits(n, large int64, oldest bool) bool {
 	return large == 0 || b.usedLarge+large <= b.largeLimit && b.used+n <= b.size
 }
 
-// tryReserve reserves n bytes for a small body. It does not wait.
+// tryReserve reserves n bytes for a small body, and does not wait.
 func (b *memoryBudget) tryReserve(n int64) bool {
 	b.mu.Lock()
 	ok := b.fits(n, 0, false)
@@ -101,7 +101,7 @@ func (b *memoryBudget) shrink(t *transfer, size int64) {
 	b.usedGauge.Sub(float64(freed))
 }
 
-// add registers a transfer. The budget calls stop to end it early and release its memory. If
+// add registers a transfer. The budget calls stop to end the transfer early and get its memory back. If
 // stop is nil, the transfer is not stopped before restartClock.
 func (b *memoryBudget) add(stop func()) *transfer {
 	t := &transfer{stop: stop, startedAt: time.Now(), granted: make(chan struct{}, 1)}
@@ -111,7 +111,7 @@ func (b *memoryBudget) add(stop func()) *transfer {
 	return t
 }
 
-// remove unregisters a transfer and reports whether the budget has stopped it. The memory of
+// remove unregisters a transfer and reports whether the budget has stopped that transfer. The memory of
 // the transfer stays reserved until release.
 func (b *memoryBudget) remove(t *transfer) (stopped bool) {
 	b.mu.Lock()
@@ -121,7 +121,7 @@ func (b *memoryBudget) remove(t *transfer) (stopped bool) {
 	return t.isStopped()
 }
 
-// reserve reserves n more bytes for a transfer. It waits up to memoryTimeout, and stops slow
+// reserve reserves n more bytes for a transfer. The call waits up to memoryTimeout, and stops slow
 // transfers meanwhile.
 func (b *memoryBudget) reserve(ctx context.Context, t *transfer, n int64) bool {
 	if !b.tryGrant(t, n) && !b.awaitGrant(ctx, t) {
@@ -132,15 +132,15 @@ func (b *memoryBudget) reserve(ctx context.Context, t *transfer, n int64) bool {
 	return true
 }
 
-// tryGrant requests n bytes and reports whether they were granted at once. Otherwise the
-// transfer waits for them.
+// tryGrant requests n bytes and reports whether the bytes were granted at once. Otherwise the
+// transfer waits for the grant.
 func (b *memoryBudget) tryGrant(t *transfer, n int64) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	t.requested, t.requestedAt = n, time.Now()
 	b.waiting++
 	b.grantWaiting()
-	if t.requested > 0 {
+	if t.requested != notWaiting {
 		return false
 	}
 	<-t.granted
@@ -165,18 +165,18 @@ func (b *memoryBudget) awaitGrant(ctx context.Context, t *transfer) bool {
 	}
 }
 
-// cancelRequest withdraws a transfer's request. It reports whether the memory has just been
+// cancelRequest withdraws a transfer's request, and reports whether the memory has just been
 // granted.
 func (b *memoryBudget) cancelRequest(t *transfer) (granted bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if t.requested == 0 {
+	if t.requested == notWaiting {
 		<-t.granted
 		return true
 	}
-	t.requested = 0
+	t.requested = notWaiting
 	b.waiting--
-	b.grantWaiting() // smaller requests behind it may fit
+	b.grantWaiting() // smaller requests behind this one may fit
 	return false
 }
 
@@ -186,7 +186,7 @@ func (b *memoryBudget) grantWaiting() {
 	largeFull := false // an older transfer waits for large memory
 	for element := b.transfers.Front(); element != nil && b.waiting > 0; element = element.Next() {
 		t := element.Value.(*transfer)
-		if t.requested == 0 {
+		if t.requested == notWaiting {
 			continue
 		}
 		large := largeBytes(t.reserved+t.requested) - largeBytes(t.reserved)
@@ -198,7 +198,7 @@ func (b *memoryBudget) grantWaiting() {
 		b.usedLarge += large
 		b.waiting--
 		t.reserved += t.requested
-		t.requested = 0
+		t.requested = notWaiting
 		t.waitTime += time.Since(t.requestedAt)
 		t.granted <- struct{}{}
 	}

@@ -25,11 +25,11 @@ func (g *Gateway) getPartition(w http.ResponseWriter, r *http.Request) {
 	id, err := partition.ParseID(chi.URLParam(r, "id"))
 	switch {
 	case err != nil:
-		badPartition.write(w, "")
+		badPartition.write(w)
 	case len(m.Partitions) == 0:
-		unavailable.write(w, g.notPlacedReason())
+		unavailable.with(g.notPlacedReason()).write(w)
 	case int(id) >= len(m.Partitions):
-		noSuchPartition.write(w, "the cluster has no "+id.String()+"; use 0 to "+strconv.Itoa(len(m.Partitions)-1))
+		noSuchPartition.with("the cluster has no " + id.String() + "; use 0 to " + strconv.Itoa(len(m.Partitions)-1)).write(w)
 	default:
 		writeJSON(w, mapjson.PartitionOf(&m.Partitions[id]))
 	}
@@ -53,7 +53,7 @@ func (g *Gateway) getCluster(w http.ResponseWriter, _ *http.Request) {
 func (g *Gateway) getLocation(w http.ResponseWriter, r *http.Request) {
 	key, p := parseKey(r, locatePrefix)
 	if p != nil {
-		p.write(w, "")
+		p.write(w)
 		return
 	}
 	m := g.requireMap(w)
@@ -62,38 +62,20 @@ func (g *Gateway) getLocation(w http.ResponseWriter, r *http.Request) {
 	}
 	location, ok := mapjson.Locate(m, []byte(key))
 	if !ok {
-		unavailable.write(w, g.notPlacedReason())
+		unavailable.with(g.notPlacedReason()).write(w)
 		return
 	}
 	writeJSON(w, location)
 }
 
-const noMapReason = "this node has not received the partition map from the coordinators yet; to see why, run holdfast status with --server at a coordinator"
-
-// requireMap returns the newest map. If there is none, or the node is fenced, it responds with
+// requireMap returns the newest map. If there is none, or the node is fenced, requireMap responds with
 // the reason and returns nil.
 func (g *Gateway) requireMap(w http.ResponseWriter) *partition.Map {
-	m := g.backend.Map()
-	if err := g.backend.Fenced(); err != nil {
-		unavailable.write(w, err.Error()+"; use another node")
-		return nil
-	}
-	if m == nil {
-		unavailable.write(w, noMapReason)
+	m, p := g.newestMap()
+	if p != nil {
+		p.write(w)
 	}
 	return m
-}
-
-// notPlacedReason says why the cluster has no partitions yet.
-func (g *Gateway) notPlacedReason() string {
-	m := g.backend.Map()
-	if m == nil {
-		return noMapReason
-	}
-	if err := g.backend.Ready(); err != nil {
-		return err.Error()
-	}
-	return "the cluster " + m.PlacementStatus(nil)
 }
 
 func writeJSON(w http.ResponseWriter, value any) { writeBody(w, jsonType, marshalJSON(value)) }
@@ -101,7 +83,7 @@ func writeJSON(w http.ResponseWriter, value any) { writeBody(w, jsonType, marsha
 // writeBody sends a successful response.
 func writeBody(w http.ResponseWriter, contentType []string, body []byte) {
 	setBodyHeaders(w.Header(), contentType, len(body))
-	_, _ = w.Write(body) // if it fails, the client has disconnected
+	_, _ = w.Write(body) // if the write fails, the client has disconnected
 }
 
 func setBodyHeaders(h http.Header, contentType []string, length int) {

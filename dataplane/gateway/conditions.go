@@ -9,25 +9,10 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 )
 
-// foreignETag stands for ETags of other servers. No value has it, because sequences start at 1.
+// foreignETag stands for ETags of other servers. No value has this ETag, because sequences start at 1.
 var foreignETag entry.ETag
 
-// parseConditions parses If-Match and If-None-Match. ok is false if one is malformed.
-func parseConditions(r *http.Request) (c replica.Condition, ok bool) {
-	if lines := r.Header[headerIfMatch]; len(lines) > 0 {
-		if c.IfMatch, c.IfMatchAny, ok = parseETags(lines, compareStrong); !ok {
-			return c, false
-		}
-	}
-	if lines := r.Header[headerIfNoneMatch]; len(lines) > 0 {
-		if c.IfNoneMatch, c.IfNoneMatchAny, ok = parseETags(lines, compareWeak); !ok {
-			return c, false
-		}
-	}
-	return c, true
-}
-
-// The two comparisons of RFC 9110, section 8.8.3.2.
+// These are the two comparisons of RFC 9110, section 8.8.3.2.
 const (
 	compareStrong = false
 	compareWeak   = true
@@ -103,15 +88,15 @@ func cutETag(s string) (tag string, weak bool, after string, ok bool) {
 	return tag, weak, after, true
 }
 
-func isUnconditional(c *replica.Condition) bool {
-	return c.IfMatch == nil && c.IfNoneMatch == nil && !c.IfMatchAny && !c.IfNoneMatchAny
+func isConditional(c *replica.Condition) bool {
+	return c.IfMatchAny || c.IfNoneMatchAny || c.IfMatch != nil || c.IfNoneMatch != nil
 }
 
 // readStatus evaluates the conditions of a GET for an existing value: 200, 304 or 412. RFC 9110
 // evaluates If-Match first.
 func readStatus(c *replica.Condition, tag entry.ETag) int {
 	switch {
-	case isUnconditional(c):
+	case !isConditional(c):
 		return http.StatusOK
 	case c.IfMatch != nil && !slices.Contains(c.IfMatch, tag):
 		return http.StatusPreconditionFailed

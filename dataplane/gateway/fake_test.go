@@ -367,6 +367,23 @@ func (n *testNode) sendRequest(r *http.Request) response {
 	return response{resp, b}
 }
 
+// inBackground calls f on a goroutine of its own. wait returns the result. If f fails the test, so does wait: the
+// listener's timers would keep a bubble alive for ever.
+func inBackground[T any](t *testing.T, f func() T) (wait func() T) {
+	results := make(chan T, 1)
+	go func() {
+		defer close(results)
+		results <- f()
+	}()
+	return func() T {
+		result, ok := <-results
+		if !ok {
+			t.FailNow()
+		}
+		return result
+	}
+}
+
 // want checks the status, and the code of a problem unless it is "".
 func (r response) want(t testing.TB, status int, code string) response {
 	t.Helper()

@@ -28,8 +28,8 @@ const (
 type forwarder struct {
 	gateway    *Gateway
 	operations []forwarded
-	trace      *trace // nil unless the client asked for one
-	keyBuffer  []byte // for the key of a read
+	trace      *trace // is nil unless the client asked for one
+	keyBuffer  []byte // holds the key of a read
 	timer      *time.Timer
 
 	pending    int          // this many operations have no verdict
@@ -40,7 +40,7 @@ type forwarder struct {
 	// refs counts the handler and the attempts that have not ended: the backend may still use the
 	// request's body. The last of them releases the body's memory.
 	refs     atomic.Int32
-	reserved atomic.Int64 // bytes of requestMemory
+	reserved atomic.Int64 // the body holds these bytes of requestMemory
 
 	wake  chan struct{} // has a token if there may be results
 	taken []attemptEnd  // takeEnds swaps this list with ends
@@ -52,9 +52,9 @@ type forwarder struct {
 type forwarded struct {
 	op       replica.Operation
 	request  routing.Request
-	decision routing.Decision // the latest; after run, it has the verdict
+	decision routing.Decision // is the latest decision; after run, it has the verdict
 	isOpen   bool             // the operation has a request ID that is open
-	attempt  int              // the number of the latest attempt; the ends of earlier ones are ignored
+	attempt  int              // is the number of the latest attempt; the ends of earlier ones are ignored
 	target   partition.NodeID // the latest attempt went to this node
 }
 
@@ -87,10 +87,15 @@ func (g *Gateway) acquireForwarder(reserved int64) *forwarder {
 
 // add adds an operation. The result is valid until the next call.
 func (f *forwarder) add(op replica.Operation) *forwarded {
-	f.operations = append(f.operations, forwarded{})
-	o := &f.operations[len(f.operations)-1]
+	o := f.addEmpty()
 	o.op = op
 	return o
+}
+
+// addEmpty is add for a caller that fills the operation in place.
+func (f *forwarder) addEmpty() *forwarded {
+	f.operations = append(f.operations, forwarded{})
+	return &f.operations[len(f.operations)-1]
 }
 
 // finish releases the handler's reference. After a panic, it also releases what run has left.

@@ -85,13 +85,12 @@ func TestRequestWaitsForPrimary(t *testing.T) {
 		if !strings.Contains(string(r.body), "had no primary within 30ms") {
 			t.Errorf("got %s, want the reason", r.body)
 		}
-		status := make(chan int, 1)
-		go func() { status <- n.do("PUT", "/v1/kv/a", "v").StatusCode }()
+		status := inBackground(t, func() int { return n.do("PUT", "/v1/kv/a", "v").StatusCode })
 		synctest.Wait()
 		f.setMap(newFakeMap(3, 2, ""))
 		synctest.Wait()
 		f.setMap(newFakeMap(4, 3, "n3"))
-		if got := <-status; got != 201 {
+		if got := status(); got != 201 {
 			t.Fatalf("after there was a primary: got status %d, want 201", got)
 		}
 		f.mu.Lock()
@@ -213,13 +212,12 @@ func TestCloseAnswersWaitingRequests(t *testing.T) {
 		f := newFakeBackend("n4")
 		f.setMap(newFakeMap(2, 2, ""))
 		n := serve(t, f, Limits{})
-		answered := make(chan response, 1)
-		go func() { answered <- n.do("PUT", "/v1/kv/a", "v") }()
+		answered := inBackground(t, func() response { return n.do("PUT", "/v1/kv/a", "v") })
 		waittest.Within(t, soon, "the write waits", func() bool { f.mu.Lock(); defer f.mu.Unlock(); return len(f.openRequests) == 1 })
 		if err := n.gateway.Close(); err != nil {
 			t.Fatal(err)
 		}
-		if r := (<-answered).want(t, 503, "unavailable"); !strings.Contains(string(r.body), "shutting down") {
+		if r := answered().want(t, 503, "unavailable"); !strings.Contains(string(r.body), "shutting down") {
 			t.Fatalf("got %s, want the reason", r.body)
 		}
 	})
@@ -288,8 +286,7 @@ func TestShutdownWaitsForRequests(t *testing.T) {
 			sent <- done
 		}
 		n := serve(t, f, Limits{})
-		status := make(chan int, 1)
-		go func() { status <- n.do("PUT", "/v1/kv/a", "v").StatusCode }()
+		status := inBackground(t, func() int { return n.do("PUT", "/v1/kv/a", "v").StatusCode })
 		done := <-sent
 		short, cancel := context.WithTimeout(t.Context(), 30*time.Millisecond)
 		defer cancel()
@@ -300,7 +297,7 @@ func TestShutdownWaitsForRequests(t *testing.T) {
 		if err := n.gateway.Shutdown(t.Context()); err != nil {
 			t.Error(err)
 		}
-		if got := <-status; got != 201 {
+		if got := status(); got != 201 {
 			t.Errorf("got status %d, want 201", got)
 		}
 	})

@@ -83,12 +83,12 @@ func FuzzQuery(f *testing.F) {
 		f.Fatal(err)
 	}
 	f.Fuzz(func(t *testing.T, raw string) {
-		q, p, detail := g.parseQuery(&http.Request{URL: &url.URL{RawQuery: raw}}, replica.Get)
+		q, p := g.parseQuery(&http.Request{URL: &url.URL{RawQuery: raw}}, kindGet)
 		if p == nil && (q.timeout <= 0 || q.timeout > time.Minute) {
 			t.Fatalf("%q: got timeout %v, want up to 1m", raw, q.timeout)
 		}
-		if p != nil && (p.status != 400 || strings.ContainsFunc(detail, func(c rune) bool { return c < ' ' })) {
-			t.Fatalf("%q: got %+v with detail %q, want status 400 without control characters", raw, p, detail)
+		if p != nil && (p.status != 400 || strings.ContainsFunc(p.detail, func(c rune) bool { return c < ' ' })) {
+			t.Fatalf("%q: got %v, want status 400 without control characters", raw, p)
 		}
 	})
 }

@@ -1,6 +1,17 @@
+// Package gateway is the HTTP interface of a data node. The gateway receives a client's request, sends the
+// request to a node that can serve it, and responds with what is known of the outcome. The package
+// dataplane creates a Gateway and implements its Backend.
+//
+// The gateway stores no data and opens no connections. Everything that goes to other nodes passes through
+// Backend.Send. DESIGN.md follows a request through the files.
+//
+// With authorization, routeRights has the right of each route. A handler judges each key that it has decoded
+// before it does anything else: denied(req.session().CheckKey(access.Write, key)) is the problem, or nil. A long
+// request calls exchange.follow, so that its context ends when the caller loses the right.
 package gateway
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -11,34 +22,94 @@ import (
 
 	"github.com/go-chi/chi/v5"
 
+	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/dataplane/listing"
+	"github.com/holdfast-io/holdfast/dataplane/replica"
+	"github.com/holdfast-io/holdfast/dataplane/routing"
+	"github.com/holdfast-io/holdfast/dataplane/watch"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/transport/certs"
 	"github.com/holdfast-io/holdfast/transport/httpaccess"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
+
+// Backend is the data node behind the HTTP interface. All methods are safe for concurrent
+// use. Only WaitMap, List and Watch block.
+type Backend interface {
+	// Self returns this node's ID.
+	Self() partition.NodeID
+	// Map returns the newest partition map, or nil if the node has none yet.
+	Map() *partition.Map
+	// Now returns the node's steady clock.
+	Now() replica.Time
+	// WaitMap waits for a map whose version is above after. WaitMap returns an error if ctx ends,
+	// or if the node expects no newer map soon.
+	WaitMap(ctx context.Context, after uint64) error
+
+	// Read answers a linearizable read from this node's replica. Read returns false if the
+	// replica cannot answer at once; the caller then uses Send.
+	Read(op *replica.Operation) (replica.Answer, bool)
+	// ReadStale answers a read from this node's replica, even if the replica is out of date.
+	// ReadStale returns false if this node has no replica of the partition.
+	ReadStale(op *replica.Operation) (replica.Answer, bool)
+	// Send sends the operation to the replica on a node, which may be this one. Send calls done
+	// exactly once, on any goroutine and possibly before Send returns. done does not block.
+	// The answer is valid only if the delivery is routing.Replied.
+	//
+	// The backend may keep a write's key and value. The backend does not use a read's key after done.
+	Send(to partition.NodeID, op replica.Operation, done func(a replica.Answer, delivery routing.Delivery))
+
+	// List returns a page of the partitions that a node can serve now, and the other partitions. The
+	// node may be this one. List blocks until ctx ends.
+	List(ctx context.Context, node partition.NodeID, q *listing.Query, partitions []partition.ID) (listing.Page, []partition.ID)
+
+	// Watch runs a watch until ctx ends, send returns an error, or the watch cannot go on. Watch returns the
+	// reason, such as watch.ErrSlow, and never nil. Watch calls send on the caller's goroutine.
+	Watch(ctx context.Context, q watch.Request, send func(*watch.Content) error) error
+
+	// OpenRequest returns a new request ID and the lowest counter of this incarnation that is
+	// still open. The ID is open until CloseRequest (rule Q3).
+	OpenRequest() (id entry.RequestID, lowestOpen uint64)
+	// CloseRequest says that no more attempts will be made with the ID.
+	CloseRequest(id entry.RequestID)
+
+	// Fenced returns why this node must not serve requests any more, or nil.
+	Fenced() error
+	// Ready returns why this node should not receive requests now, or nil.
+	Ready() error
+	// InSync returns why another node must not be stopped now, or nil if all replicas of this
+	// node are in sync.
+	InSync() error
+	// Coordinators returns the ID of the coordinators' leader, or "" if it is unknown, and all
+	// coordinators.
+	Coordinators() (leader string, all []mapjson.Coordinator)
+	// NodeState returns the state of a node as this node sees it: "live" or "unreachable".
+	NodeState(id partition.NodeID) string
+}
 
 // Gateway serves the HTTP interface of a node. It is safe for concurrent use.
 type Gateway struct {
 	backend        Backend
 	limits         Limits
 	log            *slog.Logger
-	certificates   *certs.Store // nil: plain HTTP
+	certificates   *certs.Store // is nil for plain HTTP
 	insecure       bool
 	guard          *httpguard.Guard
-	authorizer     *httpaccess.Authorizer // nil: authorization is off
+	authorizer     *httpaccess.Authorizer // is nil if authorization is off
 	metrics        *gatewayMetrics
 	router         *chi.Mux
-	keyRoutes      map[string]http.Handler // by method; the router has these routes too
+	keyRoutes      map[string]http.Handler // has a handler for each method; the router has these routes too
 	server         *server
-	requestMemory  memoryBudget // for request bodies
-	responseMemory memoryBudget // for large values
+	requestMemory  memoryBudget // limits request bodies
+	responseMemory memoryBudget // limits large responses
 	initialReads   memoryBudget // counts reads, not bytes
 	watches        watches
 
-	forwarders         sync.Pool // of *forwarder
-	nodeHeader         []string  // value of Holdfast-Node
+	forwarders         sync.Pool // has *forwarder
+	nodeHeader         []string  // is the value of Holdfast-Node
 	keepAlivesDisabled atomic.Bool
-	partitionHeaders   atomic.Pointer[[][]string] // values of Holdfast-Partition
+	partitionHeaders   atomic.Pointer[[][]string] // has the values of Holdfast-Partition
 	// partitionsJSON caches the response of /v1/partitions: some MB for 16,384 partitions.
 	partitionsJSON httpguard.ResponseCache[weak.Pointer[partition.Map]]
 }
@@ -87,55 +158,3 @@ func New(o Options) (*Gateway, error) {
 // DisableKeepAlives closes each connection after its next response for a key. So clients move to
 // other nodes before this one stops.
 func (g *Gateway) DisableKeepAlives() { g.keepAlivesDisabled.Store(true) }
-
-// serveHTTP checks and serves a request.
-func (g *Gateway) serveHTTP(w *responseWriter, r *http.Request) {
-	defer httpguard.LogPanic(g.log, r)
-	g.setCommonHeaders(w, r)
-	if refusal := g.guard.CheckHost(r.Host); refusal != nil {
-		g.refuse(w, r, refusal)
-		return
-	}
-	if refusal := httpguard.CheckCertificate(w, r); refusal != nil {
-		g.refuse(w, r, refusal)
-		return
-	}
-	if refusal := httpguard.CheckExpectation(r); refusal != nil {
-		writeRefusal(w, refusal)
-		return
-	}
-	if r.Method != http.MethodGet {
-		if refusal := g.guard.CheckOrigin(r); refusal != nil {
-			g.refuse(w, r, refusal)
-			return
-		}
-	}
-	httpguard.Admit(w, r, writeRefusal, func() {
-		g.route(w, r)
-		w.awaitClient() // afterwards the request counts for no limit
-	})
-}
-
-// refuse responds to a request that no handler may see.
-func (g *Gateway) refuse(w http.ResponseWriter, r *http.Request, refusal *httpguard.Refusal) {
-	g.authorizer.NoteRefusal(r, refusal)
-	writeRefusal(w, refusal)
-}
-
-func writeRefusal(w http.ResponseWriter, r *httpguard.Refusal) {
-	(&problem{status: r.Status, code: r.Code, detail: r.Detail}).write(w, "")
-}
-
-// setCommonHeaders sets the headers of every response, errors included. Clients do not trust a
-// response without a node. The others keep browsers from running a stored value as a page of
-// this origin, and from loading it into pages of other origins, also as a script. Only browsers get
-// the last one: net/http's map of headers grows with the ninth, and a GET would take 9 % longer.
-func (g *Gateway) setCommonHeaders(w http.ResponseWriter, r *http.Request) {
-	h := w.Header()
-	h[headerNode] = g.nodeHeader
-	h[headerContentTypeOptions] = noSniff
-	h[headerContentSecurityPolicy] = sandbox
-	if httpguard.IsBrowser(r) {
-		h[headerResourcePolicy] = sameOrigin
-	}
-}

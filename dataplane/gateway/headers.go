@@ -2,14 +2,12 @@ package gateway
 
 import (
 	"strconv"
-
-	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Names of response headers. The gateway sets them in the header map directly, with shared
+// These are the names of response headers. The gateway sets the headers in the header map directly, with shared
 // values, because http.Header.Set costs about 0.25 us per call.
 const (
-	headerAccelBuffering        = "X-Accel-Buffering" // of nginx
+	headerAccelBuffering        = "X-Accel-Buffering" // nginx reads this header
 	headerAllow                 = "Allow"
 	headerAuthenticate          = "Www-Authenticate"
 	headerCacheControl          = "Cache-Control"
@@ -31,11 +29,11 @@ const (
 	headerResourcePolicy        = "Cross-Origin-Resource-Policy"
 )
 
-// headerETag is not in the canonical form of net/http, "Etag". It is a variable so that linters
-// do not report that.
+// headerETag is not in the canonical form of net/http, "Etag". The name is a variable, so that linters
+// do not report its form.
 var headerETag = "ETag"
 
-// Names of request headers, in the canonical form of net/http.
+// These are the names of request headers, in the canonical form of net/http.
 const (
 	headerIfMatch        = "If-Match"
 	headerIfNoneMatch    = "If-None-Match"
@@ -44,7 +42,7 @@ const (
 	headerLastEventID    = "Last-Event-Id"
 )
 
-// Shared header values. They must not be modified.
+// All responses share these header values, so no code may modify them.
 var (
 	noStore     = []string{"no-store"}
 	noCache     = []string{"no-cache"}
@@ -84,28 +82,4 @@ func formatLength(n int) string {
 		return lengthStrings[n]
 	}
 	return strconv.Itoa(n)
-}
-
-// roleOf returns the Holdfast-Role header of a node for a partition.
-func roleOf(c *partition.Configuration, node partition.NodeID) []string {
-	switch {
-	case c.Primary == node:
-		return rolePrimary
-	case c.InSync(node):
-		return roleReplica
-	}
-	return roleNone
-}
-
-// partitionHeader returns the Holdfast-Partition header of a partition.
-func (g *Gateway) partitionHeader(id partition.ID, partitions int) []string {
-	if names := g.partitionHeaders.Load(); names != nil && int(id) < len(*names) {
-		return (*names)[id]
-	}
-	names := make([][]string, partitions)
-	for i := range names {
-		names[i] = []string{partition.ID(i).String()}
-	}
-	g.partitionHeaders.Store(&names)
-	return names[id]
 }

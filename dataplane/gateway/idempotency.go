@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"cmp"
+	"crypto/rand"
 	"crypto/sha256"
 	"encoding/binary"
 	"hash"
@@ -12,31 +13,11 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// maxIdempotencyKey is the longest Idempotency-Key, in bytes.
-const maxIdempotencyKey = 255
-
-// parseIdempotencyKey returns the Idempotency-Key, or "" if there is none. ok is false if it is
-// not valid.
-func parseIdempotencyKey(lines []string) (key string, ok bool) {
-	if len(lines) == 0 {
-		return "", true
-	}
-	if len(lines) > 1 || lines[0] == "" || len(lines[0]) > maxIdempotencyKey {
-		return "", false
-	}
-	for _, c := range []byte(lines[0]) {
-		if c < ' ' || c > '~' {
-			return "", false
-		}
-	}
-	return lines[0], true
-}
-
 // newIdempotency returns the two hashes by which replicas recognise a repeated write (rule Q2).
 // They are the first 128 bits of SHA-256, because clients must not be able to make two
 // different requests look the same.
 //
-// Callers with another role have other names. The role, unlike the token, stays the same when a client
+// Callers with different roles get different IDs. The role, unlike the token, stays the same when a client
 // renews its token and repeats the write.
 func newIdempotency(role, key string, op *replica.Operation) *entry.Idempotency {
 	var out entry.Idempotency
@@ -68,7 +49,7 @@ func newIdempotency(role, key string, op *replica.Operation) *entry.Idempotency 
 
 // idempotencyScope returns what an Idempotency-Key belongs to: the key of a write, or the hash tag of a
 // transaction. Without the tag, transactions of different users with equal Idempotency-Keys would get 422
-// if they happen to be in one partition.
+// if the transactions happen to be in one partition.
 func idempotencyScope(op *replica.Operation) []byte {
 	if op.Transaction != nil {
 		for key := range op.Transaction.Keys {
@@ -79,7 +60,7 @@ func idempotencyScope(op *replica.Operation) []byte {
 }
 
 // sortedETags returns the tags sorted and without duplicates. Their order in the header has no
-// meaning, so a repeated request may have another one.
+// meaning, so a repeated request may have another order.
 func sortedETags(list []entry.ETag) []entry.ETag {
 	list = slices.Clone(list)
 	slices.SortFunc(list, func(a, b entry.ETag) int {
@@ -103,4 +84,12 @@ func b2i(b bool) int {
 		return 1
 	}
 	return 0
+}
+
+// hideAbsence makes the primary store a DELETE also if the key has no value. Otherwise the time that the
+// DELETE takes, and the ETags of later writes, would tell the caller whether the key had a value.
+func hideAbsence(op *replica.Operation) {
+	if op.Action == replica.Delete {
+		op.Idempotency = newIdempotency("", rand.Text(), op) // the results of such writes are remembered
+	}
 }

@@ -11,6 +11,8 @@ import (
 
 	"github.com/go-json-experiment/json"
 	"github.com/go-json-experiment/json/jsontext"
+
+	"github.com/holdfast-io/holdfast/transport/access"
 )
 
 // maxJSONBytes is the largest JSON body, in bytes.
@@ -20,23 +22,45 @@ const maxJSONBytes = 16 << 20
 // little too long gets a better error afterwards.
 const maxJSONElements = 10 * maxBatchOperations
 
-// checkJSONType refuses bodies that a web page can send to another origin without permission.
-func checkJSONType(r *http.Request) (p *problem, detail string) {
-	if kind, _, err := mime.ParseMediaType(r.Header.Get(headerContentType)); err != nil || kind != "application/json" {
-		return &badBody, "send the body as JSON with Content-Type: application/json. Nothing was applied"
+// parseJSONHeader parses the query and the header of a batch or a transaction.
+func (e *exchange) parseJSONHeader() (idempotencyKey string, p *problem) {
+	q, p := e.gateway.parseQuery(e.r, e.kind)
+	if p != nil {
+		return noIdempotencyKey, p
 	}
-	return nil, ""
+	e.timeout = q.timeout
+	if hasConditionFields(e.r) {
+		return noIdempotencyKey, badCondition.with("conditions belong into the body here; leave out If-Match and If-None-Match. Nothing was applied")
+	}
+	if p = checkWriteFields(e.r); p != nil {
+		return noIdempotencyKey, p
+	}
+	if idempotencyKey, p = parseIdempotencyKey(e.r.Header); p != nil {
+		return noIdempotencyKey, p
+	}
+	if p = denied(e.session().Check((*access.Caller).CheckAnyKey)); p != nil { // a caller without rights gets no memory for a body
+		return noIdempotencyKey, p
+	}
+	return idempotencyKey, checkJSONType(e.r)
+}
+
+// checkJSONType refuses bodies that a web page can send to another origin without permission.
+func checkJSONType(r *http.Request) *problem {
+	if kind, _, err := mime.ParseMediaType(r.Header.Get(headerContentType)); err != nil || kind != "application/json" {
+		return badBody.with("send the body as JSON with Content-Type: application/json. Nothing was applied")
+	}
+	return nil
 }
 
 // refuseNull refuses lists that are longer than any may be, and null. A client that sends "if_match":null
-// has lost an ETag, and does not mean an unconditional write. It takes half the time of a large body, so
-// it is only used where it may find something.
+// has lost an ETag, and does not mean an unconditional write. refuseNull takes half the time of a large body, so
+// decodeJSON uses it only for bodies in which it may find something.
 var refuseNull = json.WithUnmarshalers(json.UnmarshalFromFunc(func(d *jsontext.Decoder, _ any) error {
 	if d.PeekKind() == 'n' {
 		return errNull
 	}
 	if kind, n := d.StackIndex(d.StackDepth()); kind == '[' && n > maxJSONElements {
-		return errLongList // before it takes memory: "{}" is an operation of 112 bytes
+		return errLongList // the list must not take memory first: "{}" is an operation of 112 bytes
 	}
 	return errors.ErrUnsupported // the default applies
 }))
@@ -44,14 +68,14 @@ var refuseNull = json.WithUnmarshalers(json.UnmarshalFromFunc(func(d *jsontext.D
 // decodeJSON decodes a body strictly: unknown, repeated or differently cased members, and strings that
 // are not Unicode, are errors. Otherwise one part of the program could judge a member that another
 // part ignores.
-func decodeJSON(body []byte, into any) (detail string) {
+func decodeJSON(body []byte, into any) *problem {
 	options := []json.Options{json.RejectUnknownMembers(true)}
 	if bytes.Contains(body, []byte("null")) || bytes.Count(body, []byte("{")) > maxJSONElements {
 		options = append(options, refuseNull)
 	}
 	err := json.Unmarshal(body, into, options...)
 	if err == nil {
-		return ""
+		return nil
 	}
 	var semantic *json.SemanticError
 	if errors.As(err, &semantic) && semantic.JSONPointer != "" {
@@ -59,9 +83,9 @@ func decodeJSON(body []byte, into any) (detail string) {
 		if semantic.Err != nil {
 			cause = semantic.Err.Error()
 		}
-		return fmt.Sprintf("the body is not valid at %s: %s. Nothing was applied", quoteInput(string(semantic.JSONPointer)), cause)
+		return badBody.with(fmt.Sprintf("the body is not valid at %s: %s. Nothing was applied", quoteInput(string(semantic.JSONPointer)), cause))
 	}
-	return "the body is not valid JSON: " + strings.TrimPrefix(err.Error(), "jsontext: ") + ". Nothing was applied"
+	return badBody.with("the body is not valid JSON: " + strings.TrimPrefix(err.Error(), "jsontext: ") + ". Nothing was applied")
 }
 
 // describeType returns the JSON that the decoder takes for a type.
@@ -87,7 +111,7 @@ func describeType(t reflect.Type) string {
 	return "a string"
 }
 
-// jsonText is a JSON string as bytes. The decoder copies it once.
+// jsonText is a JSON string as bytes. The decoder copies the string once.
 type jsonText []byte
 
 var (

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"math/bits"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
 // jsonKey is a key in a JSON request, in one of its two forms.
@@ -18,20 +20,20 @@ type jsonKey struct {
 	KeyBase64 []byte    `json:"key_base64,omitempty"`
 }
 
-// bytes returns the key. detail says what is wrong with it.
-func (k *jsonKey) bytes() (key []byte, detail string) {
+// bytes returns the key.
+func (k *jsonKey) bytes() (key []byte, err error) {
 	if key = k.KeyBase64; k.Key != nil {
 		key = *k.Key
 	}
 	switch {
 	case k.Key != nil && k.KeyBase64 != nil:
-		return nil, "it has both key and key_base64; send one"
+		return nil, errors.New("it has both key and key_base64; send one")
 	case len(key) == 0:
-		return nil, "it has no key; add one of 1 to 1024 bytes"
+		return nil, errors.New("it has no key; add one of 1 to 1024 bytes")
 	case len(key) > MaxKeySize:
-		return nil, "its key is too long; use 1 to 1024 bytes"
+		return nil, errors.New("its key is too long; use 1 to 1024 bytes")
 	}
-	return key, ""
+	return key, nil
 }
 
 // jsonValue is a value in a JSON request, in one of its two forms.
@@ -41,16 +43,16 @@ type jsonValue struct {
 }
 
 // bytes returns the value, which may be empty but not nil.
-func (v *jsonValue) bytes() (value []byte, detail string) {
+func (v *jsonValue) bytes() (value []byte, err error) {
 	switch {
 	case v.Value != nil && v.ValueBase64 != nil:
-		return nil, "it has both value and value_base64; send one"
+		return nil, errors.New("it has both value and value_base64; send one")
 	case v.Value != nil:
-		return *v.Value, ""
+		return *v.Value, nil
 	case v.ValueBase64 != nil:
-		return *v.ValueBase64, ""
+		return *v.ValueBase64, nil
 	}
-	return nil, "it has no value; add one, which may be empty"
+	return nil, errors.New("it has no value; add one, which may be empty")
 }
 
 // jsonOperation is an operation of a batch or a transaction. Its members have the names and forms of the
@@ -100,35 +102,31 @@ func (o *jsonOperation) members() (m members) {
 	return m
 }
 
-// checkMembers refuses members that have no meaning for the operation. allowed has those for each
-// operation that is allowed here.
-func (o *jsonOperation) checkMembers(allowed map[string]members) (detail string) {
+// checkMembers refuses members that have no meaning for the operation. allowed has the meaningful members
+// of each operation that is allowed here.
+func (o *jsonOperation) checkMembers(allowed map[string]members) error {
 	meaningful, ok := allowed[o.Op]
 	if !ok {
-		return fmt.Sprintf("op %s does not exist here; use one of %s", quoteInput(o.Op), strings.Join(slices.Sorted(maps.Keys(allowed)), ", "))
+		return fmt.Errorf("op %s does not exist here; use one of %s", quoteInput(o.Op), strings.Join(slices.Sorted(maps.Keys(allowed)), ", "))
 	}
 	if other := o.members() &^ meaningful; other != 0 {
-		return fmt.Sprintf("%s has no meaning for %s; leave it out", memberNames[bits.TrailingZeros8(uint8(other))], o.Op)
+		return fmt.Errorf("%s has no meaning for %s; leave it out", memberNames[bits.TrailingZeros8(uint8(other))], o.Op)
 	}
-	return ""
+	return nil
 }
 
-// ttl returns the time to live; zero: the value does not expire.
-func (o *jsonOperation) ttl() (time.Duration, string) {
+// ttl returns the time to live, or noTTL.
+func (o *jsonOperation) ttl() (time.Duration, error) {
 	if o.TTL == nil {
 		if o.Op == "touch" {
-			return 0, "a touch needs a ttl, such as 30s or none"
+			return 0, errors.New("a touch needs a ttl, such as 30s or none")
 		}
-		return 0, ""
+		return noTTL, nil
 	}
-	ttl, err := parseTTL(*o.TTL)
-	if err != nil {
-		return 0, err.Error()
-	}
-	return ttl, ""
+	return parseTTL(*o.TTL)
 }
 
-func (o *jsonOperation) format() (entry.Format, string) {
+func (o *jsonOperation) format() (entry.Format, error) {
 	text := func(s *string) string {
 		if s == nil {
 			return ""
@@ -139,17 +137,38 @@ func (o *jsonOperation) format() (entry.Format, string) {
 }
 
 // condition returns the conditions, which have the form of the headers.
-func (o *jsonOperation) condition() (c replica.Condition, detail string) {
+func (o *jsonOperation) condition() (c replica.Condition, err error) {
 	var ok bool
 	if o.IfMatch != nil {
 		if c.IfMatch, c.IfMatchAny, ok = parseETags([]string{*o.IfMatch}, compareStrong); !ok {
-			return c, "if_match " + quoteInput(*o.IfMatch) + " is not valid; use * or ETags in quotes"
+			return c, errors.New("if_match " + quoteInput(*o.IfMatch) + " is not valid; use * or ETags in quotes")
 		}
 	}
 	if o.IfNoneMatch != nil {
 		if c.IfNoneMatch, c.IfNoneMatchAny, ok = parseETags([]string{*o.IfNoneMatch}, compareWeak); !ok {
-			return c, "if_none_match " + quoteInput(*o.IfNoneMatch) + " is not valid; use * or ETags in quotes"
+			return c, errors.New("if_none_match " + quoteInput(*o.IfNoneMatch) + " is not valid; use * or ETags in quotes")
 		}
 	}
-	return c, ""
+	return c, nil
+}
+
+// operationResult is the result of an operation of a batch or a transaction.
+type operationResult struct {
+	Existed         *bool            `json:"existed,omitempty"` // the key had a value before
+	ETag            string           `json:"etag,omitempty"`    // belongs to the present value
+	ContentType     string           `json:"content_type,omitempty"`
+	ContentEncoding string           `json:"content_encoding,omitempty"`
+	ExpiresIn       *mapjson.Seconds `json:"expires_in,omitempty"`
+	Value           *string          `json:"value,omitempty"` // see jsonValueOf
+	ValueBase64     []byte           `json:"value_base64,omitempty"`
+}
+
+func valueResult(tag entry.ETag, f entry.Format, expiresIn time.Duration, value []byte) operationResult {
+	out := operationResult{ETag: tag.String(), ContentType: f.ContentType(), ContentEncoding: f.ContentEncoding()}
+	if expiresIn > 0 {
+		seconds := mapjson.Seconds(expiresIn)
+		out.ExpiresIn = &seconds
+	}
+	out.Value, out.ValueBase64 = jsonValueOf(value)
+	return out
 }

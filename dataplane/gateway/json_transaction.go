@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"errors"
 	"fmt"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
@@ -8,8 +9,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// transactionRequest is the body of a request for a transaction.
-type transactionRequest struct {
+// transactionBody is the body of a request for a transaction.
+type transactionBody struct {
 	Checks        []jsonCheck     `json:"checks,omitempty"`
 	Then          []jsonOperation `json:"then,omitempty"`
 	Else          []jsonOperation `json:"else,omitempty"`
@@ -35,21 +36,21 @@ var transactionActions = map[string]transaction.Action{
 }
 
 // parseTransaction parses and checks the body of a request for a transaction.
-func parseTransaction(body []byte) (t *transaction.Transaction, p *problem, detail string) {
-	var j transactionRequest
-	if detail := decodeJSON(body, &j); detail != "" {
-		return nil, &badBody, detail
+func parseTransaction(body []byte) (t *transaction.Transaction, p *problem) {
+	var j transactionBody
+	if p := decodeJSON(body, &j); p != nil {
+		return nil, p
 	}
 	if max(len(j.Checks), len(j.Then), len(j.Else)) > transaction.MaxOperations {
-		return nil, &tooManyOperations, ""
+		return nil, tooManyOperations
 	}
 	t = &transaction.Transaction{ReturnCurrent: j.ReturnCurrent, Checks: make([]transaction.Check, len(j.Checks))}
-	invalid := func(name string, i int, detail string) (*transaction.Transaction, *problem, string) {
-		return nil, &badOperation, fmt.Sprintf("%s[%d] is not valid: %s. Nothing was applied", name, i, detail)
+	invalid := func(name string, i int, err error) (*transaction.Transaction, *problem) {
+		return nil, badOperation.with(fmt.Sprintf("%s[%d] is not valid: %v. Nothing was applied", name, i, err))
 	}
 	for i := range j.Checks {
-		if detail := j.Checks[i].fill(&t.Checks[i]); detail != "" {
-			return invalid("checks", i, detail)
+		if err := j.Checks[i].fill(&t.Checks[i]); err != nil {
+			return invalid("checks", i, err)
 		}
 	}
 	for _, b := range []struct {
@@ -59,28 +60,27 @@ func parseTransaction(body []byte) (t *transaction.Transaction, p *problem, deta
 	}{{"then", j.Then, &t.Then}, {"else", j.Else, &t.Else}} {
 		branch, writes := make([]transaction.Op, len(b.from)), map[string]int{}
 		for i := range branch {
-			if detail := b.from[i].fillTransaction(&branch[i]); detail != "" {
-				return invalid(b.name, i, detail)
+			if err := b.from[i].fillTransaction(&branch[i]); err != nil {
+				return invalid(b.name, i, err)
 			}
 			if branch[i].Writes() != branch[0].Writes() {
-				return nil, &getInWritingBranch, ""
+				return nil, getInWritingBranch
 			}
 			if first, twice := writes[string(branch[i].Key)]; twice && branch[i].Writes() {
-				return nil, &duplicateKey, fmt.Sprintf("%s[%d] and %s[%d] write the same key; write it once. Nothing was applied", b.name, first, b.name, i)
+				return nil, duplicateKey.with(fmt.Sprintf("%s[%d] and %s[%d] write the same key; write it once. Nothing was applied", b.name, first, b.name, i))
 			}
 			writes[string(branch[i].Key)] = i
 		}
 		*b.to = branch
 	}
 	if t.ReturnCurrent && transaction.Writes(t.Else) {
-		return nil, &getInWritingBranch, "return_current returns a value, and else writes; remembered results must be small. Nothing was applied"
+		return nil, getInWritingBranch.with("return_current returns a value, and else writes; remembered results must be small. Nothing was applied")
 	}
-	p, detail = checkKeys(t)
-	return t, p, detail
+	return t, checkKeys(t)
 }
 
 // checkKeys checks that the transaction has keys, not too many, and all in one hash slot.
-func checkKeys(t *transaction.Transaction) (p *problem, detail string) {
+func checkKeys(t *transaction.Transaction) *problem {
 	var first []byte
 	distinct := map[string]struct{}{}
 	for key := range t.Keys {
@@ -88,23 +88,23 @@ func checkKeys(t *transaction.Transaction) (p *problem, detail string) {
 			first = key
 		}
 		if partition.SlotOf(key) != partition.SlotOf(first) {
-			return &differentPartitions, fmt.Sprintf("keys %s and %s are in different hash slots; give all keys of a transaction the same hash tag, as in {user-7}:name and {user-7}:mail. Nothing was applied",
-				quoteInput(string(first)), quoteInput(string(key)))
+			return differentPartitions.with(fmt.Sprintf("keys %s and %s are in different hash slots; give all keys of a transaction the same hash tag, as in {user-7}:name and {user-7}:mail. Nothing was applied",
+				quoteInput(string(first)), quoteInput(string(key))))
 		}
 		distinct[string(key)] = struct{}{}
 	}
 	switch {
 	case first == nil:
-		return &badOperation, "the transaction has no keys; add checks or operations"
+		return badOperation.with("the transaction has no keys; add checks or operations")
 	case len(distinct) > transaction.MaxKeys:
-		return &tooManyOperations, fmt.Sprintf("the transaction has %d keys; it may have %d. Nothing was applied", len(distinct), transaction.MaxKeys)
+		return tooManyOperations.with(fmt.Sprintf("the transaction has %d keys; it may have %d. Nothing was applied", len(distinct), transaction.MaxKeys))
 	}
-	return nil, ""
+	return nil
 }
 
-func (j *jsonCheck) fill(c *transaction.Check) (detail string) {
-	if c.Key, detail = j.jsonKey.bytes(); detail != "" {
-		return detail
+func (j *jsonCheck) fill(c *transaction.Check) (err error) {
+	if c.Key, err = j.jsonKey.bytes(); err != nil {
+		return err
 	}
 	conditions := 0
 	for _, condition := range []struct {
@@ -121,45 +121,42 @@ func (j *jsonCheck) fill(c *transaction.Check) (detail string) {
 	}
 	switch {
 	case conditions != 1:
-		return "use one of etag, absent, exists and value"
+		return errors.New("use one of etag, absent, exists and value")
 	case j.Absent != nil && !*j.Absent, j.Exists != nil && !*j.Exists:
-		return "absent and exists can only be true"
+		return errors.New("absent and exists can only be true")
 	case c.Condition == transaction.HasValue:
-		c.Value, detail = j.jsonValue.bytes()
+		c.Value, err = j.jsonValue.bytes()
 	case c.Condition == transaction.HasETag:
-		var err error
-		if c.ETag, err = entry.ParseETag(*j.ETag); err != nil {
-			return err.Error()
-		}
+		c.ETag, err = entry.ParseETag(*j.ETag)
 	}
-	return detail
+	return err
 }
 
-// fillTransaction sets an operation of a transaction. detail says what is wrong with its JSON.
-func (o *jsonOperation) fillTransaction(to *transaction.Op) (detail string) {
-	if detail = o.checkMembers(transactionMembers); detail != "" {
-		return detail
+// fillTransaction sets an operation of a transaction.
+func (o *jsonOperation) fillTransaction(to *transaction.Op) (err error) {
+	if err = o.checkMembers(transactionMembers); err != nil {
+		return err
 	}
 	to.Action = transactionActions[o.Op]
-	if to.Key, detail = o.jsonKey.bytes(); detail != "" {
-		return detail
+	if to.Key, err = o.jsonKey.bytes(); err != nil {
+		return err
 	}
 	switch to.Action {
 	case transaction.Put:
-		if to.Value, detail = o.jsonValue.bytes(); detail != "" {
-			return detail
+		if to.Value, err = o.jsonValue.bytes(); err != nil {
+			return err
 		}
 	case transaction.Increment:
 		if o.Delta == nil {
-			return "an increment needs a delta, such as 1"
+			return errors.New("an increment needs a delta, such as 1")
 		}
 		to.Delta = *o.Delta
 	default:
 	}
-	if to.TTL, detail = o.ttl(); detail != "" {
-		return detail
+	if to.TTL, err = o.ttl(); err != nil {
+		return err
 	}
 	to.HasTTL, to.HasFormat = o.TTL != nil, o.ContentType != nil || o.ContentEncoding != nil
-	to.Format, detail = o.format()
-	return detail
+	to.Format, err = o.format()
+	return err
 }

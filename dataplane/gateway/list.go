@@ -1,322 +1,207 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
+	"encoding/base64"
 	"errors"
 	"net/http"
+	"net/url"
+	"strconv"
 	"strings"
 	"time"
-	"unicode/utf8"
 
 	"github.com/holdfast-io/holdfast/dataplane/listing"
-	"github.com/holdfast-io/holdfast/partition/mapjson"
-	"github.com/holdfast-io/holdfast/transport/access"
-	"github.com/holdfast-io/holdfast/transport/httpaccess"
 )
-
-// listItem is a key in the JSON of a list.
-type listItem struct {
-	mapjson.Key
-	ETag            string           `json:"etag"`
-	Size            int              `json:"size"` // of the value, in bytes
-	ContentType     string           `json:"content_type,omitempty"`
-	ContentEncoding string           `json:"content_encoding,omitempty"`
-	ExpiresIn       *mapjson.Seconds `json:"expires_in,omitempty"`
-	Value           *string          `json:"value,omitempty"` // if it was asked for: see jsonValueOf
-	ValueBase64     []byte           `json:"value_base64,omitempty"`
-}
-
-func newListItem(i *listing.Item) listItem {
-	out := listItem{Key: mapjson.KeyOf(i.Name), ETag: i.ETag.String(), Size: i.Size, ContentType: i.Format.ContentType(), ContentEncoding: i.Format.ContentEncoding()}
-	if i.HasTTL {
-		expiresIn := mapjson.Seconds(i.ExpiresIn)
-		out.ExpiresIn = &expiresIn
-	}
-	if i.Value != nil {
-		out.Value, out.ValueBase64 = jsonValueOf(i.Value)
-	}
-	return out
-}
-
-// jsonValueOf returns a value as text, or in base64.
-func jsonValueOf(value []byte) (text *string, base64 []byte) {
-	if !isText(value) {
-		return nil, value
-	}
-	s := string(value)
-	return &s, nil
-}
-
-// isText reports whether a value is text in JSON. Base64 is for values that are not UTF-8, and for those
-// with so many control characters that base64 is shorter: JSON needs six bytes for most of them.
-func isText(value []byte) bool {
-	controls := 0
-	for _, c := range value {
-		if c < ' ' && c != '\n' && c != '\t' && c != '\r' {
-			controls++
-		}
-	}
-	return 5*controls <= len(value)/3 && utf8.Valid(value)
-}
-
-// listPage is a page of a list.
-type listPage struct {
-	Items                []listItem `json:"items"`
-	CommonPrefixes       []string   `json:"common_prefixes,omitempty"`
-	CommonPrefixesBase64 [][]byte   `json:"common_prefixes_base64,omitempty"`
-	listNext
-}
-
-// listNext is where the next page begins. Without it there is none.
-type listNext struct {
-	Next       string `json:"next,omitempty"`
-	NextBase64 []byte `json:"next_base64,omitempty"`
-}
-
-func newListNext(after []byte) listNext {
-	k := mapjson.KeyOf(after)
-	return listNext{Next: k.Text, NextBase64: k.Base64}
-}
-
-// list serves a page of keys, or all keys as a stream of lines.
-func (g *Gateway) list(w http.ResponseWriter, r *http.Request) {
-	l := listRequest{gateway: g, w: w.(*responseWriter), r: r, startedAt: time.Now()}
-	defer l.finish()
-	q, p, detail := g.parseListQuery(r)
-	if p != nil {
-		l.reject(p, detail)
-		return
-	}
-	l.query = q
-	if p, detail = l.authorize(); p != nil {
-		l.reject(p, detail)
-		return
-	}
-	defer l.endSession()
-	if strings.Contains(r.Header.Get("Accept"), "application/x-ndjson") {
-		l.stream()
-		return
-	}
-	page, p, detail := l.next()
-	if p != nil {
-		l.reject(p, detail)
-		return
-	}
-	g.setConnection(w.Header())
-	body := l.encode(&page)
-	setBodyHeaders(w.Header(), jsonType, len(body))
-	if l.outcome = outcomeOK; l.write(body) != nil {
-		l.outcome = outcomeTruncated
-	}
-}
-
-// encode returns the JSON of a page. The rest of the page is small, and surrounds the items.
-func (l *listRequest) encode(page *listing.Page) []byte {
-	rest, body := listPage{Items: []listItem{}}, make([]byte, 0, page.Bytes())
-	body = append(body, `{"items":[`...)
-	for i := range page.Items {
-		switch item := &page.Items[i]; {
-		case !item.IsPrefix:
-			if body[len(body)-1] == '}' {
-				body = append(body, ',')
-			}
-			body = appendItem(body, item)
-		case utf8.Valid(item.Name):
-			rest.CommonPrefixes = append(rest.CommonPrefixes, string(item.Name))
-		default:
-			rest.CommonPrefixesBase64 = append(rest.CommonPrefixesBase64, item.Name)
-		}
-	}
-	if page.More {
-		rest.listNext = newListNext(l.query.After)
-	}
-	return append(body, marshalJSON(rest)[len(`{"items":[`):]...)
-}
-
-// listRequest is a request for many keys. Its handler's goroutine owns it.
-type listRequest struct {
-	gateway   *Gateway
-	w         *responseWriter
-	r         *http.Request
-	query     listQuery
-	memory    *transfer // of the present page; nil: none
-	startedAt time.Time
-	outcome   outcome
-
-	// endSession ends the context of r, which also ends when the caller loses its rights.
-	endSession context.CancelFunc
-}
-
-// authorize judges the whole prefix. The caller's rights are judged again while the list is sent.
-func (l *listRequest) authorize() (p *problem, detail string) {
-	s, verbs := l.gateway.session(l.r), access.List
-	if l.query.Values {
-		verbs |= access.Read
-	}
-	prefix := string(l.query.Prefix)
-	if err := s.CheckPrefix(verbs, prefix); err != nil {
-		return denied(err)
-	}
-	ctx, end := s.Follow(l.r.Context(), func(c *access.Caller) error { return c.CheckPrefix(verbs, prefix) })
-	if l.endSession = end; s != nil {
-		l.r = l.r.WithContext(ctx)
-		// A client that does not read must not delay the end.
-		w := l.w
-		stop := context.AfterFunc(ctx, func() { w.endWithin(lastLineTimeout) })
-		l.endSession = func() {
-			stop()
-			end()
-		}
-	}
-	return nil, ""
-}
 
 // lastLineTimeout is how long a client may take to read the rest of a list after it has lost its rights.
 const lastLineTimeout = time.Second
 
-func (l *listRequest) finish() {
-	l.releaseMemory()
-	m := l.gateway.metrics
-	m.requests[actionList][l.outcome].Inc()
-	m.duration[actionList].Observe(time.Since(l.startedAt).Seconds())
+// listRequest is a request that lists or deletes the keys with a prefix.
+type listRequest struct {
+	exchange
+	query listQuery
 }
 
-func (l *listRequest) reject(p *problem, detail string) {
-	switch l.outcome = outcomeRejected; p {
-	case &overloaded:
-		l.outcome = outcomeOverloaded
-	case &unavailable:
-		l.outcome = outcomeUnavailable
+// list serves a page of keys, or all keys as a stream of lines.
+func (g *Gateway) list(w http.ResponseWriter, r *http.Request) {
+	req := listRequest{exchange: g.newExchange(w, r, kindList)}
+	defer req.finish()
+	req.fail(req.serve())
+}
+
+// serve responds, or returns a problem. It judges the whole prefix, and follows the caller's rights while the list
+// is sent.
+func (req *listRequest) serve() (p *problem) {
+	if req.query, p = req.gateway.parseListQuery(req.r); p != nil {
+		return p
 	}
-	p.write(l.w, detail)
+	needed := listRight(&req.query.Query)
+	if p = denied(req.session().Check(needed)); p != nil {
+		return p
+	}
+	if req.gateway.authorizer != nil {
+		defer req.follow(needed)()
+		w := req.w
+		defer context.AfterFunc(req.r.Context(), func() { w.endWithin(lastLineTimeout) })()
+	}
+	if strings.Contains(req.r.Header.Get("Accept"), "application/x-ndjson") {
+		return req.stream()
+	}
+	page, p := req.next()
+	if p != nil {
+		return p
+	}
+	body := encodePage(&page, req.query.After)
+	req.setConnection()
+	setBodyHeaders(req.w.Header(), jsonType, len(body))
+	if req.outcome = outcomeOK; req.write(body) != nil {
+		req.outcome = outcomeTruncated
+	}
+	return nil
 }
 
-// next returns the next page, and moves the query behind it. The page's memory is reserved until the
+// stream sends all keys, one on each line, page by page. Only a problem of the first page has a status. Later
+// ones stand in the last line.
+func (req *listRequest) stream() *problem {
+	req.query.Limit = maxListLimit // each page begins with a search in every partition
+	page, p := req.next()
+	if p != nil {
+		return p
+	}
+	req.setConnection()
+	h := req.w.Header()
+	h[headerCacheControl], h[headerContentType] = noStore, linesType
+	for req.outcome = outcomeTruncated; p == nil; page, p = req.next() {
+		if req.write(encodeLines(&page)) != nil {
+			return nil
+		}
+		if !page.More {
+			req.outcome = outcomeOK
+			_, _ = req.w.Write(marshalJSON(endLine{End: true})) // if the write fails, the client has gone
+			return nil
+		}
+	}
+	_, _ = req.w.Write(marshalJSON(endLine{Error: p.details(), listNext: newListNext(req.query.After)})) // if the write fails, the client has gone
+	return nil
+}
+
+// next returns the next page, and moves the query behind that page. The page's memory is reserved until the
 // next call.
-func (l *listRequest) next() (page listing.Page, p *problem, detail string) {
-	after := l.query.After
-	if httpaccess.LostRight(l.r.Context()) == nil {
-		page, p, detail = l.readPage()
+func (req *listRequest) next() (page listing.Page, p *problem) {
+	if p = lostRight(req.r.Context()); p != nil {
+		return page, p
 	}
-	if err := httpaccess.LostRight(l.r.Context()); err != nil {
-		p, detail = denied(err)
-		l.query.After = after // the page is not sent
+	page, p = req.readPage()
+	if p = cmp.Or(lostRight(req.r.Context()), p); p == nil && len(page.Items) > 0 {
+		req.query.After = page.Items[len(page.Items)-1].Name
 	}
-	return page, p, detail
+	return page, p
 }
 
-func (l *listRequest) readPage() (page listing.Page, p *problem, detail string) {
-	g := l.gateway
-	l.releaseMemory()
-	if err := g.backend.Fenced(); err != nil {
-		return page, &unavailable, err.Error() + "; send the request to another node"
+func (req *listRequest) readPage() (page listing.Page, p *problem) {
+	req.releaseResponse()
+	if _, p = req.gateway.placedMap(); p != nil {
+		return page, p
 	}
-	m := g.backend.Map()
-	if m == nil || len(m.Partitions) == 0 {
-		return page, &unavailable, g.notPlacedReason()
-	}
-	ctx, cancel := context.WithTimeout(l.r.Context(), l.query.timeout)
+	ctx, cancel := context.WithTimeout(req.r.Context(), req.query.timeout)
 	defer cancel()
-	page, err := listing.Gather(ctx, g.backend, &l.query.Query, l.hold)
+	page, err := listing.Gather(ctx, req.gateway.backend, &req.query.Query, req.hold)
 	switch {
 	case errors.Is(err, listing.ErrNoMemory):
-		return page, &overloaded, ""
+		return page, overloaded
 	case err != nil:
-		return page, &unavailable, err.Error()
+		return page, unavailable.with(err.Error())
 	}
-	if n := len(page.Items); n > 0 {
-		l.query.After = page.Items[n-1].Name
-	}
-	return page, nil, ""
+	return page, nil
 }
 
 // hold sets how much memory is reserved for the present page.
-func (l *listRequest) hold(bytes int) bool {
-	budget := &l.gateway.responseMemory
-	if l.memory == nil {
-		l.memory = budget.add(nil)
+func (req *listRequest) hold(bytes int) bool {
+	if req.memory != nil && int64(bytes) < req.memory.reserved {
+		req.gateway.responseMemory.shrink(req.memory, int64(bytes))
 	}
-	size := min(int64(bytes), l.gateway.limits.ResponseMemory)
-	if size > l.memory.reserved {
-		return budget.reserve(l.r.Context(), l.memory, size-l.memory.reserved)
-	}
-	budget.shrink(l.memory, size)
-	return true
+	return req.reserveResponse(bytes)
 }
 
-func (l *listRequest) releaseMemory() {
-	if l.memory != nil {
-		l.gateway.responseMemory.remove(l.memory)
-		l.gateway.responseMemory.release(l.memory.reserved)
-		l.memory = nil
-	}
-}
-
-// prefixLine is a common prefix in a stream.
-type prefixLine struct {
-	CommonPrefix       string `json:"common_prefix,omitempty"`
-	CommonPrefixBase64 []byte `json:"common_prefix_base64,omitempty"`
-}
-
-// endLine is the last line of a stream. A stream without it is incomplete.
-type endLine struct {
-	End   bool            `json:"end,omitempty"`
-	Error *problemDetails `json:"error,omitempty"`
-	listNext
-}
-
-// stream sends all keys, one on each line, page by page.
-func (l *listRequest) stream() {
-	l.query.Limit = maxListLimit // each page begins with a search in every partition
-	for begun := false; ; begun = true {
-		page, p, detail := l.next()
-		if p != nil && !begun {
-			l.reject(p, detail)
-			return
-		}
-		if !begun {
-			h := l.w.Header()
-			l.gateway.setConnection(h)
-			h[headerCacheControl], h[headerContentType] = noStore, linesType
-		}
-		if p != nil {
-			l.outcome = outcomeTruncated
-			_, _ = l.w.Write(marshalJSON(endLine{Error: p.details(detail), listNext: newListNext(l.query.After)})) // the client has gone if it fails
-			return
-		}
-		if l.writeLines(&page) != nil {
-			l.outcome = outcomeTruncated
-			return
-		}
-		if !page.More {
-			break
-		}
-	}
-	l.outcome = outcomeOK
-	_, _ = l.w.Write(marshalJSON(endLine{End: true})) // the client has gone if it fails
-}
-
-func (l *listRequest) writeLines(page *listing.Page) error {
-	lines := make([]byte, 0, page.Bytes())
-	for i := range page.Items {
-		item := &page.Items[i]
-		if item.IsPrefix {
-			k := mapjson.KeyOf(item.Name)
-			lines = append(lines, marshalJSON(prefixLine{CommonPrefix: k.Text, CommonPrefixBase64: k.Base64})...)
-			continue
-		}
-		lines = append(appendItem(lines, item), '\n')
-	}
-	return l.write(lines)
-}
-
-// write sends the present page. If its client is slow and others wait for memory, the budget stops it: the
-// client gets a truncated list and a closed connection.
-func (l *listRequest) write(page []byte) (err error) {
-	budget := &l.gateway.responseMemory
-	defer budget.restartClock(l.memory, nil) // the time of the next page's read does not count
-	if err := budget.send(l.memory, l.w, page); err != nil {
+// write sends the present page. If the budget stops the response, the client gets a truncated list and a closed
+// connection.
+func (req *listRequest) write(page []byte) error {
+	defer req.gateway.responseMemory.restartClock(req.memory, nil) // the read of the next page does not count
+	if err := req.sendReserved(page); err != nil {
 		return err
 	}
-	return l.w.FlushError()
+	return req.w.FlushError()
+}
+
+const (
+	defaultListLimit = 1000
+	maxListLimit     = 10_000
+	maxDelimiter     = 64 // is a length in bytes
+	// maxNodePage is roughly the largest part of a page that one node adds, in bytes.
+	maxNodePage = 1 << 20
+)
+
+// listQuery is the parsed query of a request for many keys.
+type listQuery struct {
+	listing.Query
+	timeout   time.Duration
+	confirmed bool // the query has confirm=all
+}
+
+// parseListQuery parses the query of a request for many keys. parseListQuery refuses unknown parameters: without a
+// misspelt prefix, the request would be for all keys. It also refuses confirm=all with a prefix: a script that
+// sends both would delete everything if its prefix is empty, or if the shell cuts the URL at a &.
+func (g *Gateway) parseListQuery(r *http.Request) (q listQuery, p *problem) {
+	q.timeout, q.Limit, q.MaxBytes = g.limits.DefaultTimeout, defaultListLimit, maxNodePage
+	values, err := url.ParseQuery(r.URL.RawQuery)
+	if err != nil {
+		return q, badParameter.with("the query is not valid: " + err.Error())
+	}
+	for name, list := range values {
+		value := list[0]
+		text, isBase64 := strings.CutSuffix(name, "_base64")
+		switch {
+		case len(list) > 1 || isBase64 && values.Has(text):
+			return q, badParameter.with("the query has " + quoteInput(text) + " more than once; send it once")
+		case text == "prefix" || text == "after" || text == "delimiter":
+			decoded := []byte(value)
+			if isBase64 {
+				if decoded, err = base64.StdEncoding.DecodeString(value); err != nil {
+					return q, badParameter.with(quoteInput(name) + " is not valid base64: " + err.Error())
+				}
+			}
+			switch text {
+			case "prefix":
+				q.Prefix = decoded
+			case "after":
+				q.After = decoded
+			default:
+				if q.Delimiter = decoded; len(decoded) < 1 || len(decoded) > maxDelimiter {
+					return q, badDelimiter
+				}
+			}
+		case name == "timeout":
+			if q.timeout, err = parseTimeout(value, g.limits.MaxTimeout); err != nil {
+				return q, badTimeout.with(err.Error())
+			}
+		case name == "limit":
+			if q.Limit, err = strconv.Atoi(value); err != nil || q.Limit < 1 || q.Limit > maxListLimit {
+				return q, badLimit
+			}
+		case name == "values" && r.Method != http.MethodDelete && (value == "true" || value == "false"):
+			q.Values = value == "true"
+		case name == "consistency" && r.Method != http.MethodDelete && (value == "stale" || value == "linearizable"):
+			q.Stale = value == "stale"
+		case name == "confirm" && r.Method == http.MethodDelete && value == "all":
+			q.confirmed = true
+		default:
+			return q, badParameter.with("unknown query parameter " + quoteInput(name) + ", or bad value " + quoteInput(value) +
+				"; use prefix, after, delimiter, limit, values=true, consistency=stale or timeout; for DELETE only prefix, after, limit, confirm=all or timeout")
+		}
+	}
+	if q.confirmed && (values.Has("prefix") || values.Has("prefix_base64")) {
+		return q, badParameter.with("confirm=all deletes all keys, and takes no prefix. Leave out one of them. Nothing was applied")
+	}
+	return q, nil
 }

@@ -17,7 +17,7 @@ import (
 
 // deletedKeys is the response to a deletion of many keys.
 type deletedKeys struct {
-	Deleted int64 `json:"deleted"` // keys that had a value
+	Deleted int64 `json:"deleted"` // this many keys had a value
 	listNext
 }
 
@@ -25,78 +25,84 @@ type deletedKeys struct {
 // request with the returned position, until there is none. After an error some keys may be
 // deleted, and the client can repeat the request.
 func (g *Gateway) deletePrefix(w http.ResponseWriter, r *http.Request) {
-	l := listRequest{gateway: g, w: w.(*responseWriter), r: r, startedAt: time.Now()}
-	defer l.finish()
-	q, p, detail := g.parseListQuery(r)
-	switch {
-	case p != nil:
-	case len(q.Delimiter) > 0:
-		p, detail = &badParameter, "a deletion has no delimiter; leave it out"
-	case len(q.Prefix) == 0 && !q.confirmed:
-		p = &confirmationNeeded
-	case len(r.Header[headerIfMatch])+len(r.Header[headerIfNoneMatch]) > 0:
-		p, detail = &badCondition, "a deletion of many keys has no conditions; leave them out. Nothing was applied"
+	req := listRequest{exchange: g.newExchange(w, r, kindList)}
+	defer req.finish()
+	req.fail(req.serveDeletion())
+}
+
+// serveDeletion responds, or returns a problem.
+func (req *listRequest) serveDeletion() *problem {
+	if p := req.parseDeletion(); p != nil {
+		return p
 	}
-	judge := func() error {
-		if err := g.session(r).Renew(); err != nil {
-			return err
-		}
-		return g.session(r).CheckPrefix(access.Write|access.List, string(q.Prefix))
+	if p := req.authorizeDeletion(); p != nil {
+		return p
 	}
-	if p == nil {
-		if err := judge(); err != nil {
-			p, detail = denied(err)
-		}
-	}
+	page, p := req.next()
 	if p != nil {
-		l.reject(p, detail)
-		return
+		return p
 	}
-	l.query = q
-	page, p, detail := l.next()
-	if p != nil {
-		l.reject(p, detail)
-		return
+	if p = req.authorizeDeletion(); p != nil { // the list may have waited for partitions
+		return p
 	}
-	if err := judge(); err != nil { // the list may have waited for partitions
-		l.reject(denied(err))
-		return
-	}
-	counts := g.deleteAll(r.Context(), page.Items, q.timeout)
-	if p, detail := counts.problem(len(page.Items)); p != nil {
-		l.reject(p, detail)
-		return
+	counts := req.gateway.deleteAll(req.r.Context(), page.Items, req.query.timeout)
+	if p = counts.problem(len(page.Items)); p != nil {
+		return p
 	}
 	out := deletedKeys{Deleted: counts.deleted}
 	if page.More {
-		out.listNext = newListNext(l.query.After)
+		out.listNext = newListNext(req.query.After)
 	}
-	l.outcome = outcomeOK
-	g.setConnection(w.Header())
-	writeJSON(w, out)
+	req.outcome = outcomeOK
+	req.setConnection()
+	writeJSON(req.w, out)
+	return nil
+}
+
+func (req *listRequest) parseDeletion() (p *problem) {
+	switch req.query, p = req.gateway.parseListQuery(req.r); {
+	case p != nil:
+		return p
+	case len(req.query.Delimiter) > 0:
+		return badParameter.with("a deletion has no delimiter; leave it out")
+	case len(req.query.Prefix) == 0 && !req.query.confirmed:
+		return confirmationNeeded
+	case hasConditionFields(req.r):
+		return badCondition.with("a deletion of many keys has no conditions; leave them out. Nothing was applied")
+	}
+	return nil
+}
+
+// authorizeDeletion judges the caller by the newest access table.
+func (req *listRequest) authorizeDeletion() *problem {
+	s := req.session()
+	if p := denied(s.Renew()); p != nil {
+		return p
+	}
+	return denied(s.CheckPrefix(access.Write|access.List, string(req.query.Prefix)))
 }
 
 // deletionCounts count the keys of a deletion by their outcomes.
 type deletionCounts struct {
-	deleted                          int64 // they had a value
+	deleted                          int64 // this many keys had a value
 	unknown, unavailable, overloaded int
 }
 
 // problem returns the error of a deletion of so many keys, or nil.
-func (c *deletionCounts) problem(keys int) (p *problem, detail string) {
+func (c *deletionCounts) problem(keys int) *problem {
 	failed := fmt.Sprintf("%d of %d keys", c.unknown+c.unavailable+c.overloaded, keys)
 	switch {
 	case c.unknown > 0:
-		return &outcomeUnknown, failed + " may not be deleted; send the request again"
+		return outcomeUnknown.with(failed + " may not be deleted; send the request again")
 	case c.unavailable > 0:
-		return &unavailable, failed + " were not deleted, because their partitions are unavailable; send the request again"
+		return unavailable.with(failed + " were not deleted, because their partitions are unavailable; send the request again")
 	case c.overloaded > 0:
-		return &overloaded, failed + " were not deleted, because a node is short of memory; send the request again after Retry-After"
+		return overloaded.with(failed + " were not deleted, because a node is short of memory; send the request again after Retry-After")
 	}
-	return nil, ""
+	return nil
 }
 
-// deleteAll deletes keys. The timeout is that of all keys together.
+// deleteAll deletes keys. The timeout applies to all keys together.
 func (g *Gateway) deleteAll(ctx context.Context, items []listing.Item, timeout time.Duration) (counts deletionCounts) {
 	m := g.backend.Map()
 	if m == nil { // the node was fenced after the list

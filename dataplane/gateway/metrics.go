@@ -4,7 +4,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/holdfast-io/holdfast/dataplane/metrics"
-	"github.com/holdfast-io/holdfast/dataplane/replica"
 )
 
 // outcome is the result of a request, as a label of the metrics.
@@ -30,39 +29,46 @@ var outcomeNames = [outcomeCount]string{
 	"failed", "ok", "key-not-found", "not-modified", "precondition-failed", "rejected", "overloaded", "disk-full", "unavailable", "outcome-unknown", "truncated",
 }
 
-var actionNames = map[replica.Action]string{actionList: "list", replica.Get: "get", replica.Put: "put", replica.Delete: "delete", replica.Touch: "patch", replica.Transact: "txn", actionBatch: "batch", actionWatch: "watch", actionWait: "wait"}
+// requestKind is what a client asks for. The metrics have it as the label "method".
+type requestKind uint8
 
-// Indices of requests in the metrics that are no action of a replica.
 const (
-	actionList  replica.Action = 0
-	actionBatch                = replica.LastAction + 1
-	actionWatch                = actionBatch + 1
-	actionWait                 = actionBatch + 2 // a GET that waits for a change
-	actionCount                = actionBatch + 3
+	kindGet  requestKind = iota
+	kindWait             // a GET waits for a change
+	kindPut
+	kindPatch
+	kindDelete
+	kindTransaction
+	kindBatch
+	kindList // the client lists or deletes the keys with a prefix
+	kindWatch
+	kindCount
 )
+
+var kindNames = [kindCount]string{"get", "wait", "put", "patch", "delete", "txn", "batch", "list", "watch"}
 
 // servedRoute says which node served a request.
 type servedRoute uint8
 
 const (
-	routeLocal     servedRoute = iota // this node's replica, without its executor
-	routePrimary                      // this node's replica as the primary
-	routeForwarded                    // another node
+	routeLocal     servedRoute = iota // this node's replica answered without its executor
+	routePrimary                      // this node's replica answered as the primary
+	routeForwarded                    // another node answered
 	routeCount
 )
 
 var routeNames = [routeCount]string{"local", "primary", "forwarded"}
 
-// gatewayMetrics has a counter for each combination of labels. Finding it for each request would
+// gatewayMetrics has a counter for each combination of labels. Finding the counter for each request would
 // cost more than counting.
 type gatewayMetrics struct {
 	registry          *metrics.Registry
-	requests          [actionCount][outcomeCount]prometheus.Counter // by action
-	duration          [actionCount]prometheus.Observer
+	requests          [kindCount][outcomeCount]prometheus.Counter
+	duration          [kindCount]prometheus.Observer
 	served            [routeCount]prometheus.Counter
 	retries           prometheus.Counter
 	disconnects       prometheus.Counter
-	refused           *prometheus.CounterVec // by code
+	refused           *prometheus.CounterVec // its label is the code
 	auditErrors       prometheus.Counter
 	requestMemory     prometheus.Gauge
 	bodiesRejected    prometheus.Counter
@@ -100,11 +106,11 @@ func newMetrics(to prometheus.Registerer) (*gatewayMetrics, error) {
 	duration := r.HistogramVec("gateway_request_duration_seconds", "Time from a request's header to its response, body included.",
 		prometheus.ExponentialBuckets(50e-6, 2.5, 16), "method")
 	served := r.CounterVec("gateway_served_total", "Client requests that got an answer, by the node that served them.", "route")
-	for action, name := range actionNames {
+	for kind, name := range kindNames {
 		for o, label := range outcomeNames {
-			m.requests[action][o] = requests.WithLabelValues(name, label)
+			m.requests[kind][o] = requests.WithLabelValues(name, label)
 		}
-		m.duration[action] = duration.WithLabelValues(name)
+		m.duration[kind] = duration.WithLabelValues(name)
 	}
 	for route, label := range routeNames {
 		m.served[route] = served.WithLabelValues(label)

@@ -1,14 +1,3 @@
-// Package gateway is the HTTP interface of a data node. It receives a client's request, sends it
-// to the node that can serve it, and responds with what is known of the outcome. The package
-// dataplane creates a Gateway and implements its Backend.
-//
-// It stores no data and opens no connections. Everything that goes to other nodes passes through
-// Backend.Send. DESIGN.md follows a request through the files.
-//
-// With authorization, routeRights has the right of each route. A handler that decodes keys judges each of
-// them before it does anything: if err := g.session(r).CheckKey(access.Write, key); err != nil, then
-// denied(err) is the problem. A request that runs for long uses the context of Session.Follow, which ends
-// when the caller loses its right.
 package gateway
 
 import (
@@ -23,22 +12,22 @@ import (
 	"github.com/holdfast-io/holdfast/transport/httpaccess"
 )
 
-// Limits are the limits for clients. Zero fields have the defaults that the comments give.
+// Limits are the limits for clients. Sizes are in bytes. A zero field has the default that ends its comment.
 type Limits struct {
-	MaxValueBytes     int64         // 8 MiB: the largest value, in bytes
-	RequestMemory     int64         // 256 MiB: all request bodies together, in bytes
-	ResponseMemory    int64         // 128 MiB: all large values that clients are reading, in bytes
-	MaxHeaderBytes    int           // 32 KiB: the largest request header, in bytes
-	ReadHeaderTimeout time.Duration // 10 s: to receive a request header
-	IdleTimeout       time.Duration // 2 min: between two requests on a connection
-	BodyStallTimeout  time.Duration // 10 s: to receive the next bytes of a request body
-	MinBodyRate       int64         // 1 KiB/s: the lowest average rate of a request body, in bytes per second
-	MaxConnections    int           // 10,000, and at least 5/4 of MaxWatches: open connections; at most half of the files that the process may open
-	MaxWatches        int           // 8,000: open watches, and GETs that wait for a change; at most 4/5 of the connections
-	MaxInitialReads   int           // 16: watches that read their initial contents, or many missed changes, at the same time
-	WriteStallTimeout time.Duration // 60 s: to send the next 64 KiB of a response
-	DefaultTimeout    time.Duration // 10 s: for requests that do not set one
-	MaxTimeout        time.Duration // 60 s: the longest timeout that a request may set
+	MaxValueBytes     int64         // limits a value: 8 MiB
+	RequestMemory     int64         // limits all request bodies together: 256 MiB
+	ResponseMemory    int64         // limits all large values that clients are reading: 128 MiB
+	MaxHeaderBytes    int           // limits a request header: 32 KiB
+	ReadHeaderTimeout time.Duration // a request header must arrive within this time: 10 s
+	IdleTimeout       time.Duration // a connection may have no request for this time: 2 min
+	BodyStallTimeout  time.Duration // the next bytes of a body must arrive within this time: 10 s
+	MinBodyRate       int64         // a body must arrive at this average rate, per second: 1 KiB
+	MaxConnections    int           // limits open connections, which also get at most half of the process's files: 10,000, or 5/4 of MaxWatches if that is more
+	MaxWatches        int           // limits watches and waiting GETs, which also get at most 4/5 of the connections: 8,000
+	MaxInitialReads   int           // limits the watches that read initial contents, or many missed changes, at a time: 16
+	WriteStallTimeout time.Duration // a client must take the next 64 KiB of a response within this time: 60 s
+	DefaultTimeout    time.Duration // applies to requests that set no timeout: 10 s
+	MaxTimeout        time.Duration // limits the timeout that a request may set: 60 s
 }
 
 // WithDefaults returns the limits with defaults for the zero fields.
@@ -83,17 +72,17 @@ func (l Limits) Validate() error {
 // Options configure a Gateway. Only Backend is required.
 type Options struct {
 	Backend      Backend
-	StorageAdmin StorageAdmin // nil: the gateway has no routes for storage commands
+	StorageAdmin StorageAdmin // if this is nil, the gateway has no routes for storage commands
 	Limits       Limits
-	Registerer   prometheus.Registerer // for the gateway's metrics; may be nil
-	Gatherer     prometheus.Gatherer   // for /metrics; nil: there is no such route
-	Logger       *slog.Logger          // nil: the gateway does not log
-	Certificates *certs.Store          // for TLS; nil: plain HTTP
+	Registerer   prometheus.Registerer // gets the gateway's metrics, and may be nil
+	Gatherer     prometheus.Gatherer   // serves /metrics; if this is nil, there is no such route
+	Logger       *slog.Logger          // if this is nil, the gateway does not log
+	Certificates *certs.Store          // if this is nil, the gateway serves plain HTTP
 	Insecure     bool                  // the operator has accepted that there is no TLS
 	// Hosts are the host names that clients may use for this node. IP addresses and localhost
 	// are always allowed. "*" allows all names.
 	Hosts []string
-	// Authorization limits clients to the rights of their role. The zero value switches it off.
+	// Authorization limits clients to the rights of their role. The zero value switches authorization off.
 	Authorization httpaccess.Settings
 }
 

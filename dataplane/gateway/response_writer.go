@@ -28,19 +28,19 @@ var (
 // Only the handler's goroutine uses a responseWriter, except for stop and endWithin.
 type responseWriter struct {
 	http.ResponseWriter
-	timeout time.Duration // for a chunk
+	timeout time.Duration // the client must take a chunk within this time
 	isHTTP2 bool
 
-	status            int           // the handler has passed it to WriteHeader
+	status            int           // the handler has passed this status to WriteHeader
 	mayBuffer         bool          // the handler has written since the last flush
 	hasServerDeadline bool          // the deadline of http.Server.WriteTimeout still runs
-	expectedWaits     time.Duration // the sum of the arguments of expectWait
+	expectedWaits     time.Duration // is the sum of the arguments of expectWait
 	err               error         // a write has failed, so all later writes fail
 
 	mu       sync.Mutex
-	deadline time.Time     // of the write in progress, or noDeadline
+	deadline time.Time     // ends the write in progress; is noDeadline between writes
 	timeLeft time.Duration // endWithin has left this time for the rest, and no write has begun since
-	endsAt   time.Time     // no write may last longer; or noDeadline
+	endsAt   time.Time     // limits all writes; is noDeadline until stop or endWithin
 }
 
 func newResponseWriter(w http.ResponseWriter, r *http.Request, timeout time.Duration) *responseWriter {

@@ -2,10 +2,9 @@ package gateway
 
 import (
 	"context"
-	"crypto/rand"
-	"net/http"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/listing"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/dataplane/transaction"
 	"github.com/holdfast-io/holdfast/dataplane/watch"
@@ -15,15 +14,15 @@ import (
 )
 
 // routeRights has the right that each route requires, with authorization. A route without a row is
-// refused, and a test fails. A PerKey handler judges the keys itself, with Gateway.session.
-var routeRights = map[httpaccess.Route]httpaccess.Right{
+// refused, and a test fails. A PerKey handler judges the keys itself, with exchange.session.
+var routeRights = map[httpaccess.Endpoint]httpaccess.Right{
 	{Method: "GET", Pattern: "/livez"}:           httpaccess.Public,
 	{Method: "GET", Pattern: "/startupz"}:        httpaccess.Public,
 	{Method: "GET", Pattern: "/readyz"}:          httpaccess.Public, // the reason needs the capability view
-	{Method: "GET", Pattern: "/syncz"}:           httpaccess.Public, // the same
+	{Method: "GET", Pattern: "/syncz"}:           httpaccess.Public, // the reason needs the capability view
 	{Method: "GET", Pattern: "/v1/openapi.yaml"}: httpaccess.Public,
 
-	{Method: "GET", Pattern: "/v1/partitions"}:      httpaccess.Identified, // clients find nodes with these
+	{Method: "GET", Pattern: "/v1/partitions"}:      httpaccess.Identified, // clients find nodes with these routes
 	{Method: "GET", Pattern: "/v1/partitions/{id}"}: httpaccess.Identified,
 	{Method: "GET", Pattern: "/v1/nodes"}:           httpaccess.Identified,
 	{Method: "GET", Pattern: "/v1/cluster"}:         httpaccess.Identified,
@@ -48,30 +47,49 @@ var routeRights = map[httpaccess.Route]httpaccess.Right{
 	{Method: "GET", Pattern: httpprofile.Route}:       httpaccess.Capability(access.Admin),
 }
 
-// SetAccessTable judges requests with another access table from now on. Without authorization it does
-// nothing.
+// SetAccessTable judges requests with another access table from now on. Without authorization, the call
+// does nothing.
 func (g *Gateway) SetAccessTable(t *access.Table) { g.authorizer.SetTable(t) }
 
 // ConfirmAccessTable says when a coordinator has last confirmed the access table.
 func (g *Gateway) ConfirmAccessTable(at time.Time) { g.authorizer.ConfirmTable(at) }
 
-// session returns the caller of a request, which judges each decoded key. It is nil without
-// authorization; its methods then allow everything.
-func (g *Gateway) session(r *http.Request) *httpaccess.Session { return g.authorizer.Session(r) }
+// session returns the caller of a request, which judges each decoded key. Without authorization, the session is nil
+// and allows everything.
+func (e *exchange) session() *httpaccess.Session { return e.gateway.authorizer.Session(e.r) }
 
-// denied returns the problem for an error of a session.
-func denied(err error) (p *problem, detail string) {
+// denied returns the problem for an error of a session, or nil if err is nil.
+func denied(err error) *problem {
+	if err == nil {
+		return nil
+	}
 	refusal := httpaccess.RefusalOf(err)
-	for _, p := range []*problem{&unauthenticated, &permissionDenied} {
+	for _, p := range []*problem{unauthenticated, permissionDenied} {
 		if p.code == refusal.Code {
-			return p, refusal.Detail
+			return p.with(refusal.Detail)
 		}
 	}
-	return &unavailable, refusal.Detail
+	return unavailable.with(refusal.Detail)
 }
 
-// verbsFor returns what an operation on one key needs. A condition tells whether the key exists, so it
-// needs the right to read it.
+// right judges a caller. A long request asks again when the access table changes.
+type right func(*access.Caller) error
+
+// follow makes the request's context end when the caller loses a right. Call end at the end of the request.
+func (e *exchange) follow(needed right) (end func()) {
+	if e.gateway.authorizer == nil {
+		return func() {}
+	}
+	ctx, end := e.session().Follow(e.r.Context(), needed)
+	e.r = e.r.WithContext(ctx)
+	return end
+}
+
+// lostRight returns the problem if a context of follow has ended because its caller has lost the right.
+func lostRight(ctx context.Context) *problem { return denied(httpaccess.LostRight(ctx)) }
+
+// verbsFor returns what an operation on one key needs. A condition tells whether the key exists, so a
+// condition needs the right to read the key.
 func verbsFor(action replica.Action, isConditional bool) access.Verbs {
 	switch {
 	case action == replica.Get:
@@ -82,69 +100,23 @@ func verbsFor(action replica.Action, isConditional bool) access.Verbs {
 	return access.Write
 }
 
-func isConditional(c *replica.Condition) bool {
-	return c.IfMatchAny || c.IfNoneMatchAny || c.IfMatch != nil || c.IfNoneMatch != nil
-}
-
-// authorize judges the key of a request, before its body is read. Without the right to read it, the
-// response does not tell whether the key exists.
-func (req *kvRequest) authorize() (p *problem, detail string) {
-	if req.gateway.authorizer == nil {
-		return nil, ""
-	}
-	s := req.gateway.session(req.r)
-	hasCondition := len(req.r.Header[headerIfMatch])+len(req.r.Header[headerIfNoneMatch]) > 0
-	if err := s.CheckKey(verbsFor(req.action, hasCondition), req.key); err != nil {
-		return denied(err)
-	}
-	if req.role = s.Role(); !s.MayRead(req.key) {
-		req.hidesExistence, req.trace = true, nil // the route shows whether a DELETE was stored
-	}
-	return nil, ""
-}
-
-// slowBodyTime is how long a body may take before its caller is judged again.
-const slowBodyTime = time.Second
-
-// authorizeAfterBody judges the caller again if the body took long: it may have lost its right meanwhile. Batches and
-// transactions judge their keys later, by the renewed rights.
-func (req *kvRequest) authorizeAfterBody() (p *problem, detail string) {
-	if req.gateway.authorizer == nil || time.Since(req.startedAt) < slowBodyTime {
-		return nil, ""
-	}
-	if err := req.gateway.session(req.r).Renew(); err != nil {
-		return denied(err)
-	}
-	if req.action == replica.Put {
-		return req.authorize()
-	}
-	return nil, ""
-}
-
-// endWithRight calls stop when the caller loses the right to read the values, until end is called. It is for large
-// responses, which a client may read slowly.
-func (req *kvRequest) endWithRight(stop func()) (end func()) {
-	right := req.valuesRight
-	if key := req.key; req.action == replica.Get { // with req in the function, all requests would be on the heap
-		right = func(c *access.Caller) error { return c.CheckKey(access.Read, key) }
-	}
-	if req.gateway.authorizer == nil || right == nil {
+// stopWithRight stops a large response when the caller loses the right to its values, until end is called. A client
+// may read such a response slowly.
+func (e *exchange) stopWithRight(needed right) (end func()) {
+	if e.gateway.authorizer == nil || e.memory == nil {
 		return func() {}
 	}
-	ctx, unfollow := req.gateway.session(req.r).Follow(req.r.Context(), right)
-	cancel := context.AfterFunc(ctx, stop)
+	unfollow := e.follow(needed)
+	cancel := context.AfterFunc(e.r.Context(), e.w.stop)
 	return func() {
 		cancel()
 		unfollow()
 	}
 }
 
-// hideAbsence makes the primary store a DELETE also if the key has no value. Otherwise the time that it
-// takes, and the ETags of later writes, would tell the caller that.
-func hideAbsence(op *replica.Operation) {
-	if op.Action == replica.Delete {
-		op.Idempotency = newIdempotency("", rand.Text(), op) // the results of such writes are remembered
-	}
+// readRight returns what a read of a key needs.
+func readRight(key string) right {
+	return func(c *access.Caller) error { return c.CheckKey(access.Read, key) }
 }
 
 // transactionVerbs has what the operations of a transaction need.
@@ -153,27 +125,10 @@ var transactionVerbs = map[transaction.Action]access.Verbs{
 	transaction.Touch: access.Write | access.Read, transaction.Increment: access.Write | access.Read,
 }
 
-// authorizeTransaction judges the checks, and the operations of both branches: a caller could learn from
-// a branch that does not run whether the checks hold. ReturnCurrent returns a value of a check's key.
-func (req *kvRequest) authorizeTransaction(t *transaction.Transaction) (p *problem, detail string) {
-	if req.gateway.authorizer == nil {
-		return nil, ""
-	}
-	s := req.gateway.session(req.r)
-	if err := s.Check(transactionRight(t)); err != nil {
-		return denied(err)
-	}
-	req.role = s.Role()
-	for key := range t.Keys {
-		if !s.MayRead(string(key)) {
-			req.trace = nil // see authorize
-		}
-	}
-	return nil, ""
-}
-
-// transactionRight returns what a transaction needs, as a function that is asked again while its values are sent.
-func transactionRight(t *transaction.Transaction) func(*access.Caller) error {
+// transactionRight returns what a transaction needs: rights for the checks, and for the operations of both branches.
+// A caller could learn from a branch that does not run whether the checks hold. ReturnCurrent returns the value of a
+// check's key.
+func transactionRight(t *transaction.Transaction) right {
 	return func(c *access.Caller) error {
 		for i := range t.Checks {
 			if err := c.CheckKey(access.Read, string(t.Checks[i].Key)); err != nil {
@@ -191,8 +146,8 @@ func transactionRight(t *transaction.Transaction) func(*access.Caller) error {
 	}
 }
 
-// watchRight returns what a watch needs, as a function that is asked again while it runs.
-func watchRight(q *watch.Request) func(*access.Caller) error {
+// watchRight returns what a watch needs.
+func watchRight(q *watch.Request) right {
 	verbs := access.Watch
 	if q.Values {
 		verbs |= access.Read
@@ -206,4 +161,13 @@ func watchRight(q *watch.Request) func(*access.Caller) error {
 		}
 		return c.CheckPrefix(verbs, q.Target.Text)
 	}
+}
+
+// listRight returns what a list needs for its whole prefix.
+func listRight(q *listing.Query) right {
+	verbs, prefix := access.List, string(q.Prefix)
+	if q.Values {
+		verbs |= access.Read
+	}
+	return func(c *access.Caller) error { return c.CheckPrefix(verbs, prefix) }
 }

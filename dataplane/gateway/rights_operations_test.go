@@ -147,14 +147,13 @@ func TestWatchesEndWithRight(t *testing.T) {
 				authorization := "Bearer " + n.tokens["read-watch"]
 				s := n.watch(t, "GET", "/v1/watch?key=a/k", "", "Authorization", authorization)
 				cursor := s.want("synced").Cursor
-				waiting := make(chan response)
-				go func() { waiting <- n.do("GET", "/v1/kv/a/k?wait=50s", "", "Authorization", authorization) }()
+				waiting := inBackground(t, func() response { return n.do("GET", "/v1/kv/a/k?wait=50s", "", "Authorization", authorization) })
 				waittest.Within(t, soon, "both wait", func() bool { return n.gateway.openWatches() == 2 })
 				n.change(access.SetUser{User: access.User{Name: "other", Role: "viewer"}}) // does not matter here
 				began := time.Now()
 				n.change(test.change(n))
 				s.wantEnd(test.reason, 0.5, 10, cursor)
-				got := (<-waiting).want(t, test.status, test.reason)
+				got := waiting().want(t, test.status, test.reason)
 				if took := time.Since(began); took > 2*time.Second || got.ProtoMajor != version || s.response.ProtoMajor != version {
 					t.Errorf("%s: the watches ended after %v over %s and %s, want at most 2s over HTTP/%d", name, took, s.response.Proto, got.Proto, version)
 				}
@@ -170,12 +169,11 @@ func TestWaitForFirstMapEndsWithRight(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			n := protect(t, access.Read|access.Watch)
 			n.setMap(nil)
-			got := make(chan response)
-			go func() { got <- n.as("read-watch", "GET", path, "") }()
+			got := inBackground(t, func() response { return n.as("read-watch", "GET", path, "") })
 			advance(time.Second)
 			began := time.Now()
 			n.change(access.SetRole{Role: access.Role{Name: "read-watch"}})
-			if r := <-got; !strings.Contains(string(r.body), "permission-denied") || time.Since(began) > 2*time.Second {
+			if r := got(); !strings.Contains(string(r.body), "permission-denied") || time.Since(began) > 2*time.Second {
 				t.Errorf("%s: got %d %s after %v, want permission-denied within 2s", path, r.StatusCode, r.body, time.Since(began))
 			}
 		})

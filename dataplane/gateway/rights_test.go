@@ -252,11 +252,10 @@ func TestLocalWaitEndsWithRight(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := addTokens(serve(t, newFakeBackend("n2"), Limits{}, withAuthorization), []access.Verbs{access.Read})
-		got := make(chan response)
-		go func() { got <- n.as("read", "GET", "/v1/kv/a/x?wait=50s", "") }()
+		got := inBackground(t, func() response { return n.as("read", "GET", "/v1/kv/a/x?wait=50s", "") })
 		waittest.Within(t, soon, "the request waits", func() bool { return n.gateway.openWatches() == 1 })
 		n.change(access.SetRole{Role: access.Role{Name: "read"}})
-		(<-got).want(t, 403, "permission-denied")
+		got().want(t, 403, "permission-denied")
 	})
 }
 
@@ -270,12 +269,11 @@ func TestWaitEndsWithRight(t *testing.T) {
 			if !hasPrimary {
 				n.setMap(newFakeMap(2, 2, ""))
 			}
-			got := make(chan response)
-			go func() { got <- n.as("read", "GET", "/v1/kv/a/x?wait=50s", "") }()
+			got := inBackground(t, func() response { return n.as("read", "GET", "/v1/kv/a/x?wait=50s", "") })
 			advance(time.Second)
 			began := time.Now()
 			n.change(access.SetRole{Role: access.Role{Name: "read"}})
-			(<-got).want(t, 403, "permission-denied")
+			got().want(t, 403, "permission-denied")
 			if took := time.Since(began); took > 2*time.Second {
 				t.Errorf("with a primary: %v: the request ended after %v, want at most 2s", hasPrimary, took)
 			}
@@ -294,11 +292,13 @@ func TestShortRequestOutlastsRightUntilTimeout(t *testing.T) {
 			n := protect(t, access.Read|access.Write)
 			n.setMap(newFakeMap(2, 2, ""))
 			method, path, _ := strings.Cut(request, " ")
-			got, began := make(chan response), time.Now()
-			go func() { got <- n.as("read-write", method, path+"?timeout=60s", body, "Content-Type", jsonHeader) }()
+			began := time.Now()
+			got := inBackground(t, func() response {
+				return n.as("read-write", method, path+"?timeout=60s", body, "Content-Type", jsonHeader)
+			})
 			advance(time.Second)
 			n.change(access.SetRole{Role: access.Role{Name: "read-write"}})
-			if r := <-got; !bytes.Contains(r.body, []byte(`"code":"unavailable"`)) || time.Since(began) > 61*time.Second {
+			if r := got(); !bytes.Contains(r.body, []byte(`"code":"unavailable"`)) || time.Since(began) > 61*time.Second {
 				t.Errorf("%s: got %d %s after %v, want unavailable after 60s", request, r.StatusCode, r.body, time.Since(began))
 			}
 		})
@@ -312,11 +312,10 @@ func TestDeletionByPrefixIsJudgedAfterList(t *testing.T) {
 		n := protect(t, access.Write|access.List)
 		n.values["a/x"] = fakeValue{value: []byte("v"), sequence: 1}
 		n.beforeList = func(int) { advance(2 * time.Second) }
-		got := make(chan response)
-		go func() { got <- n.as("write-list", "DELETE", "/v1/kv?prefix=a/", "") }()
+		got := inBackground(t, func() response { return n.as("write-list", "DELETE", "/v1/kv?prefix=a/", "") })
 		advance(time.Second)
 		n.change(access.SetRole{Role: access.Role{Name: "write-list"}})
-		(<-got).want(t, 403, "permission-denied")
+		got().want(t, 403, "permission-denied")
 		if attempts := n.attempts(); attempts != 0 {
 			t.Errorf("got %d attempts, want none", attempts)
 		}

@@ -1,9 +1,7 @@
 package gateway
 
 import (
-	"cmp"
 	"net/http"
-	"strings"
 
 	"github.com/go-chi/chi/v5"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
@@ -63,22 +61,10 @@ func (g *Gateway) registerRoutes(o Options) {
 // keyPattern is the route of all keys.
 const keyPattern = kvPrefix + "*"
 
-// route calls the handler of a request. A request for a key does not pass the router, which would take
-// 5 % of the instructions of a GET. Like the router, route decides by the escaped path.
-func (g *Gateway) route(w *responseWriter, r *http.Request) {
-	if handler := g.keyRoutes[r.Method]; handler != nil && strings.HasPrefix(cmp.Or(r.URL.RawPath, r.URL.Path), kvPrefix) {
-		r.Pattern = keyPattern
-		handler.ServeHTTP(w, r)
-		return
-	}
-	w.expectLongWait()
-	g.router.ServeHTTP(w, r)
-}
-
 // getOpenAPI returns the description of the HTTP interface.
 func getOpenAPI(w http.ResponseWriter, _ *http.Request) { writeBody(w, yamlType, docs.OpenAPI) }
 
-func writeRouteNotFound(w http.ResponseWriter, _ *http.Request) { routeNotFound.write(w, "") }
+func writeRouteNotFound(w http.ResponseWriter, _ *http.Request) { routeNotFound.write(w) }
 
 // writeMethodNotAllowed responds with the methods that the path supports.
 func (g *Gateway) writeMethodNotAllowed(w http.ResponseWriter, r *http.Request) {
@@ -90,5 +76,54 @@ func (g *Gateway) writeMethodNotAllowed(w http.ResponseWriter, r *http.Request) 
 		return
 	}
 	w.Header()[headerAllow] = []string{allowed}
-	methodNotAllowed.write(w, "this path does not support "+r.Method+"; use one of "+allowed)
+	methodNotAllowed.with("this path does not support " + r.Method + "; use one of " + allowed).write(w)
 }
+
+// livez succeeds while the process serves HTTP.
+func (g *Gateway) livez(w http.ResponseWriter, _ *http.Request) { writeText(w, "ok\n") }
+
+// startupz succeeds when other processes may be started. The node listens only after it has
+// opened its data directory, so startupz always succeeds. startupz must not depend on other processes, which
+// may not have been started yet.
+func (g *Gateway) startupz(w http.ResponseWriter, _ *http.Request) { writeText(w, "started\n") }
+
+// readyz succeeds while this node should receive requests. Its text also names unreachable
+// coordinators.
+func (g *Gateway) readyz(w http.ResponseWriter, r *http.Request) {
+	mayView := g.authorizer.Session(r).MayView()
+	if err := g.backend.Ready(); err != nil {
+		withReason(notReady, mayView, err).write(w)
+		return
+	}
+	text := "ready\n"
+	if !mayView {
+		writeText(w, text)
+		return
+	}
+	_, all := g.backend.Coordinators()
+	for _, c := range all {
+		if c.State == "unreachable" {
+			text += "coordinator " + c.ID + " at " + c.PeerAddr + " cannot be reached\n"
+		}
+	}
+	writeText(w, text)
+}
+
+// syncz succeeds while another node may be stopped, as in a rolling restart.
+func (g *Gateway) syncz(w http.ResponseWriter, r *http.Request) {
+	if err := g.backend.InSync(); err != nil {
+		withReason(notInSync, g.authorizer.Session(r).MayView(), err).write(w)
+		return
+	}
+	writeText(w, "in sync\n")
+}
+
+// withReason returns a problem with the text of an error, unless the caller must not see that text.
+func withReason(p *problem, mayView bool, err error) *problem {
+	if !mayView {
+		return p
+	}
+	return p.with(err.Error())
+}
+
+func writeText(w http.ResponseWriter, text string) { writeBody(w, textType, []byte(text)) }

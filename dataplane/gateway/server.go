@@ -1,12 +1,14 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
+	"strings"
 	"sync"
 	"time"
 
@@ -22,11 +24,11 @@ const (
 	maxConcurrentStreams = 250
 )
 
-// server is the gateway's HTTP server. It counts its connections, so that Close can wait for them.
+// server is the gateway's HTTP server. The server counts its connections, so that Close can wait for them.
 type server struct {
 	http           http.Server
 	gateway        *Gateway
-	handlers       context.Context // the parent of all requests' contexts
+	handlers       context.Context // is the parent of all requests' contexts
 	cancelHandlers context.CancelFunc
 	openConns      sync.WaitGroup
 	unusedConns    sync.Map // the keys are the connections that have had no request yet
@@ -64,7 +66,7 @@ func newServer(g *Gateway) *server {
 // ServeHTTP implements http.Handler.
 func (s *server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	response := newResponseWriter(w, r, s.gateway.limits.WriteStallTimeout)
-	defer response.finish() // also after a refusal or a panic
+	defer response.finish() // a response after a panic needs a deadline too
 	s.gateway.serveHTTP(response, r)
 	// A client that has closed only its sending side could still read what the cancelled handler has written.
 	// A refusal is sent anyway, because a body that arrives too slowly also cancels its request.
@@ -148,4 +150,68 @@ func (g *Gateway) Close() error {
 		return fmt.Errorf("gateway: close: %w", err)
 	}
 	return nil
+}
+
+// serveHTTP checks and serves a request.
+func (g *Gateway) serveHTTP(w *responseWriter, r *http.Request) {
+	defer httpguard.LogPanic(g.log, r)
+	g.setCommonHeaders(w, r)
+	if refusal := g.guard.CheckHost(r.Host); refusal != nil {
+		g.refuse(w, r, refusal)
+		return
+	}
+	if refusal := httpguard.CheckCertificate(w, r); refusal != nil {
+		g.refuse(w, r, refusal)
+		return
+	}
+	if refusal := httpguard.CheckExpectation(r); refusal != nil {
+		writeRefusal(w, refusal)
+		return
+	}
+	if r.Method != http.MethodGet {
+		if refusal := g.guard.CheckOrigin(r); refusal != nil {
+			g.refuse(w, r, refusal)
+			return
+		}
+	}
+	httpguard.Admit(w, r, writeRefusal, func() {
+		g.route(w, r)
+		w.awaitClient() // afterwards the request counts for no limit
+	})
+}
+
+// route calls the handler of a request. A request for a key does not pass the router, which would take
+// 5 % of the instructions of a GET. Like the router, route decides by the escaped path.
+func (g *Gateway) route(w *responseWriter, r *http.Request) {
+	if handler := g.keyRoutes[r.Method]; handler != nil && strings.HasPrefix(cmp.Or(r.URL.RawPath, r.URL.Path), kvPrefix) {
+		r.Pattern = keyPattern
+		handler.ServeHTTP(w, r)
+		return
+	}
+	w.expectLongWait()
+	g.router.ServeHTTP(w, r)
+}
+
+// refuse responds to a request that no handler may see.
+func (g *Gateway) refuse(w http.ResponseWriter, r *http.Request, refusal *httpguard.Refusal) {
+	g.authorizer.NoteRefusal(r, refusal)
+	writeRefusal(w, refusal)
+}
+
+func writeRefusal(w http.ResponseWriter, r *httpguard.Refusal) {
+	(&problem{status: r.Status, code: r.Code, detail: r.Detail}).write(w)
+}
+
+// setCommonHeaders sets the headers of every response, errors included. Clients do not trust a
+// response without a node. The other headers keep browsers from running a stored value as a page of
+// this origin, and from loading the value into pages of other origins, also as a script. Only browsers get
+// the last header: net/http's map of headers grows with the ninth, and a GET would take 9 % longer.
+func (g *Gateway) setCommonHeaders(w http.ResponseWriter, r *http.Request) {
+	h := w.Header()
+	h[headerNode] = g.nodeHeader
+	h[headerContentTypeOptions] = noSniff
+	h[headerContentSecurityPolicy] = sandbox
+	if httpguard.IsBrowser(r) {
+		h[headerResourcePolicy] = sameOrigin
+	}
 }

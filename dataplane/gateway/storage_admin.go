@@ -12,7 +12,7 @@ import (
 
 // StorageAdmin has the commands that free disk space. Its methods return at once.
 type StorageAdmin interface {
-	// Compact starts a compaction of all partition files. If one is running, it does nothing.
+	// Compact starts a compaction of all partition files. If one is running, Compact does nothing.
 	Compact() CompactionStatus
 	// CompactionStatus returns the status of the last compaction.
 	CompactionStatus() CompactionStatus
@@ -24,20 +24,20 @@ type StorageAdmin interface {
 
 // CompactionStatus describes the last compaction that was requested.
 type CompactionStatus struct {
-	Number      uint64 `json:"number"` // counts compactions since the node's start; 0: there was none
+	Number      uint64 `json:"number"` // counts compactions since the node's start, and is 0 before the first
 	Running     bool   `json:"running"`
-	Files       int    `json:"files"`        // compacted so far
-	Candidates  int    `json:"candidates"`   // files with enough free space to be compacted
-	Skipped     int    `json:"skipped"`      // files that failed, or for which the disk had no room
-	BytesBefore int64  `json:"bytes_before"` // size of the compacted files before
-	BytesAfter  int64  `json:"bytes_after"`  // and after
-	Reclaimable int64  `json:"reclaimable"`  // bytes that a compaction would free now, approximately
+	Files       int    `json:"files"`        // counts the files that are compacted so far
+	Candidates  int    `json:"candidates"`   // counts the files with enough free space to be compacted
+	Skipped     int    `json:"skipped"`      // counts the files that failed, or for which the disk had no room
+	BytesBefore int64  `json:"bytes_before"` // the compacted files had this size before
+	BytesAfter  int64  `json:"bytes_after"`  // the compacted files have this size now
+	Reclaimable int64  `json:"reclaimable"`  // a compaction would free about this many bytes now
 }
 
 // QuarantinedFile is a file of a corrupt replica.
 type QuarantinedFile struct {
 	Partition partition.ID `json:"partition"`
-	Path      string       `json:"path"` // in the data directory
+	Path      string       `json:"path"` // is relative to the data directory
 	Bytes     int64        `json:"bytes"`
 	Modified  time.Time    `json:"modified"`
 }
@@ -61,7 +61,7 @@ func registerStorageRoutes(routes chi.Router, s StorageAdmin) {
 func writeQuarantine(w http.ResponseWriter, list func() ([]QuarantinedFile, error)) {
 	files, err := list()
 	if err != nil {
-		diskFailed.write(w, err.Error())
+		diskFailed.with(err.Error()).write(w)
 		return
 	}
 	response := quarantineResponse{Files: files}
@@ -78,7 +78,7 @@ func writeQuarantine(w http.ResponseWriter, list func() ([]QuarantinedFile, erro
 func localOnly(handler http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if !httpguard.IsLocal(r) {
-			notLocal.write(w, "")
+			notLocal.write(w)
 			return
 		}
 		handler(w, r)

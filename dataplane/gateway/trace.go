@@ -12,10 +12,10 @@ import (
 // trace records the route and the timing of a request with the header Holdfast-Explain. Its
 // methods may be called on nil and then do nothing.
 type trace struct {
-	lastMark  time.Time // end of the last phase
+	lastMark  time.Time // the last phase ended at this time
 	durations [phaseCount]time.Duration
-	target    partition.NodeID    // of the last attempt
-	replicas  []partition.Replica // in sync at the last attempt, as this node knew
+	target    partition.NodeID    // the last attempt went to this node
+	replicas  []partition.Replica // were in sync at the last attempt, as far as this node knew
 	attempts  int
 }
 
@@ -23,9 +23,9 @@ type trace struct {
 type phase uint8
 
 const (
-	phaseBody    phase = iota // receiving the request
-	phaseWait                 // waiting for a primary, or for the next attempt
-	phaseAttempt              // waiting for the primary's answer
+	phaseBody    phase = iota // the node receives the request
+	phaseWait                 // the request waits for a primary, or for its next attempt
+	phaseAttempt              // the request waits for the primary's answer
 	phaseCount
 )
 

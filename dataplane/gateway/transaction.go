@@ -4,112 +4,147 @@ import (
 	"fmt"
 	"net/http"
 	"strconv"
-	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
-	"github.com/holdfast-io/holdfast/dataplane/routing"
 	"github.com/holdfast-io/holdfast/dataplane/transaction"
 )
 
 // transactionResponse is the result of a transaction.
 type transactionResponse struct {
 	Succeeded   bool              `json:"succeeded"`              // all checks held, and then has run
-	FailedCheck *int              `json:"failed_check,omitempty"` // the index of the first that did not hold
-	Current     *operationResult  `json:"current,omitempty"`      // with return_current: what its key has
-	Results     []operationResult `json:"results"`                // of the operations that have run
+	FailedCheck *int              `json:"failed_check,omitempty"` // is the index of the first check that did not hold
+	Current     *operationResult  `json:"current,omitempty"`      // is what that check's key has, with return_current
+	Results     []operationResult `json:"results"`                // belong to the operations that have run
 }
 
-// transact runs a transaction on keys of one hash slot.
+// transactionRequest is a request for a transaction on keys of one hash slot.
+type transactionRequest struct {
+	keyRequest
+	transaction    *transaction.Transaction
+	idempotencyKey string // is noIdempotencyKey if the client has sent none
+}
+
 func (g *Gateway) transact(w http.ResponseWriter, r *http.Request) {
-	req := kvRequest{gateway: g, w: w.(*responseWriter), r: r, action: replica.Transact, startedAt: time.Now(), trace: newTrace(r)}
+	req := transactionRequest{keyRequest: g.newKeyRequest(w, r, kindTransaction)}
 	defer req.finish()
-	if p, detail := req.parseJSONHeader(); p != nil {
-		req.reject(p, detail)
-		return
+	req.fail(req.serve())
+}
+
+// serve responds, or returns a problem.
+func (req *transactionRequest) serve() (p *problem) {
+	if req.idempotencyKey, p = req.parseJSONHeader(); p != nil {
+		return p
 	}
-	if !req.readBody(maxJSONBytes) {
-		return
+	if p = req.readBody(maxJSONBytes); p != nil {
+		return p
 	}
-	t, p, detail := parseTransaction(req.body.bytes)
-	if p != nil {
-		req.reject(p, detail)
-		return
+	if req.transaction, p = parseTransaction(req.body.bytes); p != nil {
+		return p
 	}
-	for key := range t.Keys {
-		req.key = string(key)
+	if p = req.authorize(); p != nil {
+		return p
+	}
+	for key := range req.transaction.Keys { // all keys have the same partition
+		p = req.awaitPartition(string(key))
 		break
 	}
-	if p, detail = req.authorizeTransaction(t); p != nil {
-		req.reject(p, detail)
-		return
+	if p != nil {
+		return p
 	}
-	if req.awaitPartition() {
-		req.serveTransaction(t)
-	}
+	return req.run()
 }
 
-// serveTransaction sends a transaction to the primary. If the result is large, it reserves memory and
-// sends the transaction again: such a result has changed nothing.
-func (req *kvRequest) serveTransaction(t *transaction.Transaction) {
-	f := req.gateway.acquireForwarder(req.body.reserved)
+// authorize judges the caller.
+func (req *transactionRequest) authorize() *problem {
+	if req.gateway.authorizer == nil {
+		return nil
+	}
+	s := req.session()
+	if p := denied(s.Check(transactionRight(req.transaction))); p != nil {
+		return p
+	}
+	for key := range req.transaction.Keys {
+		if !s.MayRead(string(key)) {
+			req.trace = nil // the route shows whether a deletion was stored
+		}
+	}
+	return nil
+}
+
+// run sends the transaction to the primary. If the result is large, run reserves memory and sends the
+// transaction again: a transaction with such a result has changed nothing.
+func (req *transactionRequest) run() *problem {
+	f := req.gateway.acquireForwarder(req.handOverBody())
 	defer f.finish()
-	req.body.body = body{} // the forwarder releases its memory
-	o := f.add(replica.Operation{Action: replica.Transact, Partition: req.partition.id, Value: t.Encode(), MaxValueSize: req.unreservedSize()})
-	if int64(t.LargestValue()) > req.gateway.limits.MaxValueBytes {
-		req.reject(&valueTooLarge, "a value of the transaction is too large; the limit is "+strconv.FormatInt(req.gateway.limits.MaxValueBytes, 10)+" bytes. Nothing was applied")
-		return
-	}
-	if len(o.op.Value) > transaction.MaxBytes {
-		req.reject(&valueTooLarge, "the transaction is too large; the limit is "+strconv.Itoa(transaction.MaxBytes)+" bytes. Nothing was applied")
-		return
-	}
-	var err error
-	if o.op.Transaction, err = transaction.Decode(o.op.Value); err != nil { // parseTransaction has checked it
-		panic(err)
-	}
-	req.transaction = o.op.Transaction
-	if req.idempotencyKey != "" {
-		o.op.Idempotency = newIdempotency(req.role, req.idempotencyKey, &o.op)
+	op := &f.addEmpty().op
+	if p := req.fill(op); p != nil {
+		return p
 	}
 	req.trace.endPhase(phaseBody)
 	for {
-		d := req.forward(f) // each round has a new ID: the primary may refuse first attempts of the last ID (Q4)
-		if d.Verdict != routing.Answered || d.Answer.OmittedSize == 0 {
-			req.respondVerdict(d)
-			return
+		a, p := req.forward(f) // each round has a new ID: the primary may refuse first attempts of the last ID (Q4)
+		switch {
+		case p != nil:
+			return p
+		case a.OmittedSize == 0:
+			return req.respond(a)
+		case !req.reserveResponse(2 * a.OmittedSize): // the response has each value a second time, as JSON
+			return overloaded
 		}
-		if !req.reserveResponse(2 * d.Answer.OmittedSize) { // the response has each value a second time, as JSON
-			req.reject(&overloaded, "")
-			return
-		}
-		o.op.MaxValueSize = d.Answer.OmittedSize
+		op.MaxValueSize = a.OmittedSize
 	}
 }
 
-// respondTransaction responds with the result of a transaction.
-func (req *kvRequest) respondTransaction(a *replica.Answer) {
+// fill sets the operation that carries the transaction.
+func (req *transactionRequest) fill(op *replica.Operation) *problem {
+	if limit := req.gateway.limits.MaxValueBytes; int64(req.transaction.LargestValue()) > limit {
+		return valueTooLarge.with("a value of the transaction is too large; the limit is " + strconv.FormatInt(limit, 10) + " bytes. Nothing was applied")
+	}
+	*op = replica.Operation{Action: replica.Transact, Partition: req.partition.id, Value: req.transaction.Encode(), MaxValueSize: req.unreservedSize()}
+	if len(op.Value) > transaction.MaxBytes {
+		return valueTooLarge.with("the transaction is too large; the limit is " + strconv.Itoa(transaction.MaxBytes) + " bytes. Nothing was applied")
+	}
+	var err error
+	if op.Transaction, err = transaction.Decode(op.Value); err != nil { // parseTransaction has checked the transaction
+		panic(err)
+	}
+	req.transaction = op.Transaction // the decoded one shares the memory of the operation
+	if req.idempotencyKey != noIdempotencyKey {
+		op.Idempotency = newIdempotency(req.session().Role(), req.idempotencyKey, op)
+	}
+	return nil
+}
+
+// respond responds with the result of the transaction, or returns a problem.
+func (req *transactionRequest) respond(a *replica.Answer) *problem {
 	encoded := a.Value
 	if a.Outcome == replica.Done {
 		encoded = []byte(a.Result.Details)
+	} else if a.Outcome != replica.Decided {
+		return req.answerProblem(a)
 	}
+	req.countServed()
 	result, err := transaction.DecodeResult(encoded)
 	if err != nil {
-		req.fail(&unavailable, "the primary sent a result that this node does not understand; run the same version of holdfast everywhere")
-		return
+		return unavailable.with("the primary sent a result that this node does not understand; run the same version of holdfast everywhere")
 	}
-	succeeded, branch := result.FailedCheck < 0, req.transaction.Then
-	if !succeeded {
-		branch = req.transaction.Else
+	name, branch := "then", req.transaction.Then
+	if result.FailedCheck >= 0 {
+		name, branch = "else", req.transaction.Else
 	}
 	if result.Refusal != transaction.NotRefused {
-		name := "then"
-		if !succeeded {
-			name = "else"
-		}
-		req.rejectOperation(result, branch, fmt.Sprintf("%s[%d]", name, result.Refused))
-		return
+		return refusalProblem(result, branch, fmt.Sprintf("%s[%d]", name, result.Refused))
 	}
+	req.setHeaders(a)
+	defer req.stopWithRight(transactionRight(req.transaction))()
+	req.respondJSON(req.response(a, result, branch))
+	return nil
+}
+
+// response returns the JSON of a result. branch has the operations that have run.
+func (req *transactionRequest) response(a *replica.Answer, result *transaction.Result, branch []transaction.Op) transactionResponse {
+	succeeded := result.FailedCheck < 0
 	out := transactionResponse{Succeeded: succeeded, Results: make([]operationResult, len(result.Operations))}
 	if !succeeded {
 		out.FailedCheck = &result.FailedCheck
@@ -122,28 +157,27 @@ func (req *kvRequest) respondTransaction(a *replica.Answer) {
 		}
 		out.Current.Existed = &existed
 	}
-	s := req.gateway.session(req.r)
+	s := req.session()
 	for i := range out.Results {
 		out.Results[i] = transactionResult(a, &branch[i], &result.Operations[i])
 		if !s.MayRead(string(branch[i].Key)) {
 			out.Results[i].Existed = nil
 		}
 	}
-	req.setHeaders(a)
-	req.valuesRight = transactionRight(req.transaction)
-	req.respondJSON(out)
+	return out
 }
 
-func (req *kvRequest) rejectOperation(result *transaction.Result, branch []transaction.Op, name string) {
+// refusalProblem returns the problem for the operation that the primary has refused. name says where it stands.
+func refusalProblem(result *transaction.Result, branch []transaction.Op, name string) *problem {
 	switch {
 	case result.Refusal == transaction.NotAnInteger:
-		req.reject(&notAnInteger, name+" increments a value that is not a decimal number of 64 bits. Nothing was applied")
+		return notAnInteger.with(name + " increments a value that is not a decimal number of 64 bits. Nothing was applied")
 	case result.Refusal == transaction.Overflow:
-		req.reject(&integerOverflow, name+" has a sum that does not fit into 64 bits. Nothing was applied")
+		return integerOverflow.with(name + " has a sum that does not fit into 64 bits. Nothing was applied")
 	case transaction.Writes(branch):
-		req.reject(&valueTooLarge, name+" makes the transaction too large: a touch writes the value again, and all values together may have "+strconv.Itoa(transaction.MaxBytes)+" bytes. Nothing was applied")
+		return valueTooLarge.with(name + " makes the transaction too large: a touch writes the value again, and all values together may have " + strconv.Itoa(transaction.MaxBytes) + " bytes. Nothing was applied")
 	default:
-		req.reject(&answerTooLarge, name+" makes the response too large; all values together may have "+strconv.Itoa(transaction.MaxBytes)+" bytes")
+		return answerTooLarge.with(name + " makes the response too large; all values together may have " + strconv.Itoa(transaction.MaxBytes) + " bytes")
 	}
 }
 

@@ -4,91 +4,108 @@ import (
 	"context"
 	"errors"
 	"net/http"
+	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/dataplane/watch"
-	"github.com/holdfast-io/holdfast/transport/access"
-	"github.com/holdfast-io/holdfast/transport/httpaccess"
 )
 
-// errHasResponded ends the watch of a GET that got its response.
-var errHasResponded = errors.New("the client has got its response")
+// errHasAnswer ends the watch of a GET that has found what its client waits for.
+var errHasAnswer = errors.New("the request has its answer")
 
-// serveWait serves a GET or HEAD that waits for a change of its key. A watch says when to read the key
-// again. So the response is always that of an ordinary GET.
-func (req *kvRequest) serveWait() {
-	g, limit := req.gateway, req.gateway.limits.DefaultTimeout
+// waitRequest is a GET or a HEAD that waits for a change of its key. A watch says when to read the key
+// again. So the response is always that of an ordinary read.
+type waitRequest struct {
+	readRequest
+	wait      time.Duration
+	ignoreTTL bool // a new time of expiry is no change
+
+	answer  replica.Answer // the latest read has got this answer,
+	problem *problem       // or this problem
+}
+
+func serveWait(read readRequest, q query) {
+	req := waitRequest{readRequest: read, wait: q.wait, ignoreTTL: q.ignoreTTL}
+	req.kind = kindWait
+	defer req.finish()
 	req.w.expectLongWait()
-	ctx, unfollow := g.session(req.r).Follow(req.r.Context(), func(c *access.Caller) error { return c.CheckKey(access.Read, req.key) })
-	defer unfollow()
-	req.r = req.r.WithContext(ctx) // reads end with it too
-	if !req.awaitPartition() {
-		return
+	defer req.follow(readRight(req.key))()
+	req.fail(req.serve())
+}
+
+// serve responds, or returns a problem.
+func (req *waitRequest) serve() *problem {
+	if p := req.awaitPartition(req.key); p != nil {
+		return p
 	}
-	req.query.timeout = req.query.wait + limit // for the texts of errors
-	req.deadline = g.backend.Now().Add(req.query.timeout - req.mapWait)
-	if req.read(true) {
-		return
+	req.timeout += req.wait // a read at the end of the wait has the default timeout
+	req.deadline = req.gateway.backend.Now().Add(req.timeout - req.mapWait)
+	if !req.readAwaited() { // often there is no need to wait
+		req.awaitChange()
 	}
-	target := watch.Target{Text: req.key, IsKey: true, IgnoreTTL: req.query.ignoreTTL}
-	ctx, open, why := g.watches.begin(ctx, req.r.RemoteAddr)
+	if req.problem != nil {
+		return req.problem
+	}
+	return req.respond(&req.answer)
+}
+
+// awaitChange reads the key after each change, and at the end of the wait. It leaves an answer or a problem.
+func (req *waitRequest) awaitChange() {
+	g := req.gateway
+	ctx, open, why := g.watches.begin(req.r.Context(), req.r.RemoteAddr)
 	if why != nil {
-		req.endWait(why)
+		req.endEarly(why)
 		return
 	}
 	defer g.watches.remove(open)
-	waiting, cancel := context.WithDeadline(ctx, req.startedAt.Add(req.query.wait))
+	waiting, cancel := context.WithDeadline(ctx, req.startedAt.Add(req.wait))
 	defer cancel()
+	target := watch.Target{Text: req.key, IsKey: true, IgnoreTTL: req.ignoreTTL}
 	err := g.backend.Watch(waiting, watch.Request{Target: target}, func(c *watch.Content) error {
 		if kind := c.Events[0].Kind; kind != watch.Synced && kind != watch.Changed {
 			return nil
 		}
-		req.findPartition(g.backend.Map()) // it may have another primary since the request came
-		if req.read(true) {
-			return errHasResponded
+		req.findPartition(g.backend.Map(), req.key) // the partition may have another primary by now
+		if req.readAwaited() {
+			return errHasAnswer
 		}
 		return nil
 	})
-	why = endOfContext(ctx)
-	switch {
-	case errors.Is(err, errHasResponded):
+	switch why = endOfContext(ctx); {
+	case errors.Is(err, errHasAnswer):
 	case why != nil:
-		req.endWait(why)
+		req.endEarly(why)
 	case waiting.Err() != nil:
-		req.read(false)
+		req.problem = req.fetch(&req.answer)
 	default:
-		req.fail(&unavailable, "this node cannot wait for a change: "+err.Error())
+		req.problem = unavailable.with("this node cannot wait for a change: " + err.Error())
 	}
 }
 
-// endWait responds early, because the node has ended the watch.
-func (req *kvRequest) endWait(why *watchEnd) {
-	if why.problem != nil {
-		req.reject(why.problem, why.detail)
-		return
+// endEarly leaves an answer or a problem after the node has ended the watch.
+func (req *waitRequest) endEarly(why *watchEnd) {
+	if req.problem = why.problem; req.problem == nil {
+		req.problem = req.fetch(&req.answer)
 	}
-	req.read(false)
 }
 
-// hasLostRight reports whether a GET that waits has ended because its caller has lost the right to read the key.
-// Then it has sent the response.
-func (req *kvRequest) hasLostRight() bool {
-	if req.query.wait == 0 || httpaccess.LostRight(req.r.Context()) == nil {
-		return false
-	}
-	req.endWait(endOfContext(req.r.Context()))
-	return true
-}
-
-// mustWait reports whether a read has not found what the client waits for: with If-None-Match another
-// value, or none, and otherwise any value.
-func (req *kvRequest) mustWait(a *replica.Answer) bool {
-	switch a.Outcome {
-	case replica.NotFound:
-		return req.condition.IfNoneMatch == nil && !req.condition.IfNoneMatchAny
-	case replica.Found:
-		return readStatus(&req.condition, etagOf(a)) == http.StatusNotModified
+// readAwaited reads the key, and reports whether the wait is over. With If-None-Match, the client waits for another
+// value, or for none. Otherwise the client waits for any value.
+func (req *waitRequest) readAwaited() (isOver bool) {
+	req.problem = req.fetch(&req.answer)
+	switch {
+	case req.problem != nil:
+		isOver = true
+	case req.answer.Outcome == replica.NotFound:
+		isOver = req.condition.IfNoneMatch != nil || req.condition.IfNoneMatchAny
+	case req.answer.Outcome == replica.Found:
+		isOver = readStatus(&req.condition, etagOf(&req.answer)) != http.StatusNotModified
 	default:
-		return false
+		isOver = true
 	}
+	if !isOver {
+		req.answer = replica.Answer{} // no budget counts a small value, and the wait may be long
+		req.releaseResponse()
+	}
+	return isOver
 }

@@ -43,13 +43,12 @@ func TestShutdownEndsWatches(t *testing.T) {
 		n.do("PUT", "/v1/kv/a", "v").want(t, 201, "")
 		s := n.watch(t, "GET", "/v1/watch?key=a", "")
 		cursor := s.want("synced").Cursor
-		waiting := make(chan response)
-		go func() { waiting <- n.do("GET", "/v1/kv/a?wait=50s", "", "If-None-Match", "*") }()
+		waiting := inBackground(t, func() response { return n.do("GET", "/v1/kv/a?wait=50s", "", "If-None-Match", "*") })
 		waittest.Within(t, soon, "both wait", func() bool { return n.gateway.openWatches() == 2 })
 		shutDown := make(chan error)
 		go func() { shutDown <- n.gateway.Shutdown(t.Context()) }()
 		s.wantEnd("leaving", 0.5, 5, cursor)
-		(<-waiting).want(t, 304, "")
+		waiting().want(t, 304, "")
 		if err := <-shutDown; err != nil {
 			t.Error(err)
 		}

@@ -10,11 +10,11 @@ import (
 
 // watchMessage is a message of a watch.
 type watchMessage struct {
-	Events []any  `json:"events"`           // of the types below
-	Cursor string `json:"cursor,omitempty"` // the client has seen everything up to there
+	Events []any  `json:"events"`           // the events have the types below
+	Cursor string `json:"cursor,omitempty"` // the client has seen everything up to the cursor
 }
 
-// markEvent is an event without more: resync or synced.
+// markEvent is an event that has only a type: resync or synced.
 type markEvent struct {
 	Type string `json:"type"`
 }
@@ -39,7 +39,7 @@ type putEvent struct {
 type deleteEvent struct {
 	Type string `json:"type"`
 	mapjson.Key
-	Reason    string       `json:"reason"` // deleted or expired
+	Reason    string       `json:"reason"` // is "deleted" or "expired"
 	Partition partition.ID `json:"partition"`
 	Sequence  uint64       `json:"sequence"`
 }
@@ -47,13 +47,13 @@ type deleteEvent struct {
 // bookmarkEvent says that nothing else has happened.
 type bookmarkEvent struct {
 	Type   string         `json:"type"`
-	Behind []partition.ID `json:"behind,omitempty"` // the node may not know their newest changes
+	Behind []partition.ID `json:"behind,omitempty"` // the node may not know the newest changes of these partitions
 }
 
 // endEvent is the last event.
 type endEvent struct {
 	Type       string          `json:"type"`
-	Reason     string          `json:"reason"` // of a watchEnd
+	Reason     string          `json:"reason"` // is the reason of a watchEnd
 	Detail     string          `json:"detail"`
 	RetryAfter mapjson.Seconds `json:"retry_after"`
 }
@@ -93,7 +93,7 @@ func encodeChange(e *watch.Event, withValues bool) any {
 	w := e.Write
 	if w.Kind == entry.Delete {
 		reason := "deleted"
-		if w.Request.IsZero() { // the primary itself has deleted it
+		if w.Request.IsZero() { // the primary itself has deleted the value
 			reason = "expired"
 		}
 		return deleteEvent{"delete", mapjson.KeyOf(w.Key), reason, e.Partition, w.Sequence}
@@ -105,7 +105,7 @@ func encodeChange(e *watch.Event, withValues bool) any {
 	if item.Value = w.Value; !withValues || w.Refreshed {
 		item.Value = nil
 	} else if w.Value == nil {
-		item.Value = []byte{} // an empty value
+		item.Value = []byte{} // the value is empty
 	}
 	return putEvent{"put", newListItem(&item), !w.Existed, w.Refreshed, e.Partition, w.Sequence}
 }

@@ -10,17 +10,19 @@ import (
 )
 
 const (
-	// maxWatchBytes is the largest body of a request for a watch, in bytes. It has room for a cursor of
+	// maxWatchBytes is the largest body of a request for a watch, in bytes. Such a body has room for a cursor of
 	// 16,384 partitions.
 	maxWatchBytes = 256 << 10
 	// noCursor is the ID of events without a cursor. A browser sends back the last ID that it got. This
-	// one means that it must replace what it has.
+	// ID means that the client must replace all that it has.
 	noCursor = "none"
+	// noPosition is the position of a client that has received nothing yet.
+	noPosition = ""
 )
 
-// watchRequest is the JSON body of a request for a watch. GET takes the same as query parameters, and the
+// watchBody is the JSON body of a request for a watch. GET takes the same as query parameters, and the
 // cursor as Last-Event-ID.
-type watchRequest struct {
+type watchBody struct {
 	Prefix       *jsonText `json:"prefix,omitempty"`
 	PrefixBase64 *[]byte   `json:"prefix_base64,omitempty"`
 	Key          *jsonText `json:"key,omitempty"`
@@ -31,18 +33,41 @@ type watchRequest struct {
 	Cursor       string    `json:"cursor,omitempty"`
 }
 
+// parse parses a request for a watch. The cursor stays a text, because only a node with a map can parse it.
+func (s *stream) parse() (q watch.Request, p *problem) {
+	var w watchBody
+	invalid := badParameter
+	if s.r.Method == http.MethodPost {
+		invalid = badBody
+		w, p = s.parseBody()
+	} else {
+		w, p = parseWatchQuery(s.r)
+	}
+	if p != nil {
+		return q, p
+	}
+	if q.Target, p = w.target(invalid); p != nil {
+		return q, p
+	}
+	if !isCursorText(w.Cursor) { // the stream may send the cursor back before the node can parse it
+		return q, badCursor
+	}
+	q.Values, q.Initial, s.values, s.position = w.Values, w.Initial, w.Values, w.Cursor
+	return q, nil
+}
+
 // parseWatchQuery parses the query of a GET.
-func parseWatchQuery(r *http.Request) (w watchRequest, p *problem, detail string) {
+func parseWatchQuery(r *http.Request) (w watchBody, p *problem) {
 	values, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
-		return w, &badParameter, "the query is not valid: " + err.Error()
+		return w, badParameter.with("the query is not valid: " + err.Error())
 	}
 	text := func(s string) *jsonText { t := jsonText(s); return &t }
 	for name, list := range values {
 		value := list[0]
 		switch {
 		case len(list) > 1:
-			return w, &badParameter, "the query has " + quoteInput(name) + " more than once; send it once"
+			return w, badParameter.with("the query has " + quoteInput(name) + " more than once; send it once")
 		case name == "prefix":
 			w.Prefix = text(value)
 		case name == "key":
@@ -50,7 +75,7 @@ func parseWatchQuery(r *http.Request) (w watchRequest, p *problem, detail string
 		case name == "prefix_base64" || name == "key_base64":
 			decoded, err := base64.StdEncoding.DecodeString(value)
 			if err != nil {
-				return w, &badParameter, quoteInput(name) + " is not valid base64: " + err.Error()
+				return w, badParameter.with(quoteInput(name) + " is not valid base64: " + err.Error())
 			}
 			if w.PrefixBase64 = &decoded; name == "key_base64" {
 				w.PrefixBase64, w.KeyBase64 = nil, &decoded
@@ -62,38 +87,35 @@ func parseWatchQuery(r *http.Request) (w watchRequest, p *problem, detail string
 		case name == "ignore":
 			w.Ignore = &value
 		default:
-			return w, &badParameter, "the query has no " + quoteInput(name+"="+value) + "; use prefix, key, values=true, initial=true and ignore=ttl, and send a cursor as Last-Event-ID"
+			return w, badParameter.with("the query has no " + quoteInput(name+"="+value) + "; use prefix, key, values=true, initial=true and ignore=ttl, and send a cursor as Last-Event-ID")
 		}
 	}
 	switch ids := r.Header[headerLastEventID]; {
 	case len(ids) > 1:
-		return w, &badCursor, "the request has several Last-Event-ID; send one"
+		return w, badCursor.with("the request has several Last-Event-ID; send one")
 	case len(ids) == 1:
 		w.Cursor = strings.TrimSpace(ids[0])
 	}
-	return w, nil, ""
+	return w, nil
 }
 
-// parseWatchBody reads and parses the body of a POST.
-func (g *Gateway) parseWatchBody(w *responseWriter, r *http.Request) (q watchRequest, p *problem, detail string) {
+// parseBody reads and parses the body of a POST.
+func (s *stream) parseBody() (w watchBody, p *problem) {
 	switch {
-	case r.URL.RawQuery != "":
-		return q, &badParameter, "a POST has no query; send everything in the body"
-	case len(r.Header[headerLastEventID]) > 0:
-		return q, &badCursor, "a POST has its cursor in the body; leave out Last-Event-ID"
+	case s.r.URL.RawQuery != "":
+		return w, badParameter.with("a POST has no query; send everything in the body")
+	case len(s.r.Header[headerLastEventID]) > 0:
+		return w, badCursor.with("a POST has its cursor in the body; leave out Last-Event-ID")
 	}
-	if p, detail = checkJSONType(r); p != nil {
-		return q, p, detail
+	if p = checkJSONType(s.r); p != nil {
+		return w, p
 	}
-	body := bodyReader{gateway: g, w: w, r: r, limit: maxWatchBytes}
-	defer func() { g.requestMemory.release(body.reserved) }()
-	if err := body.read(); err != nil {
-		return q, bodyProblem(err), ""
+	defer s.releaseBody()
+	if p = s.readBody(maxWatchBytes); p != nil {
+		return w, p
 	}
-	if detail = decodeJSON(body.bytes, &q); detail != "" {
-		return q, &badBody, detail
-	}
-	return q, nil, ""
+	p = decodeJSON(s.body.bytes, &w)
+	return w, p
 }
 
 // isCursorText reports whether a text has only characters of cursors.
@@ -104,7 +126,7 @@ func isCursorText(text string) bool {
 }
 
 // target returns what to watch. invalid is the problem for a wrong parameter or member.
-func (w *watchRequest) target(invalid *problem) (t watch.Target, p *problem, detail string) {
+func (w *watchBody) target(invalid *problem) (t watch.Target, p *problem) {
 	given := 0
 	for _, text := range []struct {
 		isKey bool
@@ -117,14 +139,14 @@ func (w *watchRequest) target(invalid *problem) (t watch.Target, p *problem, det
 	}
 	switch {
 	case given != 1:
-		return t, invalid, "a watch has one of prefix, prefix_base64, key and key_base64; an empty prefix means all keys"
+		return t, invalid.with("a watch has one of prefix, prefix_base64, key and key_base64; an empty prefix means all keys")
 	case t.IsKey && t.Text == "":
-		return t, &emptyKey, "the key is empty; use 1 to 1024 bytes"
+		return t, emptyKey.with("the key is empty; use 1 to 1024 bytes")
 	case len(t.Text) > MaxKeySize:
-		return t, &keyTooLong, "the key or prefix is too long; it may have 1024 bytes"
+		return t, keyTooLong.with("the key or prefix is too long; it may have 1024 bytes")
 	case w.Ignore != nil && *w.Ignore != "ttl":
-		return t, invalid, "ignore " + quoteInput(*w.Ignore) + " is not supported; use ttl"
+		return t, invalid.with("ignore " + quoteInput(*w.Ignore) + " is not supported; use ttl")
 	}
 	t.IgnoreTTL = w.Ignore != nil
-	return t, nil, ""
+	return t, nil
 }

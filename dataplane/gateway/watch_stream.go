@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// maxEventID is the length of the longest cursor that is sent as an ID. The client returns it in a
+	// maxEventID is the length of the longest cursor that is sent as an ID. The client returns the ID in a
 	// header, and common proxies refuse headers of 8 KiB.
 	maxEventID = 4 << 10
 	// messageTimeout is how long a client may take for a message, and for each further timedPart.
@@ -31,33 +31,32 @@ const (
 	messagePart = 256 << 10
 )
 
-// stream is the response to a request for a watch: server-sent events, or lines of JSON.
+// stream is a request for a watch, with its response: server-sent events, or lines of JSON.
 type stream struct {
-	gateway *Gateway
-	ctx     context.Context // of the watch
-	w       *responseWriter
+	exchange
+	ctx     context.Context // ends with the watch
 	isLines bool
 	values  bool // the client wants values
 
-	mu       sync.Mutex  // held while the response is written
-	position string      // where the client can continue: a cursor, noCursor, or "" if it has nothing yet
-	sentID   string      // the last ID that the client got in this response
-	quiet    *time.Timer // sends bookmarks until there is a cursor; nil: it has ended
-	read     *transfer   // while the initial contents, or many missed changes, are read
-	err      error       // of a write: the client has gone
+	mu       sync.Mutex  // is held while the response is written
+	position string      // says where the client can continue: a cursor, noCursor, or noPosition
+	sentID   string      // is the last ID that the client got in this response
+	quiet    *time.Timer // sends bookmarks until there is a cursor, and is nil afterwards
+	read     *transfer   // is set while the watch reads initial contents, or many missed changes
+	err      error       // a write has failed, so the client has gone
 }
 
 func (s *stream) setHeaders() {
 	h := s.w.Header()
-	s.gateway.setConnection(h)
+	s.setConnection()
 	h[headerCacheControl], h[headerAccelBuffering], h[headerContentType] = noStoreNoTransform, bufferingOff, eventsType
 	if s.isLines {
 		h[headerContentType] = linesType
 	}
 }
 
-// begin sends the header. A browser uses the retry time if the node dies. It is random, so that clients do
-// not come back all at once. The client gets its ID back, because some forget it at the first empty line of a
+// begin sends the header. A browser uses the retry time if the node dies. That time is random, so that clients do
+// not come back all at once. The client gets its ID back, because some clients forget the ID at the first empty line of a
 // connection, as the standard says.
 func (s *stream) begin() {
 	s.setHeaders()
@@ -96,7 +95,7 @@ func (s *stream) send(c *watch.Content) error {
 	case c.Offsets != nil:
 		s.position = c.Offsets.Cursor()
 		s.stopQuiet()
-	case isResync || s.position == "":
+	case isResync || s.position == noPosition:
 		s.position = noCursor
 	}
 	if isResync && s.quiet == nil {
@@ -140,7 +139,7 @@ func (s *stream) sendEvent(event any, fields ...string) {
 	s.sendMessage(marshalJSON(m), fields...)
 }
 
-// sendMessage sends the JSON of a message. fields are those of a server-sent event that stand before it.
+// sendMessage sends the JSON of a message. fields stand before the data of a server-sent event.
 // The caller holds mu.
 func (s *stream) sendMessage(data []byte, fields ...string) {
 	s.gateway.metrics.watchMessages.Inc()
@@ -151,7 +150,7 @@ func (s *stream) sendMessage(data []byte, fields ...string) {
 	s.write(data, "\n", append(append(fields, s.newID()...), "data: ")...) // the data has a newline of its own
 }
 
-// newID returns the field with the client's position, unless the client has it. The caller holds mu.
+// newID returns the field with the client's position, unless the client has that position. The caller holds mu.
 func (s *stream) newID() (field []string) {
 	id := s.position
 	if len(id) > maxEventID {
@@ -164,7 +163,7 @@ func (s *stream) newID() (field []string) {
 	return []string{"id: ", id, "\n"}
 }
 
-// write writes fields, the data and the end. After an error it does nothing. The caller holds mu.
+// write writes fields, the data and the end. After an error, write does nothing. The caller holds mu.
 func (s *stream) write(data []byte, end string, fields ...string) {
 	if s.err != nil {
 		return

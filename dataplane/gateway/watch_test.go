@@ -319,7 +319,7 @@ func TestLongCursorIsNoID(t *testing.T) {
 		t.Fatal(err)
 	}
 	w := httptest.NewRecorder()
-	s := &stream{gateway: g, ctx: t.Context(), w: newResponseWriter(w, &http.Request{}, time.Minute)}
+	s := &stream{exchange: exchange{gateway: g, w: newResponseWriter(w, &http.Request{}, time.Minute)}}
 	for _, partitions := range []int{256, 16384} {
 		if err := s.send(&watch.Content{Events: []watch.Event{{Kind: watch.Bookmark}}, Offsets: &watch.Offsets{List: make([]watch.Offset, partitions)}}); err != nil {
 			t.Fatal(err)

@@ -10,16 +10,15 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/holdfast-io/holdfast/transport"
-	"github.com/holdfast-io/holdfast/transport/httpaccess"
 )
 
 // watchEnd says why a watch ends. As an error, it is the cause of the end of the watch's context.
 type watchEnd struct {
-	reason string // for programs; it never changes
+	reason string // programs decide by the reason, which never changes
 	detail string
 	// The client should wait between minRetry and maxRetry. A random time spreads many clients.
 	minRetry, maxRetry time.Duration
-	// problem is what a GET gets that waits for a change; nil: the present state of the key.
+	// A GET that waits for a change gets the problem. Without a problem, that GET gets the present state of the key.
 	problem *problem
 }
 
@@ -29,24 +28,20 @@ func (e *watchEnd) Error() string { return e.reason + ": " + e.detail }
 var (
 	endLeaving = &watchEnd{reason: "leaving", detail: "this node is shutting down; continue at another one", minRetry: 500 * time.Millisecond, maxRetry: 5 * time.Second}
 	endSlow    = &watchEnd{reason: "too-slow", detail: "the client reads more slowly than keys change; watch fewer keys, or leave out the values", minRetry: 30 * time.Second, maxRetry: 30 * time.Second}
-	endTooMany = endOf(&tooManyWatchers, "")
-	endTooBusy = endOf(&overloaded, "too many watches read their initial contents or missed changes now; try again later, or at another node")
+	endTooMany = endOf(tooManyWatchers)
+	endTooBusy = endOf(overloaded.with("too many watches read their initial contents or missed changes now; try again later, or at another node"))
 )
 
 // endOf returns the end of a watch that cannot go on because of a problem.
-func endOf(p *problem, detail string) *watchEnd {
-	if detail == "" {
-		detail = p.detail
-	}
-	return &watchEnd{reason: p.code, detail: detail, minRetry: 2 * time.Second, maxRetry: 10 * time.Second, problem: p}
+func endOf(p *problem) *watchEnd {
+	return &watchEnd{reason: p.code, detail: p.detail, minRetry: 2 * time.Second, maxRetry: 10 * time.Second, problem: p}
 }
 
-// endOfContext returns why the context of a watch has ended; nil: the client has disconnected, or the watch
-// goes on.
+// endOfContext returns why the context of a watch has ended. The result is nil if the client has
+// disconnected, or if the watch goes on.
 func endOfContext(ctx context.Context) (why *watchEnd) {
-	if err := httpaccess.LostRight(ctx); err != nil {
-		p, detail := denied(err)
-		why = endOf(p, detail)
+	if p := lostRight(ctx); p != nil {
+		why = endOf(p)
 		why.minRetry = 500 * time.Millisecond // the client may have a new token
 		return why
 	}
@@ -67,19 +62,19 @@ type watches struct {
 	mu    sync.Mutex
 	slots *transport.Limiter
 	open  map[*openWatch]struct{}
-	ended *watchEnd // why there are no new watches; nil: there are
+	ended *watchEnd // says why new watches are refused; is nil until endAll
 }
 
 // openWatch is a watch whose client is connected.
 type openWatch struct {
 	cancel  context.CancelCauseFunc
-	release func() // returns its slot
+	release func() // returns the watch's slot
 }
 
 // end ends the watch. The client learns the reason.
 func (w *openWatch) end(why *watchEnd) { w.cancel(why) }
 
-// begin adds a watch of the client at addr. Its context ends with end, or with ctx.
+// begin adds a watch of the client at addr. The watch's context ends with end, or with ctx.
 // If there can be no new watch, begin returns the reason.
 func (s *watches) begin(ctx context.Context, addr string) (context.Context, *openWatch, *watchEnd) {
 	s.mu.Lock()

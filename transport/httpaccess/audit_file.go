@@ -8,12 +8,12 @@ import (
 	"golang.org/x/time/rate"
 )
 
-// auditFile is the file of the audit log. slog ignores errors of its writer, so auditFile reports them. slog
+// auditFile is the file of the audit log. slog ignores errors of its writer, so auditFile reports those errors. slog
 // calls Write with one line at a time, and never concurrently.
 type auditFile struct {
 	io.WriteCloser
 	log     *slog.Logger
-	onError func() // may be nil
+	onError func() // counts a lost line, and may be nil
 	errors  rate.Sometimes
 	isTorn  bool // the file ends in the middle of a line
 }

@@ -1,4 +1,4 @@
-// Package httpaccess limits HTTP clients to the rights of their role. Data nodes and coordinators use it
+// Package httpaccess limits HTTP clients to the rights of their role. Data nodes and coordinators use the package
 // for their HTTP interfaces. Package access decides what a caller may do. This package finds out who the
 // caller is, refuses requests, and slows down callers with wrong tokens.
 //
@@ -13,10 +13,10 @@
 //		refusal := httpaccess.RefusalOf(err) // 403, with the missing right
 //	}
 //
-// A request that runs for long, such as a watch, uses the context of Session.Follow. It ends when the
+// A request that runs for long, such as a watch, uses the context of Session.Follow. That context ends when the
 // caller loses its right.
 //
-// All methods may be called on a nil Authorizer and its nil Session. That means that authorization is
+// All methods may be called on a nil Authorizer and its nil Session. A nil Authorizer means that authorization is
 // off: everything is allowed.
 package httpaccess
 
@@ -40,7 +40,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
-// Settings are an operator's settings for authorization. The zero value switches it off.
+// Settings are an operator's settings for authorization. The zero value switches authorization off.
 type Settings struct {
 	Enabled bool
 	// TrustedProxies are the addresses whose X-Forwarded-For header is believed. The address there is
@@ -50,13 +50,13 @@ type Settings struct {
 	// means that there is no audit log.
 	AuditLog string
 	// TableTimeout is how long tokens are accepted while no coordinator confirms the access table.
-	// 0: without a limit.
+	// With 0, there is no limit.
 	TableTimeout time.Duration
 }
 
 // Server is what an Authorizer must know about the server that it protects.
 type Server struct {
-	Rights map[Route]Right
+	Rights map[Endpoint]Right
 	// Refuse sends an error response in the server's format.
 	Refuse func(w http.ResponseWriter, r *httpguard.Refusal)
 	// OnRefused, if set, counts a refused request. The code is that of the Refusal.
@@ -66,11 +66,11 @@ type Server struct {
 	// Certificates, if set, refuse the certificates that the access table revokes, and end their
 	// connections, also those between processes.
 	Certificates *certs.Store
-	Logger       *slog.Logger // nil: there is no log
+	Logger       *slog.Logger // if this is nil, there is no log
 }
 
-// Route is a method with a chi pattern. HEAD is treated as GET.
-type Route struct{ Method, Pattern string }
+// Endpoint is a method with a chi pattern. HEAD is treated as GET.
+type Endpoint struct{ Method, Pattern string }
 
 // Right is what a route requires.
 type Right struct {
@@ -81,14 +81,15 @@ type Right struct {
 type rightKind uint8
 
 const (
-	kindPublic rightKind = iota + 1
+	kindNone rightKind = iota // the endpoint has no row in Server.Rights
+	kindPublic
 	kindIdentified
 )
 
-// The rights that need no capability.
+// These rights need no capability.
 var (
-	Public     = Right{kind: kindPublic}     // no credential
-	Identified = Right{kind: kindIdentified} // any valid credential
+	Public     = Right{kind: kindPublic}     // needs no credential
+	Identified = Right{kind: kindIdentified} // needs any valid credential
 	PerKey     = Identified                  // the handler judges the keys with the Session
 )
 
@@ -100,12 +101,12 @@ type Authorizer struct {
 	settings    Settings
 	server      Server
 	table       atomic.Pointer[access.Table]
-	confirmedAt atomic.Int64 // when a coordinator last confirmed the table, in milliseconds since 1970
+	confirmedAt atomic.Int64 // is when a coordinator last confirmed the table, in milliseconds since 1970
 	refusals    refusals
 
-	mu       sync.Mutex // held while long requests are judged
+	mu       sync.Mutex // is held while long requests are judged
 	sessions map[*longRequest]struct{}
-	oldTable *time.Timer // calls endWithOldTable; nil without Settings.TableTimeout, and after Close
+	oldTable *time.Timer // calls endWithOldTable; is nil without Settings.TableTimeout, and after Close
 }
 
 // New returns an Authorizer without an access table, or nil if authorization is off. Call Close at the
@@ -179,7 +180,7 @@ func (a *Authorizer) Close() {
 	}
 }
 
-// SetTable judges requests with a later table from now on, long requests too. It ignores an earlier one.
+// SetTable judges requests with a later table from now on, long requests too. SetTable ignores an earlier table.
 func (a *Authorizer) SetTable(t *access.Table) {
 	if a == nil || t == nil {
 		return
@@ -202,7 +203,7 @@ func (a *Authorizer) ConfirmTable(at time.Time) {
 	}
 }
 
-// The reasons for which a caller is not known, besides those of package access.
+// These are the reasons for which a caller is not known, besides those of package access.
 var (
 	errNoCredential = errors.New("this needs a token or a client certificate: send Authorization: Bearer TOKEN, or use --token-file with holdfast commands")
 	errBadHeader    = errors.New("the Authorization header is not valid; want one line, Bearer TOKEN")
@@ -224,17 +225,17 @@ func RefusalOf(err error) *httpguard.Refusal {
 }
 
 // Middleware wraps the handlers of the routes in Server.Rights. A nil Authorizer returns the handler
-// unchanged. Use it with chi's Router.With, so that the request has its Pattern.
+// unchanged. Use Middleware with chi's Router.With, so that the request has its Pattern.
 func (a *Authorizer) Middleware(next http.Handler) http.Handler {
 	if a == nil {
 		return next
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		right := a.server.Rights[routeOf(r)]
+		right := a.server.Rights[endpointOf(r)]
 		s := &Session{authorizer: a, request: r, right: right}
 		err := a.identify(r, s)
 		switch {
-		case right.kind == 0:
+		case right.kind == kindNone:
 			err = errNoRight
 		case right.kind == kindPublic:
 			err = nil
@@ -258,15 +259,15 @@ func (a *Authorizer) Middleware(next http.Handler) http.Handler {
 	})
 }
 
-func routeOf(r *http.Request) Route {
-	route := Route{Method: r.Method, Pattern: r.Pattern}
+func endpointOf(r *http.Request) Endpoint {
+	route := Endpoint{Method: r.Method, Pattern: r.Pattern}
 	if route.Method == http.MethodHead {
 		route.Method = http.MethodGet
 	}
 	return route
 }
 
-// refuse responds with an error. A caller with many wrong tokens waits for it.
+// refuse responds with an error. A caller with many wrong tokens waits for the response.
 func (a *Authorizer) refuse(w http.ResponseWriter, s *Session, err error) {
 	refusal := RefusalOf(s.noteRefusal(err))
 	if refusal.Status == http.StatusUnauthorized {
@@ -278,8 +279,8 @@ func (a *Authorizer) refuse(w http.ResponseWriter, s *Session, err error) {
 	a.server.Refuse(w, refusal)
 }
 
-// NoteRefusal counts a request that was refused before Middleware, and adds it to the audit log: because of
-// its Host or Origin header, or of its certificate.
+// NoteRefusal counts a request that was refused before Middleware, because of its Host or Origin header or its
+// certificate. The audit log gets a line for the request.
 func (a *Authorizer) NoteRefusal(r *http.Request, refusal *httpguard.Refusal) {
 	if a == nil {
 		return
@@ -299,7 +300,7 @@ var Challenge = []string{`Bearer realm="holdfast"`}
 
 type identityKey struct{}
 
-// WithIdentity returns a request context with what the client's certificate says. It is for programs that
+// WithIdentity returns a request context with what the client's certificate says. The function is for programs that
 // serve a handler with an HTTP server of their own, which has verified the certificate. For the servers of
 // this project, package httpguard knows the certificate.
 func WithIdentity(ctx context.Context, i access.Identity) context.Context {

@@ -42,7 +42,7 @@ func newTestServer(t *testing.T, settings Settings, ttl time.Duration) *testServ
 	settings.Enabled, settings.AuditLog = true, filepath.Join(t.TempDir(), "audit.log")
 	var err error
 	s.Authorizer, err = New(settings, Server{
-		Rights: map[Route]Right{
+		Rights: map[Endpoint]Right{
 			{"GET", "/public"}: Public, {"GET", "/nodes/{id}"}: Identified, {"GET", "/kv/*"}: PerKey,
 			{"GET", "/view"}: Capability(access.View), {"POST", "/operate"}: Capability(access.Operate),
 		},
@@ -215,7 +215,7 @@ func TestFollow(t *testing.T) {
 				ctx, end = s.Session(r).Follow(context.Background(), func(c *access.Caller) error { return c.CheckPrefix(access.Watch, "a/") })
 				t.Cleanup(end)
 			})
-			s.server.Rights[Route{"GET", "/watch"}] = PerKey
+			s.server.Rights[Endpoint{"GET", "/watch"}] = PerKey
 			if w := s.do("GET", "/watch", "Bearer "+s.token); w.Code != 200 {
 				t.Fatalf("got %d %s", w.Code, w.Body)
 			}
@@ -265,7 +265,7 @@ func TestRevokedTokenEndsLongRequests(t *testing.T) {
 	t.Parallel()
 	s := newTestServer(t, Settings{}, 0)
 	var ctx context.Context
-	s.server.Rights[Route{"GET", "/watch"}] = PerKey
+	s.server.Rights[Endpoint{"GET", "/watch"}] = PerKey
 	s.router.With(s.Middleware).Get("/watch", func(_ http.ResponseWriter, r *http.Request) {
 		ctx, _ = s.Session(r).Follow(r.Context(), func(*access.Caller) error { return nil }) //nolint:govet // the revocation ends it
 	})
@@ -407,7 +407,7 @@ func TestTableTimeout(t *testing.T) {
 			}
 		}
 		var requests []context.Context // that run for long: with the token, and with a certificate
-		s.server.Rights[Route{"GET", "/watch"}] = PerKey
+		s.server.Rights[Endpoint{"GET", "/watch"}] = PerKey
 		s.router.With(s.Middleware).Get("/watch", func(_ http.ResponseWriter, r *http.Request) {
 			ctx, end := s.Session(r).Follow(context.Background(), func(*access.Caller) error { return nil })
 			t.Cleanup(end)

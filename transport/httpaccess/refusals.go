@@ -22,7 +22,7 @@ const (
 	freeFailures = 10
 	// failureDelay is the delay of each response after that. Requests with a valid token never wait.
 	failureDelay = time.Second
-	// auditedRefusals is how many refused requests of an address the audit log lists in a window. It
+	// auditedRefusals is how many refused requests of an address the audit log lists in a window. The log
 	// only counts the others.
 	auditedRefusals = 100
 	// loggedCertificates is how many refused certificates of an address the server's log lists in a window.
@@ -34,7 +34,7 @@ const (
 // refusals counts refused requests and certificates by address, and summarizes them.
 type refusals struct {
 	log, audit *slog.Logger
-	auditFile  *auditFile // nil if there is no audit log
+	auditFile  *auditFile // is nil if there is no audit log
 
 	mu     sync.Mutex
 	closed bool
@@ -43,9 +43,9 @@ type refusals struct {
 
 // window has what was refused of one address.
 type window struct {
-	refused int // requests and certificates
-	failed  int // requests with a wrong token or certificate
-	certs   int // certificates that were refused in the TLS handshake
+	refused int // counts requests and certificates
+	failed  int // counts requests with a wrong token or certificate
+	certs   int // counts certificates that were refused in the TLS handshake
 	end     *time.Timer
 }
 
@@ -82,7 +82,7 @@ func (f *refusals) note(address string, isFailure bool, err error, attributes fu
 	}
 }
 
-// noteCertificate counts a refused certificate, and reports whether the server's log may have a line for it.
+// noteCertificate counts a refused certificate, and reports whether the server's log may have a line for the certificate.
 func (f *refusals) noteCertificate(r *certs.Refusal) (mayLog bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -97,7 +97,7 @@ func (f *refusals) noteCertificate(r *certs.Refusal) (mayLog bool) {
 	return w.certs <= loggedCertificates
 }
 
-// window returns the window of an address. All new addresses above the limit share one. It returns nil
+// window returns the window of an address. All new addresses above the limit share one. The result is nil
 // after close. The caller holds mu.
 func (f *refusals) window(address string) (string, *window) {
 	if f.from[address] == nil && len(f.from) >= maxAddresses {
@@ -149,8 +149,8 @@ func (f *refusals) delay(ctx context.Context, address string) {
 	}
 }
 
-// addressOf returns the address of the client. A trusted proxy adds it to X-Forwarded-For. What stands
-// before that comes from the client, and is ignored.
+// addressOf returns the address of the client. A trusted proxy adds that address to X-Forwarded-For. What stands
+// before the added address comes from the client, and is ignored.
 func (a *Authorizer) addressOf(r *http.Request) string {
 	address := r.RemoteAddr
 	forwarded := strings.Split(strings.Join(r.Header["X-Forwarded-For"], ","), ",")

@@ -15,17 +15,17 @@ import (
 // and everything is allowed.
 type Session struct {
 	authorizer *Authorizer
-	caller     access.Caller // without a role if the caller is not known
-	hasToken   bool          // otherwise a certificate, or nothing
-	claim      string        // whose token or certificate was refused; for the audit log
-	right      Right         // that of the route
+	caller     access.Caller // has no role if the caller is not known
+	hasToken   bool          // otherwise the caller has a certificate, or no credential
+	claim      string        // tells the audit log whose token or certificate was refused
+	right      Right         // the route needs this right
 	request    *http.Request
-	command    string // see SetCommand
+	command    string // SetCommand has set this name
 }
 
 type sessionKey struct{}
 
-// Session returns the caller of a request that has passed Middleware. It is nil if authorization is
+// Session returns the caller of a request that has passed Middleware. The session is nil if authorization is
 // off. Otherwise a request that has not passed Middleware has no rights.
 func (a *Authorizer) Session(r *http.Request) *Session {
 	if a == nil {
@@ -62,8 +62,8 @@ func (s *Session) Check(check func(*access.Caller) error) error {
 	return s.noteRefusal(check(&s.caller))
 }
 
-// CheckAgain judges the caller by the newest access table, and returns an error if it has lost the right of the
-// route. Use it for a request that has waited, and respond to an error with Refuse.
+// CheckAgain judges the caller by the newest access table, and returns an error if the caller has lost the right of the
+// route. Use CheckAgain for a request that has waited, and respond to an error with Refuse.
 func (s *Session) CheckAgain() error {
 	if s == nil {
 		return nil
@@ -75,7 +75,7 @@ func (s *Session) CheckAgain() error {
 	return err
 }
 
-// Renew judges the caller by the newest access table from now on. Use it for a request that has waited, such as
+// Renew judges the caller by the newest access table from now on. Use Renew for a request that has waited, such as
 // for a slow body, before the next check.
 func (s *Session) Renew() error {
 	if s == nil {
@@ -92,7 +92,7 @@ func (s *Session) Renew() error {
 func (s *Session) Refuse(w http.ResponseWriter, err error) { s.authorizer.refuse(w, s, err) }
 
 // MayRead reports whether the response may show if the key exists. A caller that may only write must not
-// learn that.
+// learn whether the key exists.
 func (s *Session) MayRead(key string) bool {
 	return s == nil || s.caller.CheckKey(access.Read, key) == nil
 }
@@ -100,7 +100,7 @@ func (s *Session) MayRead(key string) bool {
 // MayView reports whether the response may have details of the cluster's state.
 func (s *Session) MayView() bool { return s == nil || s.caller.CheckCapability(access.View) == nil }
 
-// Role returns the name of the caller's role, or "". It stays the same when a client renews its token.
+// Role returns the name of the caller's role, or "". The name stays the same when a client renews its token.
 func (s *Session) Role() string {
 	if s == nil {
 		return ""
@@ -108,7 +108,7 @@ func (s *Session) Role() string {
 	return s.caller.Role()
 }
 
-// noteRefusal counts an error, and adds it to the audit log. It returns the error.
+// noteRefusal counts an error, adds the error to the audit log, and returns it.
 func (s *Session) noteRefusal(err error) error {
 	if err == nil {
 		return nil
@@ -137,7 +137,7 @@ func (s *Session) attributes(more ...any) []any {
 		out = append(out, slog.String("claims", s.claim))
 	}
 	if i, has := identityOf(s.request); has && !s.hasToken && i.Serial != "" {
-		out = append(out, slog.String("serial", i.Serial)) // cert revoke needs it if the certificate was stolen
+		out = append(out, slog.String("serial", i.Serial)) // cert revoke needs the serial if the certificate was stolen
 	}
 	if s.command != "" {
 		out = append(out, slog.String("command", s.command))
@@ -156,12 +156,12 @@ type longRequest struct {
 	check      func(*access.Caller) error
 	note       func(error) // counts a refusal of the request, once
 	cancel     context.CancelCauseFunc
-	expiry     *time.Timer // nil if the credential does not end
+	expiry     *time.Timer // is nil if the credential does not end
 }
 
-// Follow returns a context for a request that runs for long. It ends when ctx ends, and when the caller
+// Follow returns a context for a request that runs for long. The context ends when ctx ends, and when the caller
 // loses its right: because its role, its token or its certificate has changed or ended. LostRight
-// then returns the reason. check asks for the right; it must not block. Call the returned
+// then returns the reason. check asks for the right, and must not block. Call the returned
 // function at the end of the request.
 //
 //	ctx, end := s.Follow(r.Context(), func(c *access.Caller) error { return c.CheckPrefix(access.Watch, prefix) })
@@ -224,14 +224,14 @@ type lostRight struct {
 // Unwrap returns the reason.
 func (l *lostRight) Unwrap() error { return l.error }
 
-// LostRight returns why the caller of a long request has lost its right, or nil if it has not. ctx is that
-// of Session.Follow, or derived from it. RefusalOf turns the error into a response.
+// LostRight returns why the caller of a long request has lost its right, or nil if the caller still has the right. ctx comes
+// from Session.Follow, or is derived from such a context. RefusalOf turns the error into a response.
 func LostRight(ctx context.Context) error {
 	var lost *lostRight
 	if !errors.As(context.Cause(ctx), &lost) {
 		return nil
 	}
-	lost.note(lost.error) // here and not in judge, which must not wait for the audit log
+	lost.note(lost.error) // judge does not do this, because it must not wait for the audit log
 	return lost.error
 }
 

@@ -63,7 +63,7 @@ var (
 
 // routeRights has the right that each route requires, with authorization. A route without a row is
 // refused, and a test fails.
-var routeRights = map[httpaccess.Route]httpaccess.Right{
+var routeRights = map[httpaccess.Endpoint]httpaccess.Right{
 	{Method: "GET", Pattern: "/livez"}:    httpaccess.Public,
 	{Method: "GET", Pattern: "/startupz"}: httpaccess.Public,
 	{Method: "GET", Pattern: "/readyz"}:   httpaccess.Public, // the reason needs the capability view
