@@ -299,7 +299,7 @@ linters:
             - github.com/holdfast-io/holdfast/transport/certs$
             - github.com/holdfast-io/holdfast/partition$
             - github.com/holdfast-io/holdfast/transport$
-            - github.com/holdfast-io/holdfast/coordinator/cluster$
+            - github.com/holdfast-io/holdfast/coordinator/mapclient$
             - github.com/holdfast-io/holdfast/dataplane/codec$
             - github.com/holdfast-io/holdfast/dataplane/listing$
             - github.com/holdfast-io/holdfast/dataplane/metrics$
@@ -326,7 +326,7 @@ linters:
           allow:
             - github.com/holdfast-io/holdfast/partition$
             - github.com/holdfast-io/holdfast/transport$
-            - github.com/holdfast-io/holdfast/coordinator/cluster$
+            - github.com/holdfast-io/holdfast/coordinator/mapclient$
             - github.com/holdfast-io/holdfast/dataplane/entry$
             - github.com/holdfast-io/holdfast/dataplane/listing$
             - github.com/holdfast-io/holdfast/dataplane/metrics$
@@ -385,7 +385,7 @@ linters:
             - github.com/holdfast-io/holdfast/partition
             - github.com/holdfast-io/holdfast/transport/access$
             - github.com/holdfast-io/holdfast/transport$
-            - github.com/holdfast-io/holdfast/coordinator/cluster$
+            - github.com/holdfast-io/holdfast/coordinator/mapclient$
             - github.com/holdfast-io/holdfast/dataplane
         memlimit:
           list-mode: lax
@@ -475,6 +475,17 @@ linters:
             - github.com/holdfast-io/holdfast/coordinator/internal/pack$
             - github.com/holdfast-io/holdfast/coordinator/liveness$
             - github.com/holdfast-io/holdfast/coordinator/ownership$
+        coordinator-mapclient:
+          list-mode: lax
+          files: ["**/coordinator/mapclient/*.go", "!$test"]
+          deny: *project
+          allow:
+            - github.com/holdfast-io/holdfast/transport/certs$
+            - github.com/holdfast-io/holdfast/partition$
+            - github.com/holdfast-io/holdfast/transport/access$
+            - github.com/holdfast-io/holdfast/transport$
+            - github.com/holdfast-io/holdfast/coordinator/protocol$
+            - github.com/holdfast-io/holdfast/coordinator/liveness$
         coordinator-cluster:
           list-mode: lax
           files: ["**/coordinator/cluster/*.go", "!$test"]
@@ -482,13 +493,19 @@ linters:
           allow:
             - github.com/holdfast-io/holdfast/transport/certs$
             - github.com/holdfast-io/holdfast/partition$
-            - github.com/holdfast-io/holdfast/transport/access$
             - github.com/holdfast-io/holdfast/transport$
             - github.com/holdfast-io/holdfast/transport/resolver$
+            - github.com/holdfast-io/holdfast/coordinator/mapclient$
             - github.com/holdfast-io/holdfast/coordinator/protocol$
             - github.com/holdfast-io/holdfast/coordinator/liveness$
             - github.com/holdfast-io/holdfast/coordinator/ownership$
             - github.com/holdfast-io/holdfast/coordinator/bootclock$
+        cluster-users:
+          list-mode: lax
+          files: ["**/dataplane/**", "**/cmd/**", "!$test"]
+          deny:
+            - pkg: github.com/holdfast-io/holdfast/coordinator/cluster
+              desc: the library is for other people's servers; a data node uses coordinator/mapclient
         coordinator-lifecycle:
           list-mode: lax
           files: ["**/coordinator/internal/lifecycle/*.go", "!$test"]

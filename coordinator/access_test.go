@@ -19,8 +19,8 @@ import (
 	"github.com/go-chi/chi/v5"
 
 	"github.com/holdfast-io/holdfast/coordinator"
-	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
+	"github.com/holdfast-io/holdfast/coordinator/mapclient"
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/docs/openapitest"
 	"github.com/holdfast-io/holdfast/partition"
@@ -62,11 +62,18 @@ func (s *accessStore) newest() *access.Table {
 }
 
 // joinWithAccess starts node n, which stores access tables in s.
-func joinWithAccess(t *testing.T, g *coordinatortest.Group, n int, incarnation uint64, s *accessStore) *cluster.Client {
+func joinWithAccess(t *testing.T, g *coordinatortest.Group, n int, incarnation uint64, s *accessStore) *mapclient.Client {
 	t.Helper()
-	c := nodeConfig(g, n, numbered(incarnation), numbered(incarnation-1))
+	c := dataNodeConfig(nodeConfig(g, n, numbered(incarnation), numbered(incarnation-1)))
 	c.AccessTable, c.OnAccessTable = s.newest(), s.store
-	return mustJoin(t, c)
+	ctx, cancel := context.WithTimeout(t.Context(), coordinatortest.Timeout)
+	defer cancel()
+	joined, err := mapclient.Join(ctx, c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = joined.Close(context.Background()) })
+	return joined
 }
 
 // startAccessGroup starts three coordinators with authorization.
@@ -453,7 +460,7 @@ func TestAccessChangesNeedHalfOfNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := startAccessGroup(t)
 		stores := make([]accessStore, 3)
-		var nodes []*cluster.Client
+		var nodes []*mapclient.Client
 		for i := range stores {
 			nodes = append(nodes, joinWithAccess(t, g, i+1, 1, &stores[i]))
 		}
@@ -477,7 +484,7 @@ func TestRevokedNodesCanBeAcceptedAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := startAccessGroup(t)
 		stores := make([]accessStore, 3)
-		var nodes []*cluster.Client
+		var nodes []*mapclient.Client
 		for i := range stores {
 			nodes = append(nodes, joinWithAccess(t, g, i+1, 1, &stores[i]))
 		}

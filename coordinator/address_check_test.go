@@ -11,8 +11,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
+	"github.com/holdfast-io/holdfast/coordinator/mapclient"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/certs"
@@ -23,7 +23,7 @@ func answerAddressChecks(t *testing.T, g *coordinatortest.Group, addr string, st
 	t.Helper()
 	host, _, _ := strings.Cut(addr, ":")
 	l, err := g.Host(host).Listen(addr, transport.Options{Streams: map[byte]func(net.Conn, *certs.Peer){
-		cluster.AddressCheckStream: func(c net.Conn, _ *certs.Peer) { cluster.AnswerAddressCheck(c, store, incarnation) },
+		mapclient.AddressCheckStream: func(c net.Conn, _ *certs.Peer) { mapclient.AnswerAddressCheck(c, store, incarnation) },
 	}})
 	if err != nil {
 		t.Fatal(err)
@@ -43,14 +43,14 @@ func TestNodeWithWrongAddressIsNotAccepted(t *testing.T) {
 		answerAddressChecks(t, g, "n2:1", 102, newIncarnation(1, 12))
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
-		// joinRefused starts a node whose registration is refused, and returns the result of cluster.Join.
-		joinRefused := func(name, want string, change func(*cluster.Config)) (joined chan error) {
+		// joinRefused starts a node whose registration is refused, and returns the result of mapclient.Join.
+		joinRefused := func(name, want string, change func(*mapclient.Config)) (joined chan error) {
 			t.Helper()
-			c := nodeConfig(g, 4, newIncarnation(1, 14), partition.Incarnation{})
+			c := dataNodeConfig(nodeConfig(g, 4, newIncarnation(1, 14), partition.Incarnation{}))
 			c.AnswersAddressChecks, c.HTTPAddr = true, httpAddr
 			reasons := make(chan string, 1)
 			var refusals atomic.Int64
-			c.OnRefused = func(r *cluster.RefusedError) {
+			c.OnRefused = func(r *mapclient.RefusedError) {
 				if refusals.Add(1) == 1 {
 					reasons <- r.Reason
 				}
@@ -63,7 +63,7 @@ func TestNodeWithWrongAddressIsNotAccepted(t *testing.T) {
 			change(&c)
 			joined = make(chan error, 1)
 			go func() {
-				n, err := cluster.Join(ctx, c)
+				n, err := mapclient.Join(ctx, c)
 				if err == nil {
 					_ = n.Close(t.Context())
 				}
@@ -82,9 +82,9 @@ func TestNodeWithWrongAddressIsNotAccepted(t *testing.T) {
 			}
 			return joined
 		}
-		silent := joinRefused("the address of a node that is down", "its peer address n1:1 does not lead to it", func(c *cluster.Config) { c.NodeID, c.Store, c.PeerAddr = "n5", 105, "n1:1" })
-		taken := joinRefused("the address of another node", "its peer address n2:1 does not lead to it: another process answers there", func(c *cluster.Config) { c.NodeID, c.Store, c.PeerAddr = "n6", 106, "n2:1" })
-		late := joinRefused("its own address, before it listens", "its peer address n4:1 does not lead to it", func(*cluster.Config) {})
+		silent := joinRefused("the address of a node that is down", "its peer address n1:1 does not lead to it", func(c *mapclient.Config) { c.NodeID, c.Store, c.PeerAddr = "n5", 105, "n1:1" })
+		taken := joinRefused("the address of another node", "its peer address n2:1 does not lead to it: another process answers there", func(c *mapclient.Config) { c.NodeID, c.Store, c.PeerAddr = "n6", 106, "n2:1" })
+		late := joinRefused("its own address, before it listens", "its peer address n4:1 does not lead to it", func(*mapclient.Config) {})
 		answerAddressChecks(t, g, "n4:1", 104, newIncarnation(1, 14))
 		if err := <-late; err != nil {
 			t.Errorf("when the node listens: %v", err)

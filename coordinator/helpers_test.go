@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
+	"github.com/holdfast-io/holdfast/coordinator/mapclient"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
@@ -124,6 +125,14 @@ func nodeConfig(g *coordinatortest.Group, n int, own, accepted partition.Incarna
 	return cluster.Config{
 		NodeID: partition.NodeID(id), Coordinators: g.PeerAddrs(), PeerAddr: id + ":1", HTTPAddr: id + ":2", Store: partition.StoreID(100 + n),
 		Incarnation: own, AcceptedIncarnation: accepted, LaterIncarnations: later, ManagesReplication: true, Network: g.Host(id),
+	}
+}
+
+// dataNodeConfig returns a result of nodeConfig for tests of what only data nodes do.
+func dataNodeConfig(c cluster.Config) mapclient.Config {
+	return mapclient.Config{
+		NodeID: c.NodeID, Coordinators: c.Coordinators, PeerAddr: c.PeerAddr, HTTPAddr: c.HTTPAddr, Store: c.Store,
+		Incarnation: c.Incarnation, AcceptedIncarnation: c.AcceptedIncarnation, Network: c.Network,
 	}
 }
 

@@ -9,19 +9,19 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/holdfast-io/holdfast/coordinator/cluster"
+	"github.com/holdfast-io/holdfast/coordinator/mapclient"
 	"github.com/holdfast-io/holdfast/dataplane/peer"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// clusterClient is the part of cluster.Client that the node uses.
+// clusterClient is the part of mapclient.Client that the node uses.
 type clusterClient interface {
 	Map() *partition.Map
 	WaitMap(ctx context.Context, after uint64) error
 	ClusterID() string
 	// ProposeNotify proposes a change. It calls dropped if the change was never sent, and will not be.
 	ProposeNotify(change partition.Change, dropped func())
-	Status() cluster.Status
+	Status() mapclient.Status
 	// Err returns why the coordinators do not accept this incarnation now, or nil.
 	Err() error
 	Close(ctx context.Context) error
@@ -35,9 +35,9 @@ type clusterState struct {
 
 	// coordinators says which coordinators the node is connected to. The field is set from the start of
 	// join on.
-	coordinators atomic.Pointer[[]cluster.CoordinatorStatus]
+	coordinators atomic.Pointer[[]mapclient.CoordinatorStatus]
 	// refused is the latest temporary refusal of the coordinators, or nil.
-	refused atomic.Pointer[cluster.RefusedError]
+	refused atomic.Pointer[mapclient.RefusedError]
 
 	mu    sync.Mutex
 	onMap func(m *partition.Map) // follow sets the function
@@ -99,7 +99,7 @@ func (s *clusterState) unreachable() error {
 }
 
 // setCoordinatorStatus stores which coordinators are connected. The coordinators' client reports each change.
-func (n *DataNode) setCoordinatorStatus(all []cluster.CoordinatorStatus) {
+func (n *DataNode) setCoordinatorStatus(all []mapclient.CoordinatorStatus) {
 	n.cluster.coordinators.Store(&all)
 	n.metrics.CoordinatorConnected.Reset() // the metric forgets coordinators that are gone
 	for _, c := range all {
@@ -125,9 +125,9 @@ func (n *DataNode) setMap(m *partition.Map) {
 
 // coordinatorStatus returns the latest status of the coordinators. The status is empty until the node
 // is ready.
-func (n *DataNode) coordinatorStatus() cluster.Status {
+func (n *DataNode) coordinatorStatus() mapclient.Status {
 	if !n.ready.Load() {
-		return cluster.Status{}
+		return mapclient.Status{}
 	}
 	return n.cluster.client().Status()
 }
@@ -202,7 +202,7 @@ func (n *DataNode) fenceReplicas() {
 
 // onRefused handles a refusal of the coordinators. If the refusal is temporary, the node is not ready, and
 // the coordinators' client tries again. Otherwise the node fails.
-func (n *DataNode) onRefused(refused *cluster.RefusedError) {
+func (n *DataNode) onRefused(refused *mapclient.RefusedError) {
 	if refused.HighestIncarnation > 0 {
 		if err := n.storage.AdvanceIncarnation(refused.HighestIncarnation); err != nil {
 			n.cfg.Logger.Error("incarnation number not raised; the next start may be refused as well", slog.Any("err", err))

@@ -19,7 +19,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/holdfast-io/holdfast/coordinator/cluster"
+	"github.com/holdfast-io/holdfast/coordinator/mapclient"
 	"github.com/holdfast-io/holdfast/dataplane/clock"
 	"github.com/holdfast-io/holdfast/dataplane/gateway"
 	"github.com/holdfast-io/holdfast/dataplane/peer"
@@ -154,7 +154,7 @@ func (c Config) WithDefaults() Config {
 	setDefault(&c.HTTPAddr, DefaultHTTPAddr)
 	setDefault(&c.PeerAddr, DefaultPeerAddr)
 	setDefault(&c.Application, DefaultApplication)
-	c.Coordinators = cluster.Addresses(c.Coordinators)
+	c.Coordinators = mapclient.Addresses(c.Coordinators)
 	setDefault(&c.MemtableSize, DefaultMemtableSize)
 	setDefault(&c.LogRetention, DefaultLogRetention)
 	// Without learners, the logs need less memory than this.

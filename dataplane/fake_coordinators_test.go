@@ -6,7 +6,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/holdfast-io/holdfast/coordinator/cluster"
+	"github.com/holdfast-io/holdfast/coordinator/mapclient"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -25,7 +25,7 @@ type fakeCoordinators struct {
 // fakeClient is the clusterClient of one node.
 type fakeClient struct {
 	coordinators *fakeCoordinators
-	config       cluster.Config
+	config       mapclient.Config
 	refused      atomic.Pointer[error] // the result of Err
 }
 
@@ -35,7 +35,7 @@ func newFakeCoordinators(m *partition.Map) *fakeCoordinators {
 
 // join registers a node. The map gets its address and incarnation, and a higher epoch for all
 // partitions of a node that it has already.
-func (f *fakeCoordinators) join(_ context.Context, c cluster.Config) (clusterClient, error) {
+func (f *fakeCoordinators) join(_ context.Context, c mapclient.Config) (clusterClient, error) {
 	client := &fakeClient{coordinators: f, config: c}
 	f.changeMap(func(next *partition.Map) {
 		n := partition.Node{ID: c.NodeID, Store: c.Store, IncarnationNumber: c.Incarnation.Number, IncarnationID: c.Incarnation.ID, HTTPAddr: c.HTTPAddr, PeerAddr: c.PeerAddr}
@@ -127,11 +127,11 @@ func (c *fakeClient) Err() error {
 	return nil
 }
 
-func (c *fakeClient) Status() cluster.Status {
+func (c *fakeClient) Status() mapclient.Status {
 	if c.coordinators.isAway.Load() {
-		return cluster.Status{}
+		return mapclient.Status{}
 	}
-	return cluster.Status{Leader: "c1", LeaderAt: time.Now()}
+	return mapclient.Status{Leader: "c1", LeaderAt: time.Now()}
 }
 
 func (c *fakeClient) Close(context.Context) error {
@@ -146,7 +146,7 @@ func (c *fakeClient) Close(context.Context) error {
 	return nil
 }
 
-// fence does what cluster.Client does when the map names another incarnation of the node.
+// fence does what mapclient.Client does when the map names another incarnation of the node.
 func (c *fakeClient) fence(err error) {
 	c.refused.Store(&err)
 	c.config.OnFenced(err)

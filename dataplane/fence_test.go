@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/holdfast-io/holdfast/coordinator/cluster"
+	"github.com/holdfast-io/holdfast/coordinator/mapclient"
 	"github.com/holdfast-io/holdfast/dataplane/peer"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/waittest"
@@ -55,9 +55,9 @@ func TestFencedNodeServesNothing(t *testing.T) {
 		}
 		began := time.Now()
 		n1.Leave(t.Context()) // returns at once
-		client.config.OnRefused(&cluster.RefusedError{Node: "n1", Reason: "another incarnation runs at elsewhere:1"})
+		client.config.OnRefused(&mapclient.RefusedError{Node: "n1", Reason: "another incarnation runs at elsewhere:1"})
 		<-n1.Done()
-		var refused *cluster.RefusedError
+		var refused *mapclient.RefusedError
 		if err := n1.Err(); !errors.As(err, &refused) || refused.Removed {
 			t.Errorf("Err: got %v, want a RefusedError for a node that was not removed", err)
 		}
@@ -141,7 +141,7 @@ func TestTemporarilyRefusedNodeServes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 4)
 		n, client := c.nodes["n1"], c.clusterClient("n1")
-		client.config.OnRefused(&cluster.RefusedError{Node: "n1", Reason: "the map is behind", Temporary: true})
+		client.config.OnRefused(&mapclient.RefusedError{Node: "n1", Reason: "the map is behind", Temporary: true})
 		if n.Fenced() != nil {
 			t.Errorf("Fenced: got %v, want nil", n.Fenced())
 		}

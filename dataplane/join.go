@@ -8,15 +8,16 @@ import (
 	"sync"
 	"time"
 
-	"github.com/holdfast-io/holdfast/coordinator/cluster"
+	"github.com/holdfast-io/holdfast/coordinator/mapclient"
+	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/access"
 )
 
 // joinFunc is joinCluster, or its replacement in tests.
-type joinFunc func(context.Context, cluster.Config) (clusterClient, error)
+type joinFunc func(context.Context, mapclient.Config) (clusterClient, error)
 
-func joinCluster(ctx context.Context, c cluster.Config) (clusterClient, error) {
-	return cluster.Join(ctx, c)
+func joinCluster(ctx context.Context, c mapclient.Config) (clusterClient, error) {
+	return mapclient.Join(ctx, c)
 }
 
 // join registers the node with the coordinators, together with the replicas on its disk.
@@ -30,14 +31,14 @@ func (n *DataNode) join(ctx context.Context, join joinFunc) error {
 		return err
 	}
 	identity, recovered := n.storage.Identity(), n.recoveredReplicas()
-	config := cluster.Config{
+	config := mapclient.Config{
 		NodeID: n.cfg.NodeID, Coordinators: n.cfg.Coordinators, Application: n.cfg.Application, Zone: n.cfg.Zone,
 		HTTPAddr: httpAddr, PeerAddr: peerAddr, AnswersAddressChecks: true,
 		Store: identity.StoreID, Incarnation: identity.Incarnation,
 		AcceptedIncarnation: identity.Accepted, AcceptedMapVersion: identity.AcceptedMapVersion, LaterIncarnations: identity.LaterIncarnations,
 		OnAccepted: n.storage.AcceptIncarnation, ClusterID: identity.ClusterID, Settings: identity.Settings,
-		StoredReplicas: recovered, CurrentReplicas: func(frozenUpTo uint64) []cluster.StoredReplica { return n.currentReplicas(recovered, frozenUpTo) },
-		Report: n.heartbeat, OnMap: n.cluster.setMap, OnFenced: n.setFenced, OnRefused: n.onRefused, OnCoordinatorStatus: n.setCoordinatorStatus, ManagesReplication: true,
+		StoredReplicas: recovered, CurrentReplicas: func(frozenUpTo uint64) []partition.StoredReplica { return n.currentReplicas(recovered, frozenUpTo) },
+		Report: n.heartbeat, OnMap: n.cluster.setMap, OnFenced: n.setFenced, OnRefused: n.onRefused, OnCoordinatorStatus: n.setCoordinatorStatus,
 		Certificates: n.cfg.Certificates, Insecure: n.cfg.Insecure, Network: n.cfg.Network, Logger: n.cfg.Logger,
 	}
 	if n.cfg.Authorization.Enabled {
@@ -56,13 +57,13 @@ func (n *DataNode) join(ctx context.Context, join joinFunc) error {
 
 // recoveredReplicas returns the replicas that storage found on disk, for the registration. Lost
 // replicas have no lineage.
-func (n *DataNode) recoveredReplicas() []cluster.StoredReplica {
-	var replicas []cluster.StoredReplica
+func (n *DataNode) recoveredReplicas() []partition.StoredReplica {
+	var replicas []partition.StoredReplica
 	for _, r := range n.recovered {
-		replicas = append(replicas, cluster.StoredReplica{Partition: r.Partition, Epoch: r.AdoptedEpoch, Lineage: r.Lineage, Configuration: r.Configuration})
+		replicas = append(replicas, partition.StoredReplica{Partition: r.Partition, Epoch: r.AdoptedEpoch, Lineage: r.Lineage, Configuration: r.Configuration})
 	}
 	for _, l := range n.storage.LostReplicas() {
-		replicas = append(replicas, cluster.StoredReplica{Partition: l.Partition})
+		replicas = append(replicas, partition.StoredReplica{Partition: l.Partition})
 	}
 	return replicas
 }
@@ -80,7 +81,7 @@ type freeze struct {
 // from an old backup, and the replicas may have adopted later epochs. Unless frozenUpTo is
 // replica.NotFrozen, the replicas adopt nothing from then on until a map above that version. Before the
 // executors run, currentReplicas returns the recovered replicas.
-func (n *DataNode) currentReplicas(recovered []cluster.StoredReplica, frozenUpTo uint64) []cluster.StoredReplica {
+func (n *DataNode) currentReplicas(recovered []partition.StoredReplica, frozenUpTo uint64) []partition.StoredReplica {
 	n.freeze.Lock()
 	n.freeze.version = max(n.freeze.version, frozenUpTo)
 	running := n.freeze.executorsRunning

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/holdfast-io/holdfast/coordinator/cluster"
+	"github.com/holdfast-io/holdfast/coordinator/mapclient"
 	"github.com/holdfast-io/holdfast/dataplane/executor"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 )
@@ -16,8 +16,8 @@ const unreachableAfter = 3 * time.Second
 
 // heartbeat returns the contents of the next heartbeat. The coordinators' client also calls heartbeat
 // during join, when the node has no replicas to report yet.
-func (n *DataNode) heartbeat() cluster.Report {
-	r := cluster.Report{OldestFsync: n.storage.LogStall(), OldestUnsynced: n.storage.LogQueueAge()}
+func (n *DataNode) heartbeat() mapclient.Report {
+	r := mapclient.Report{OldestFsync: n.storage.LogStall(), OldestUnsynced: n.storage.LogQueueAge()}
 	r.Load.FreeBytes, r.Load.DiskFull = uint64(max(0, n.storage.DiskFree())), n.storage.DiskFull()
 	// The headroom is a share of the space that this node can use, not of the disk, which others may fill.
 	stored := n.storage.FileBytes()
@@ -41,7 +41,7 @@ func (n *DataNode) heartbeat() cluster.Report {
 }
 
 // reportStatus adds the pending takeovers and the learners of an executor.
-func (n *DataNode) reportStatus(r *cluster.Report, s *executor.Status, now replica.Time) {
+func (n *DataNode) reportStatus(r *mapclient.Report, s *executor.Status, now replica.Time) {
 	first := len(r.NotServing)
 	r.NotServing = slices.Grow(r.NotServing, len(s.PendingTakeovers))[:first+len(s.PendingTakeovers)]
 	for i, t := range s.PendingTakeovers {
@@ -58,11 +58,11 @@ func (n *DataNode) reportStatus(r *cluster.Report, s *executor.Status, now repli
 }
 
 // corruptReplicas returns the corrupt replicas of this node, sorted by partition.
-func (n *DataNode) corruptReplicas() (corrupt []cluster.CorruptReplica) {
+func (n *DataNode) corruptReplicas() (corrupt []mapclient.CorruptReplica) {
 	for _, e := range n.executors {
 		corrupt = append(corrupt, e.Status().Corrupt...)
 	}
-	slices.SortFunc(corrupt, func(a, b cluster.CorruptReplica) int { return cmp.Compare(a.Partition, b.Partition) })
+	slices.SortFunc(corrupt, func(a, b mapclient.CorruptReplica) int { return cmp.Compare(a.Partition, b.Partition) })
 	return corrupt
 }
 

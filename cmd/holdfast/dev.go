@@ -13,8 +13,8 @@ import (
 
 	"github.com/holdfast-io/holdfast/cmd/internal/devcluster"
 	"github.com/holdfast-io/holdfast/cmd/internal/logging"
-	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/coordinator/datadir"
+	"github.com/holdfast-io/holdfast/coordinator/mapclient"
 	"github.com/holdfast-io/holdfast/dataplane"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/transport/certs"
@@ -81,7 +81,7 @@ func runDevCluster(ctx context.Context, out io.Writer, config devcluster.Config,
 	running, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
 	config.Failed = func(node string, err error) {
-		var refused *cluster.RefusedError
+		var refused *mapclient.RefusedError
 		if errors.As(err, &refused) && refused.Removed { // the user ran holdfast remove
 			fmt.Fprintf(out, "\nNode %s was removed from the cluster and has stopped. The other nodes continue.\n", node)
 			return

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/holdfast-io/holdfast/coordinator/cluster"
+	"github.com/holdfast-io/holdfast/coordinator/mapclient"
 )
 
 // The exit codes. The table exitCodes explains them.
@@ -73,7 +73,7 @@ func usageError(err error) error {
 func exitCodeOf(err error) int {
 	var silent exitCode
 	var withCode exitError
-	var refused *cluster.RefusedError
+	var refused *mapclient.RefusedError
 	switch {
 	case err == nil:
 		return exitOK

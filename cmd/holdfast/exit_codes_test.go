@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/holdfast-io/holdfast/coordinator/cluster"
+	"github.com/holdfast-io/holdfast/coordinator/mapclient"
 )
 
 func TestExitCodeOfError(t *testing.T) {
@@ -21,9 +21,9 @@ func TestExitCodeOfError(t *testing.T) {
 		{errors.New("disk"), exitFailure},
 		{usageError(errors.New("flag")), exitUsage},
 		{exitCode(exitDegraded), exitDegraded},
-		{fmt.Errorf("node n1: %w", &cluster.RefusedError{Node: "n1", Reason: "another incarnation"}), exitIncarnationRefused},
-		{fmt.Errorf("node n1: %w", &cluster.RefusedError{Node: "n1", Removed: true}), exitNodeRemoved},
-		{fmt.Errorf("node n1: %w", &cluster.RefusedError{Node: "n1", Temporary: true}), exitFailure},
+		{fmt.Errorf("node n1: %w", &mapclient.RefusedError{Node: "n1", Reason: "another incarnation"}), exitIncarnationRefused},
+		{fmt.Errorf("node n1: %w", &mapclient.RefusedError{Node: "n1", Removed: true}), exitNodeRemoved},
+		{fmt.Errorf("node n1: %w", &mapclient.RefusedError{Node: "n1", Temporary: true}), exitFailure},
 	} {
 		if got := exitCodeOf(test.err); got != test.want {
 			t.Errorf("%v: got exit code %d, want %d", test.err, got, test.want)

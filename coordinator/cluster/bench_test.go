@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"testing"
@@ -37,7 +38,7 @@ func largestMap(tb testing.TB) *partition.Map {
 func largeClient(tb testing.TB) *Client {
 	m := largestMap(tb)
 	self := &m.Nodes[0]
-	c := &Client{config: Config{NodeID: self.ID, Store: self.Store, Incarnation: self.Incarnation()}}
+	c := newClient(context.Background(), Config{NodeID: self.ID, Store: self.Store, Incarnation: self.Incarnation()})
 	c.current.Store(&view{m: m})
 	return c
 }
@@ -187,7 +188,7 @@ func TestLookupsDoNotAllocate(t *testing.T) {
 // BenchmarkRoute routes a client's request: 15 ns, no allocation. The text that a forwarded request
 // carries takes 440 ns.
 func BenchmarkRoute(b *testing.B) {
-	c := &Client{}
+	c := newClient(context.Background(), Config{})
 	c.current.Store(&view{m: largestMap(b)})
 	b.ReportAllocs()
 	b.Run("route", func(b *testing.B) {
@@ -207,7 +208,7 @@ func BenchmarkRoute(b *testing.B) {
 
 // BenchmarkNodes lists 1,000 nodes: 3 ns, no allocation.
 func BenchmarkNodes(b *testing.B) {
-	c := &Client{}
+	c := newClient(context.Background(), Config{})
 	c.current.Store(&view{m: largestMap(b)})
 	b.ReportAllocs()
 	for b.Loop() {

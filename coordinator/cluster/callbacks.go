@@ -130,3 +130,51 @@ func (c *Client) callHook(ctx context.Context, name string, onTimeout func(), ho
 func newHookRetry() *backoff.ExponentialBackOff {
 	return &backoff.ExponentialBackOff{InitialInterval: hookRetryMin, MaxInterval: hookRetryMax, Multiplier: backoff.DefaultMultiplier}
 }
+
+// subscription calls one lifecycle hook with its events, in order and one at a time. It
+// repeats a failed call with a growing delay; later events wait.
+type subscription[E any] struct {
+	c    *Client
+	name string // for the log
+	hook func(ctx context.Context, e E) error
+
+	mu      sync.Mutex
+	queue   []E
+	running bool
+}
+
+// add queues events. Only the goroutine of deliverMaps calls it. That goroutine ends before
+// Close waits for the hooks.
+func (s *subscription[E]) add(events ...E) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.queue = append(s.queue, events...)
+	if len(s.queue) > 0 && !s.running && s.c.ctx.Err() == nil {
+		s.running = true
+		s.c.hooks.wg.Go(s.run)
+	}
+}
+
+func (s *subscription[E]) run() {
+	retry := newHookRetry()
+	for {
+		s.mu.Lock()
+		if len(s.queue) == 0 || s.c.ctx.Err() != nil {
+			s.running = false
+			s.mu.Unlock()
+			return
+		}
+		e := s.queue[0]
+		s.mu.Unlock()
+		err := s.c.callHook(s.c.ctx, s.name, func() {}, func(ctx context.Context, _ *hookCall) error { return s.hook(ctx, e) })
+		if err != nil {
+			s.c.log.Warn("hook failed; retrying", "hook", s.name, "err", err)
+			s.c.pause(retry.NextBackOff())
+			continue
+		}
+		retry.Reset()
+		s.mu.Lock()
+		s.queue = s.queue[1:]
+		s.mu.Unlock()
+	}
+}

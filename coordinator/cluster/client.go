@@ -8,10 +8,10 @@ import (
 	"maps"
 	"sync"
 	"sync/atomic"
+	"time"
 
-	"github.com/holdfast-io/holdfast/coordinator/protocol"
+	"github.com/holdfast-io/holdfast/coordinator/mapclient"
 	"github.com/holdfast-io/holdfast/partition"
-	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
 // Client follows a cluster's partition map. If [Join] returned it, the program is also a
@@ -60,29 +60,22 @@ import (
 // needs none of this.
 type Client struct {
 	config Config
-	role   protocol.Role
 	log    *slog.Logger
-	ctx    context.Context // ends with Close
+	maps   *mapclient.Client // maps registers the node, follows the map, and sends heartbeats and proposals
+	ctx    context.Context   // Close ends the context
 	cancel context.CancelFunc
 	wg     sync.WaitGroup
-	// closing starts the goroutine that ends the connections and closes closed.
+	// closing starts the goroutine that waits for all callbacks and closes closed.
 	closing sync.Once
 	closed  chan struct{}
 
-	acceptance
-	connections  atomic.Pointer[[]*coordinator]
-	announced    atomic.Pointer[[]protocol.CoordinatorAddrs] // the coordinators that the last keepalive named
-	keepalive    atomic.Pointer[protocol.Keepalive]          // the followed coordinator's last one
-	current      atomic.Pointer[view]                        // the newest map
-	mapUpdate    sync.Mutex                                  // held while a stream's map is compared with the newest and replaces it
-	deliveredMap atomic.Pointer[partition.Stamp]             // of the last map that OnMap has handled
+	current      atomic.Pointer[view]            // lookups use this map
+	deliveredMap atomic.Pointer[partition.Stamp] // OnMap has handled this map last
+	redelivery   chan struct{}                   // a signal lets the hooks see the current map again
 	partitions   partitionCache
-	nodes        atomic.Pointer[nodeList] // what Nodes returned last
+	nodes        atomic.Pointer[nodeList] // Nodes has returned this list last
 	metadata     atomic.Pointer[metadata]
-	stream       mapStream
-	pendingMap   undeliveredMap
-	notifier     mapNotifier
-	proposals    proposalQueue
+	leaving      atomic.Bool // heartbeats ask the coordinators for successors
 
 	callbacks    callbacks
 	hooks        partitionHooks
@@ -91,22 +84,8 @@ type Client struct {
 	leaderships  leaderships
 	copies       localCopies
 	owners       owners
-	member       memberLease
+	lease        nodeLease
 	releases     releases
-	access       accessTables
-}
-
-// acceptance says whether this incarnation may act as its node.
-type acceptance struct {
-	refused  atomic.Pointer[RefusedError] // the coordinators' last refusal; nil if they accept the program
-	fenced   atomic.Pointer[RefusedError] // why the program must not act as its node; nil if it may
-	accepted atomic.Bool                  // a map has named this incarnation
-	leaving  atomic.Bool                  // heartbeats ask the coordinators for successors
-	// registerError is why the last registration failed, nil if it did not.
-	registerError atomic.Pointer[error]
-	// supersededAt is the version of the map that replaced this incarnation by another; 0 if
-	// none did.
-	supersededAt atomic.Uint64
 }
 
 // Join makes the program a node of the cluster. It returns once the partition map names this
@@ -119,15 +98,14 @@ func Join(ctx context.Context, config Config) (*Client, error) {
 	if err := config.Validate(); err != nil {
 		return nil, fmt.Errorf("join the cluster: %w", err)
 	}
-	c := newClient(config.withDefaults(), protocol.RoleNode)
+	c := newClient(context.Background(), config)
+	c.start()
 	if config.NothingToCopy && !config.ManagesReplication {
 		c.log.Info("nothing to copy: learners on this node are promoted without a hook", "node", config.NodeID)
 	}
-	err := c.waitMap(ctx, func(m *partition.Map) bool { return c.namesSelf(m) && c.member.isValid() })
-	if err == nil && c.config.OnAccepted != nil {
-		if err = c.config.OnAccepted(c.Map().Version); err != nil {
-			err = fmt.Errorf("call Config.OnAccepted: %w", err)
-		}
+	err := c.maps.WaitAccepted(ctx)
+	if err == nil {
+		err = c.maps.WaitFor(ctx, func(m *partition.Map) bool { return c.namesSelf(m) && c.lease.isValid() })
 	}
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("join the cluster as node %s: %w", config.NodeID, err), c.Close(context.WithoutCancel(ctx)))
@@ -140,92 +118,51 @@ func Join(ctx context.Context, config Config) (*Client, error) {
 // [*RefusedError] if the cluster serves another application.
 func Follow(ctx context.Context, config FollowConfig) (*Client, error) {
 	full := Config{
-		Coordinators: config.Coordinators, OnMap: config.OnMap, Certificates: config.Certificates, Insecure: config.Insecure,
+		isFollower: true, Application: config.Application, Coordinators: config.Coordinators, OnMap: config.OnMap, Certificates: config.Certificates, Insecure: config.Insecure,
 		Network: config.Network, Logger: config.Logger,
 	}
-	if err := errors.Join(checkCoordinators(config.Coordinators), full.checkSecurity(certs.Follower)); err != nil {
+	if err := full.forMapClient().Validate(); err != nil {
 		return nil, fmt.Errorf("follow the map: %w", err)
 	}
-	full = full.withDefaults()
-	full.Application = config.Application
-	c := newClient(full, protocol.RoleFollower)
-	if err := c.waitMap(ctx, func(m *partition.Map) bool { return m.Version > 0 }); err != nil {
+	c := newClient(context.Background(), full)
+	c.start()
+	if err := c.maps.WaitFor(ctx, func(m *partition.Map) bool { return m.Version > 0 }); err != nil {
 		return nil, errors.Join(fmt.Errorf("follow the map: %w", err), c.Close(context.WithoutCancel(ctx)))
 	}
 	return c, nil
 }
 
-// newClient returns a client and starts all its goroutines.
-func newClient(config Config, role protocol.Role) *Client {
-	c := &Client{config: config, role: role, log: config.Logger, closed: make(chan struct{})}
-	c.init(context.Background())
-	c.connect()
-	c.wg.Go(c.deliverMaps)
-	c.wg.Go(c.supervise)
-	if role == protocol.RoleNode {
-		c.wg.Go(c.heartbeatLoop)
-		c.wg.Go(c.registerLoop)
-		c.wg.Go(c.sendProposals)
-		c.wg.Go(c.owners.run)
-		if config.OnAccessTable != nil {
-			c.wg.Go(c.storeAccessTables)
-		}
-		if !config.ManagesReplication {
-			c.wg.Go(c.copyRequests.run)
-			c.wg.Go(c.leaderships.run)
-		}
-	}
-	return c
-}
-
-// init makes the client ready for its first map. It starts nothing.
-func (c *Client) init(ctx context.Context) {
+// newClient returns a client that is ready for its first map. It starts nothing.
+func newClient(ctx context.Context, config Config) *Client {
+	config = config.withDefaults()
+	c := &Client{config: config, log: config.Logger, closed: make(chan struct{}), redelivery: make(chan struct{}, 1)}
 	c.ctx, c.cancel = context.WithCancel(ctx)
 	c.current.Store(&view{m: &partition.Map{}})
 	c.deliveredMap.Store(&partition.Stamp{})
-	c.metadata.Store(&metadata{values: maps.Clone(c.config.Metadata)})
-	c.notifier.init()
-	c.stream.check = make(chan struct{}, 1)
-	c.proposals.init()
+	c.metadata.Store(&metadata{values: maps.Clone(config.Metadata)})
 	c.hooks.init(c)
 	c.copyRequests.init(c)
-	c.copies.init(c.config.StoredReplicas)
+	c.copies.init(config.StoredReplicas)
 	c.leaderships.init(c)
 	c.owners.init(c)
-	c.member.c, c.releases.c = c, c
-	c.access.init(c.config.AccessTable)
+	c.lease.c, c.releases.c = c, c
+	c.maps = newMapClient(c)
+	return c
 }
 
-// waitMap waits for a map for which accept returns true. If the coordinators refuse the
-// program for good, waitMap returns that refusal.
-func (c *Client) waitMap(ctx context.Context, accept func(m *partition.Map) bool) error {
-	for {
-		changed := c.notifier.changed()
-		if accept(c.Map()) {
-			return nil
-		}
-		if reason := c.refusedForGood(); reason != nil {
-			return reason
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			errs := []error{ctx.Err(), c.connectErrors()}
-			if reason := c.refusedForGood(); reason != nil { // Config.OnFenced may have ended ctx
-				errs = append(errs, reason)
-			} else if refused := c.refused.Load(); refused != nil {
-				errs = append(errs, refused)
-			} else if err := c.registerError.Load(); err != nil {
-				errs = append(errs, *err)
-			}
-			return errors.Join(errs...)
-		case <-c.ctx.Done():
-			return errClosed
-		}
+// start starts all goroutines of the client.
+func (c *Client) start() {
+	c.maps.Start()
+	c.wg.Go(c.deliverMaps)
+	if c.config.isFollower {
+		return
+	}
+	c.wg.Go(c.owners.run)
+	if !c.config.ManagesReplication {
+		c.wg.Go(c.copyRequests.run)
+		c.wg.Go(c.leaderships.run)
 	}
 }
-
-var errClosed = errors.New("the client is closed")
 
 // Map returns the newest known map. It is never nil, and it must not be modified. Before the
 // first map it is empty.
@@ -233,21 +170,7 @@ func (c *Client) Map() *partition.Map { return c.current.Load().m }
 
 // WaitMap waits for a map with a version above after. It returns an error if ctx ends or the
 // Client is closed first.
-func (c *Client) WaitMap(ctx context.Context, after uint64) error {
-	for {
-		changed := c.notifier.changed()
-		if c.Map().Version > after {
-			return nil
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return fmt.Errorf("wait for a map above version %d: %w", after, ctx.Err())
-		case <-c.ctx.Done():
-			return fmt.Errorf("wait for a map above version %d: %w", after, errClosed)
-		}
-	}
-}
+func (c *Client) WaitMap(ctx context.Context, after uint64) error { return c.maps.WaitMap(ctx, after) }
 
 // ClusterID returns the random ID that the cluster got when it was created. Before the first
 // map, it returns Config.ClusterID.
@@ -274,18 +197,11 @@ func (c *Client) namesSelf(m *partition.Map) bool {
 	return c.isSelf(n)
 }
 
-// Err returns why the coordinators do not accept the program now, as a [*RefusedError], or
-// nil if they do. If the refusal is temporary, the program keeps its last map and registers
-// again. If it is not, the program is fenced: see [Client.Fenced].
-func (c *Client) Err() error {
-	if reason := c.fenced.Load(); reason != nil {
-		return reason
-	}
-	if refused := c.refused.Load(); refused != nil && (refused.HandshakeRefused || !c.namesSelf(c.Map())) {
-		return refused
-	}
-	return nil
-}
+// Propose proposes a change to the coordinators, for a program with Config.ManagesReplication. It returns at
+// once. The proposal may be lost, so the caller repeats it until the map shows a higher epoch. The coordinators
+// take this node as the Proposer, whatever the change says. Only the primary of a partition can add a learner
+// to the in-sync replicas.
+func (c *Client) Propose(change partition.Change) { c.maps.Propose(mapclient.Proposal{Change: change}) }
 
 // Close disconnects from the coordinators. The map keeps the node, and the coordinators soon
 // treat it as failed. Close ends the contexts of the running hooks and waits until all hooks and
@@ -297,14 +213,12 @@ func (c *Client) Err() error {
 func (c *Client) Close(ctx context.Context) error {
 	inCallback := isCallback()
 	c.owners.closeAll(ctx, !inCallback)
-	c.member.resign(ctx)
+	c.lease.resign(ctx)
 	c.cancel()
 	c.closing.Do(func() {
 		go func() {
-			c.wg.Wait() // after this, no connection is added
-			for _, l := range c.coordinators() {
-				_ = l.conn.Close()
-			}
+			_ = c.maps.Close(context.WithoutCancel(ctx)) // Close fails only if its context ends
+			c.wg.Wait()
 			c.releases.end()
 			c.hooks.waitDone()
 			close(c.closed)
@@ -318,5 +232,37 @@ func (c *Client) Close(ctx context.Context) error {
 		return nil
 	case <-ctx.Done():
 		return fmt.Errorf("close the client: wait for callbacks (%s): %w", c.callbacks.names(), ctx.Err())
+	}
+}
+
+// pause waits for a duration, or until the client is closed.
+func (c *Client) pause(d time.Duration) {
+	select {
+	case <-c.ctx.Done():
+	case <-time.After(d):
+	}
+}
+
+// gatherTime is how long a loop that sends to the coordinators waits after it was woken.
+const gatherTime = time.Millisecond
+
+// gather waits for gatherTime, and takes the signals that came meanwhile. One event, such as a new map,
+// often concerns many partitions and wakes several goroutines. After the pause, one message carries all
+// that the event has caused, in whatever order these goroutines ran. The simulation relies on this to
+// replay a seed. gather returns false if the client is closed.
+func (c *Client) gather(wake <-chan struct{}) bool {
+	c.pause(gatherTime)
+	select {
+	case <-wake:
+	default:
+	}
+	return c.ctx.Err() == nil
+}
+
+// signal wakes the goroutine that reads from c, a channel with a buffer of one.
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
 	}
 }

@@ -6,23 +6,20 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"net"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/bootclock"
-	"github.com/holdfast-io/holdfast/coordinator/liveness"
-	"github.com/holdfast-io/holdfast/coordinator/protocol"
+	"github.com/holdfast-io/holdfast/coordinator/mapclient"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
-	"github.com/holdfast-io/holdfast/transport/access"
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
 // Report is the content of a node's heartbeat.
-type Report = protocol.Report
+type Report = mapclient.Report
 
 // CorruptReplica is a replica that a heartbeat reports as corrupt.
-type CorruptReplica = liveness.CorruptReplica
+type CorruptReplica = mapclient.CorruptReplica
 
 // StoredReplica is a replica on a node's disk, as the node reports it when it registers.
 type StoredReplica = partition.StoredReplica
@@ -49,11 +46,6 @@ type Config struct {
 	// in the map. Both are optional.
 	HTTPAddr string
 	PeerAddr string
-	// AnswersAddressChecks says that this program calls AnswerAddressCheck for connections
-	// to PeerAddr, and sends its node ID in the header Holdfast-Node from HTTPAddr. The
-	// coordinators then check new addresses. So they do not accept a node that others
-	// cannot reach, or that has another node's address by mistake.
-	AnswersAddressChecks bool
 	// Services are the addresses of the program's own services, by name. Other programs find
 	// them in Node.Services.
 	Services map[string]string
@@ -97,10 +89,10 @@ type Config struct {
 	// It does that if the coordinators have lost the node, for example after a restore from
 	// a backup.
 	//
-	// If sealed is not 0, the coordinators went back to an old map. From then on, the
-	// program must ignore maps up to version sealed. Otherwise the returned replicas could
+	// If frozenUpTo is not 0, the coordinators went back to an old map. From then on, the
+	// program must ignore maps up to version frozenUpTo. Otherwise the returned replicas could
 	// become outdated.
-	CurrentReplicas func(sealed uint64) []StoredReplica
+	CurrentReplicas func(frozenUpTo uint64) []StoredReplica
 	// Report returns the content of each heartbeat, which is sent every 250 ms. Default:
 	// empty reports. The client fills in MapVersion and Learners if they are zero.
 	Report func() Report
@@ -139,13 +131,6 @@ type Config struct {
 	// error's Temporary is false, the client does not register again.
 	OnRefused func(*RefusedError)
 
-	// OnAccessTable, if set, receives the cluster's users, tokens and roles: the newest table, and each
-	// later one. It must store the table durably. If it fails, it is called again. Programs that
-	// judge no HTTP requests of the cluster's clients leave it nil.
-	OnAccessTable func(*access.Table) error
-	// AccessTable is the table that the program has stored; nil if there is none.
-	AccessTable *access.Table
-
 	// Certificates secure the connections to the coordinators with TLS. They belong to the node
 	// NodeID: see certs.Open. The program closes them after the Client. Without them, HTTPAddr,
 	// PeerAddr and the coordinators must have loopback addresses, unless Insecure is set.
@@ -158,6 +143,7 @@ type Config struct {
 	Clock func() time.Duration
 
 	startsEmpty bool // Store was zero
+	isFollower  bool // the configuration comes from Follow
 }
 
 // FollowConfig is the configuration with which a program follows a cluster's map.
@@ -173,68 +159,36 @@ type FollowConfig struct {
 }
 
 // DefaultApplication is the application of the data nodes.
-const DefaultApplication = "holdfast"
+const DefaultApplication = mapclient.DefaultApplication
 
 // Validate reports all faults of the configuration in one error.
 func (c Config) Validate() error {
-	var errs []error
-	if c.NodeID == "" {
-		errs = append(errs, errors.New("no NodeID"))
-	} else if !c.NodeID.IsValid() {
-		errs = append(errs, fmt.Errorf("NodeID %q: want at most %d letters, digits, '.', '_' and '-'", c.NodeID, partition.MaxNameSize))
-	}
-	if len(c.Zone) > partition.MaxNameSize {
-		errs = append(errs, fmt.Errorf("zone: got %d bytes, want at most %d", len(c.Zone), partition.MaxNameSize))
-	}
+	full := c.withDefaults()
+	errs := []error{full.forMapClient().Validate()}
 	if err := partition.ValidateMetadata(c.Metadata); err != nil {
 		errs = append(errs, err)
 	}
 	if c.HookTimeout < 0 || c.ReleaseTimeout < 0 {
 		errs = append(errs, fmt.Errorf("HookTimeout %v, ReleaseTimeout %v: want positive durations, or 0 for the defaults", c.HookTimeout, c.ReleaseTimeout))
 	}
-	if c.Store != 0 && (c.Incarnation.Number == 0 || c.Incarnation.ID == 0) {
-		errs = append(errs, errors.New("no Incarnation: with a Store, its Number and ID must not be zero"))
-	}
 	if c.Store == 0 && !c.AcceptedIncarnation.IsZero() {
 		errs = append(errs, errors.New("AcceptedIncarnation is set without a Store"))
 	}
-	errs = append(errs, checkCoordinators(c.Coordinators), c.checkSecurity(certs.Node))
 	return errors.Join(errs...)
 }
 
-// checkSecurity returns an error if the certificates belong to another process, or if there are none
-// and other machines can reach the node or a coordinator.
-func (c *Config) checkSecurity(role certs.Role) error {
-	if c.Certificates != nil {
-		if err := c.Certificates.CheckOwner(role, string(c.NodeID)); err != nil {
-			return fmt.Errorf("certificates: %w", err)
-		}
+// forMapClient returns the configuration of the coordinators' client, without the functions that newMapClient adds.
+func (c *Config) forMapClient() mapclient.Config {
+	return mapclient.Config{
+		NodeID: c.NodeID, IsFollower: c.isFollower, Coordinators: c.Coordinators, Application: c.Application,
+		Zone: c.Zone, HTTPAddr: c.HTTPAddr, PeerAddr: c.PeerAddr, Store: c.Store, Incarnation: c.Incarnation,
+		AcceptedIncarnation: c.AcceptedIncarnation, LaterIncarnations: c.LaterIncarnations, AcceptedMapVersion: c.AcceptedMapVersion,
+		OnAccepted: c.OnAccepted, ClusterID: c.ClusterID, Settings: c.Settings, StoredReplicas: c.StoredReplicas,
+		Certificates: c.Certificates, Insecure: c.Insecure, Network: c.Network, Logger: c.Logger,
 	}
-	if c.Network != nil && !transport.ReachesOtherMachines(c.Network) {
-		return nil
-	}
-	return transport.CheckExposure(c.Certificates, c.Insecure, append(Addresses(c.Coordinators), c.HTTPAddr, c.PeerAddr)...)
-}
-
-func checkCoordinators(addrs []string) error {
-	addrs = Addresses(addrs)
-	if len(addrs) == 0 {
-		return errors.New("no Coordinators: want the peer address of at least one")
-	}
-	var errs []error
-	for _, addr := range addrs {
-		if _, _, err := net.SplitHostPort(addr); err != nil {
-			errs = append(errs, fmt.Errorf("coordinator %q: %w", addr, err))
-		}
-	}
-	return errors.Join(errs...)
 }
 
 func (c Config) withDefaults() Config {
-	c.Coordinators = Addresses(c.Coordinators)
-	if c.Application == "" {
-		c.Application = DefaultApplication
-	}
 	if c.Store == 0 {
 		c.startsEmpty = true
 		c.Store, c.Incarnation = randomStore(), partition.Incarnation{Number: 1, ID: partition.IncarnationID(randomStore())}
@@ -244,9 +198,6 @@ func (c Config) withDefaults() Config {
 	}
 	if c.ReleaseTimeout == 0 {
 		c.ReleaseTimeout = DefaultReleaseTimeout
-	}
-	if c.Network == nil {
-		c.Network = transport.TCP()
 	}
 	if c.Clock == nil {
 		c.Clock = bootclock.Now

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
+	"github.com/holdfast-io/holdfast/transport"
 )
 
 const (
@@ -74,16 +75,13 @@ func (r *copyRequests) send() bool {
 
 // nextCoordinator returns the connected coordinators in turn, so that one that cannot reach
 // the primary delays nothing for long.
-func (r *copyRequests) nextCoordinator() *coordinator {
-	links := r.c.coordinators()
-	for range links {
-		r.turn++
-		l := links[r.turn%len(links)]
-		if _, connected := l.identity(); connected {
-			return l
-		}
+func (r *copyRequests) nextCoordinator() transport.Link {
+	links := r.c.maps.ConnectedCoordinators()
+	if len(links) == 0 {
+		return nil
 	}
-	return nil
+	r.turn++
+	return links[r.turn%len(links)]
 }
 
 // warnWithoutHooks logs once that a learner waits for a hook, because the program may have
@@ -126,31 +124,13 @@ func (h *partitionHooks) hints() (out map[protocol.NodeIncarnation][]protocol.Co
 }
 
 // sendHints sends hints through a coordinator. They are lost if that fails.
-func (c *Client) sendHints(via *coordinator, to protocol.NodeIncarnation, list []protocol.CopyHint) {
+func (c *Client) sendHints(via transport.Link, to protocol.NodeIncarnation, list []protocol.CopyHint) {
 	if via != nil && len(list) > 0 {
-		_ = via.conn.Send(protocol.Encode(protocol.CopyHints{From: c.incarnation(), To: to, List: list}))
+		_ = via.Send(protocol.Encode(protocol.CopyHints{From: c.incarnation(), To: to, List: list}))
 	}
 }
 
 // incarnation returns the identity of this incarnation.
 func (c *Client) incarnation() protocol.NodeIncarnation {
 	return protocol.NodeIncarnation{Node: c.config.NodeID, Store: c.config.Store, Incarnation: c.config.Incarnation}
-}
-
-// handleHints handles hints of another node. If this node is the partition's primary, it
-// answers requests for copies.
-func (c *Client) handleHints(through *coordinator, m protocol.CopyHints) {
-	if m.To != c.incarnation() || c.config.ManagesReplication {
-		return
-	}
-	var opened []protocol.CopyHint
-	for _, hint := range m.List {
-		if hint.Kind == protocol.CopyOpened {
-			c.hooks.copyOpened(m.From, hint)
-		} else if sequence, open := c.leaderships.handleRequest(m.From, hint); open {
-			hint.Kind, hint.Sequence = protocol.CopyOpened, sequence
-			opened = append(opened, hint)
-		}
-	}
-	c.sendHints(through, m.From, opened)
 }

@@ -42,7 +42,7 @@ func (c *Client) OnDrop(hook DropHook) {
 	c.hooks.mu.Lock()
 	c.hooks.mu.dropHook = hook
 	c.hooks.mu.Unlock()
-	c.notifier.redeliver()
+	c.redeliver()
 }
 
 // isUnneeded reports whether the newest map proves that the cluster does not need this node's copy of a
@@ -51,7 +51,7 @@ func (c *Client) isUnneeded(id partition.ID, own *localCopy) bool {
 	m := c.Map() // load the map first: fenced is set before the map that causes it
 	cur, placed := m.Partition(id)
 	switch {
-	case !placed, !c.namesSelf(m), c.fenced.Load() != nil:
+	case !placed, !c.namesSelf(m), c.maps.Fenced() != nil:
 		return false
 	case m.Version <= c.copies.mu.reportedAt: // the coordinators have gone back to an old map
 		return false

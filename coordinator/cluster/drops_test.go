@@ -22,7 +22,7 @@ func newDropper(t *testing.T, hook DropHook) (c *Client, calls *int) {
 	t.Helper()
 	c, calls = newPrimary(t), new(int)
 	go c.deliverMaps()
-	c.notifier.redeliver()
+	c.redeliver()
 	c.OnDrop(func(ctx context.Context, id partition.ID) error {
 		*calls++
 		return hook(ctx, id)
@@ -164,7 +164,7 @@ func TestDropEndsLeadership(t *testing.T) {
 			t.Fatal(err)
 		}
 		c.current.Store(c.partitions.viewOf(mapAtEpoch(6, movedAway), c.current.Load())) // the first step of publish
-		c.notifier.redeliver()
+		c.redeliver()
 		synctest.Wait()
 		if *calls != 1 {
 			t.Fatalf("got %d calls, want 1", *calls)

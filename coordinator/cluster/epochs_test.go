@@ -36,14 +36,8 @@ func TestAcceptRejectsStaleEpochs(t *testing.T) {
 		t.Errorf("without a replica: got %v, want ErrNotReplica", err)
 	}
 	fenced := newPrimary(t)
-	fenced.fence(&RefusedError{Node: "n1", Reason: "removed"})
+	fenced.maps.Fence(&RefusedError{Node: "n1", Reason: "removed"})
 	if err := fenced.Accept(p, 5); !errors.Is(err, ErrFenced) {
 		t.Errorf("fenced: got %v, want ErrFenced", err)
-	}
-	later := mapAtEpoch(11, nil)
-	later.Nodes[0].IncarnationNumber = 2
-	c.publish(later)
-	if err := c.Accept(p, 11); !errors.Is(err, ErrFenced) {
-		t.Errorf("superseded incarnation: got %v, want ErrFenced", err)
 	}
 }

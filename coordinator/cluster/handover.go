@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/mapclient"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -15,13 +16,13 @@ const maxHandoverPause = time.Second
 // successor, and removes outgoing replicas. It hands over while no write is open, if that
 // is possible within maxHandoverPause, because a write that is open then has an unknown
 // outcome. waits reports whether a handover is not ready yet.
-func (c *Client) moveProposals() (proposals []proposal, waits bool) {
+func (c *Client) moveProposals() (proposals []mapclient.Proposal, waits bool) {
 	m := c.Map()
 	for i := range m.Moves {
 		switch change, wanted := c.changeForMove(m, &m.Moves[i]); {
 		case !wanted:
 		case change.Primary == c.config.NodeID || c.readyToHandOver(m, &m.Moves[i]):
-			proposals = append(proposals, proposal{change: change})
+			proposals = append(proposals, mapclient.Proposal{Change: change})
 		default:
 			waits = true
 		}

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"context"
 	"testing"
 
 	"github.com/holdfast-io/holdfast/partition"
@@ -11,10 +12,10 @@ import (
 func TestAppliedMap(t *testing.T) {
 	t.Parallel()
 	for manages, want := range map[bool]uint64{false: 5, true: 3} {
-		c := &Client{config: Config{ManagesReplication: manages}}
+		c := newClient(context.Background(), Config{ManagesReplication: manages})
 		c.current.Store(&view{m: &partition.Map{Version: 5}})
 		c.deliveredMap.Store(&partition.Stamp{Version: 3})
-		if got := c.appliedMap().Version; got != want {
+		if got := (&layer{c: c}).AppliedMap().Version; got != want {
 			t.Errorf("with ManagesReplication %t: got version %d, want %d", manages, got, want)
 		}
 	}

@@ -277,7 +277,7 @@ func (q *forwardedRequest) hasNoConnection() bool { return q.dialed.Load() && !q
 // hasFailed reports whether the coordinators suspect a node, or know a later incarnation of it.
 func (c *Client) hasFailed(n *Node) bool {
 	known, _ := c.Map().Node(n.ID)
-	last := c.keepalive.Load()
+	last := c.maps.Keepalive()
 	return known == nil || !sameIncarnation(known, n) || last != nil && slices.Contains(last.SuspectedNodes, n.ID)
 }
 

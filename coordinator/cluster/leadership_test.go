@@ -2,11 +2,9 @@ package cluster
 
 import (
 	"context"
-	"log/slog"
 	"testing"
 	"time"
 
-	"github.com/holdfast-io/holdfast/coordinator/bootclock"
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -45,14 +43,16 @@ func allInSync(c *partition.Configuration) {
 
 // newPrimary returns the client of n1, without connections.
 func newPrimary(t *testing.T) *Client {
-	c := &Client{
-		config: Config{Clock: bootclock.Now, NodeID: "n1", Store: 1, Incarnation: first, NothingToCopy: true, HookTimeout: time.Minute, ReleaseTimeout: time.Minute},
-		role:   protocol.RoleNode, log: slog.New(slog.DiscardHandler),
-	}
-	c.init(t.Context())
+	c := newClient(t.Context(), Config{NodeID: "n1", Store: 1, Incarnation: first, NothingToCopy: true, HookTimeout: time.Minute, ReleaseTimeout: time.Minute})
 	t.Cleanup(c.cancel)
 	c.publish(mapAtEpoch(5, nil))
 	return c
+}
+
+// publish does what the client of the coordinators does with a new map.
+func (c *Client) publish(m *partition.Map) {
+	(&layer{c: c}).TakeMap(m)
+	c.maps.Notify()
 }
 
 func partitionZero(t *testing.T, c *Client) *Partition {

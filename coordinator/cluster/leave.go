@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -17,7 +16,7 @@ import (
 // The map of an ephemeral cluster does not have the replicas of a node that has ended. There,
 // WaitReady waits until every partition has all its replicas again.
 func (c *Client) WaitReady(ctx context.Context) error {
-	if err := c.waitMap(ctx, c.isReady); err != nil {
+	if err := c.maps.WaitFor(ctx, c.isReady); err != nil {
 		return fmt.Errorf("wait until %s is in sync: %w", c.config.NodeID, err)
 	}
 	return nil
@@ -62,7 +61,7 @@ const maxLeavePause = 5 * time.Second
 // The client is closed in any case, but Leave does not wait for hooks after ctx has ended.
 // For a follower, Leave is Close.
 func (c *Client) Leave(ctx context.Context) error {
-	if c.role != protocol.RoleNode {
+	if c.config.isFollower {
 		return c.Close(ctx)
 	}
 	err := c.handOver(ctx)

@@ -36,25 +36,6 @@ type RebalanceEvent struct {
 	Version uint64           // version of the map with the change
 }
 
-// Health is the health of the cluster, as far as this client knows it.
-type Health struct {
-	Leader         string             // ID of the leading coordinator; "" if there is none, or if no coordinator is reachable
-	Suspected      []partition.NodeID // nodes that send no heartbeats, sorted
-	Degraded       int                // partitions with fewer in-sync replicas than the replication factor
-	BelowMinInSync int                // partitions that accept no writes, because fewer than min-in-sync replicas are in sync
-	NoPrimary      int                // partitions without a primary
-}
-
-// IsHealthy reports whether there is a leader, no node is suspected, and every partition
-// has a primary and all its replicas.
-func (h Health) IsHealthy() bool {
-	return h.Leader != "" && len(h.Suspected) == 0 && h.Degraded == 0 && h.NoPrimary == 0
-}
-
-func (h Health) equals(o Health) bool {
-	return h.Leader == o.Leader && h.Degraded == o.Degraded && h.BelowMinInSync == o.BelowMinInSync && h.NoPrimary == o.NoPrimary && slices.Equal(h.Suspected, o.Suspected)
-}
-
 // lifecycle has the observers of the lifecycle hooks.
 type lifecycle struct {
 	mu   sync.Mutex
@@ -71,7 +52,7 @@ func (c *Client) observe(o lifecycleObserver) {
 	c.lifecycle.mu.Lock()
 	c.lifecycle.list = append(c.lifecycle.list, o)
 	c.lifecycle.mu.Unlock()
-	c.notifier.redeliver()
+	c.redeliver()
 }
 
 // handleMap passes a map to all observers. Only the goroutine of deliverMaps calls it.
@@ -189,26 +170,47 @@ func (c *Client) OnClusterHealth(hook func(h Health)) {
 	})
 }
 
-// Health returns the current health of the cluster.
-func (c *Client) Health() Health { return c.healthOf(c.Map()) }
+// PrimaryEvent says whether this node is a partition's primary now.
+type PrimaryEvent struct {
+	Partition partition.ID
+	Epoch     partition.Epoch
+	IsPrimary bool
+}
 
-func (c *Client) healthOf(m *partition.Map) Health {
-	h := Health{}
-	if b := c.keepalive.Load(); b != nil {
-		h.Leader, h.Suspected = b.Leader, slices.Clone(b.SuspectedNodes)
-		slices.Sort(h.Suspected)
-	}
-	for i := range m.Partitions {
-		p := &m.Partitions[i]
-		if len(p.Replicas) < m.Settings.ReplicationFactor {
-			h.Degraded++
+// OnPrimaryEvent registers a hook that is called when this node becomes a partition's primary,
+// and when it is not the primary any more. It is called like the hook of OnNodeEvent. If the
+// role changes several times at once, only the last change counts.
+//
+// The events only inform: another node may be the primary already while the hook runs. Use
+// OnTakeover to bring data up to date before the first write.
+func (c *Client) OnPrimaryEvent(hook func(ctx context.Context, e PrimaryEvent) error) {
+	s := &subscription[PrimaryEvent]{c: c, name: "primary", hook: hook}
+	primary := make(map[partition.ID]bool)
+	c.observe(func(m *partition.Map, _ Health) {
+		isNode := c.namesSelf(m) && c.maps.Fenced() == nil && !c.lease.lapsed.Load()
+		for i := range m.Partitions {
+			p := &m.Partitions[i]
+			if is := isNode && p.Primary == c.config.NodeID; is != primary[p.ID] {
+				primary[p.ID] = is
+				s.add(PrimaryEvent{Partition: p.ID, Epoch: p.Epoch, IsPrimary: is})
+			}
 		}
-		if len(p.Replicas) < m.Settings.MinInSync {
-			h.BelowMinInSync++
+	})
+}
+
+// OnPrimary registers a hook for partitions whose primary this node becomes. It is a short form
+// of OnPrimaryEvent.
+func (c *Client) OnPrimary(hook func(id partition.ID)) { c.onPrimary(true, hook) }
+
+// OnNotPrimary registers a hook for partitions whose primary this node is not any more. It is a
+// short form of OnPrimaryEvent.
+func (c *Client) OnNotPrimary(hook func(id partition.ID)) { c.onPrimary(false, hook) }
+
+func (c *Client) onPrimary(becomes bool, hook func(id partition.ID)) {
+	c.OnPrimaryEvent(func(_ context.Context, e PrimaryEvent) error {
+		if e.IsPrimary == becomes {
+			hook(e.Partition)
 		}
-		if p.Primary == "" {
-			h.NoPrimary++
-		}
-	}
-	return h
+		return nil
+	})
 }

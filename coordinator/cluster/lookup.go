@@ -19,7 +19,7 @@ type Node = partition.Node
 func (c *Client) GetPartition(key string) (*Partition, error) {
 	v := c.current.Load() // load the map first: fenced is set before the map that causes it
 	m := v.m
-	if reason := c.fenced.Load(); reason != nil {
+	if reason := c.maps.Fenced(); reason != nil {
 		return nil, fmt.Errorf("find the partition of %q: %w", key, reason)
 	}
 	if !m.Placed() {
@@ -33,7 +33,7 @@ func (c *Client) GetPartition(key string) (*Partition, error) {
 // GetPartition.
 func (c *Client) GetPartitionByID(id partition.ID) (*Partition, error) {
 	v := c.current.Load()
-	if reason := c.fenced.Load(); reason != nil {
+	if reason := c.maps.Fenced(); reason != nil {
 		return nil, fmt.Errorf("find %v: %w", id, reason)
 	}
 	if _, ok := v.m.Partition(id); !ok {
@@ -47,7 +47,7 @@ func (c *Client) GetPartitionByID(id partition.ID) (*Partition, error) {
 func (c *Client) GetPartitionsForNode(node partition.NodeID) []*Partition {
 	v := c.current.Load()
 	var out []*Partition
-	if node == c.config.NodeID && c.fenced.Load() != nil {
+	if node == c.config.NodeID && c.maps.Fenced() != nil {
 		return nil
 	}
 	for i := range v.m.Partitions {
@@ -64,7 +64,7 @@ func (c *Client) GetPartitionsForNode(node partition.NodeID) []*Partition {
 // incarnation of this node, and always once this node was fenced. In an ephemeral cluster it is false
 // while the lease of this node has run out.
 func (c *Client) IsPrimary(p *Partition) bool {
-	return p != nil && c.isSelf(p.primary) && c.fenced.Load() == nil && !c.member.lapsed.Load()
+	return p != nil && c.isSelf(p.primary) && c.maps.Fenced() == nil && !c.lease.lapsed.Load()
 }
 
 // IsReplica reports whether this node was an in-sync secondary of the partition when p was
@@ -75,7 +75,7 @@ func (c *Client) IsReplica(p *Partition) bool {
 	}
 	for _, n := range p.replicas {
 		if n.ID == c.config.NodeID {
-			return c.isSelf(n) && c.fenced.Load() == nil
+			return c.isSelf(n) && c.maps.Fenced() == nil
 		}
 	}
 	return false

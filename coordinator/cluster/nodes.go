@@ -32,7 +32,7 @@ type nodeList struct {
 func (c *Client) Nodes() []NodeState {
 	v := c.current.Load()
 	var suspected []partition.NodeID
-	if k := c.keepalive.Load(); k != nil {
+	if k := c.maps.Keepalive(); k != nil {
 		suspected = k.SuspectedNodes
 	}
 	if last := c.nodes.Load(); last != nil && last.generation == v.generation && slices.Equal(last.suspected, suspected) {
@@ -63,7 +63,7 @@ const metadataRetry = 500 * time.Millisecond
 // ctx ends. The map may then still show the metadata later. The error wraps ctx's error, or
 // ErrFenced.
 func (c *Client) SetMetadata(ctx context.Context, values map[string]string) error {
-	if c.role != protocol.RoleNode {
+	if c.config.isFollower {
 		return errors.New("set the metadata: a follower of the map is not a node")
 	}
 	if err := partition.ValidateMetadata(values); err != nil {
@@ -71,7 +71,7 @@ func (c *Client) SetMetadata(ctx context.Context, values map[string]string) erro
 	}
 	next := c.replaceMetadata(maps.Clone(values))
 	for {
-		changed := c.notifier.changed()
+		changed := c.maps.Changed()
 		if n, _ := c.Map().Node(c.config.NodeID); c.isSelf(n) && n.MetadataRevision >= next.revision {
 			return nil
 		}
@@ -83,7 +83,7 @@ func (c *Client) SetMetadata(ctx context.Context, values map[string]string) erro
 		case <-changed:
 		case <-time.After(metadataRetry):
 		case <-ctx.Done():
-			return fmt.Errorf("set the metadata: %w", errors.Join(ctx.Err(), failed))
+			return fmt.Errorf("set the metadata: %w", errors.Join(ctx.Err(), failed, c.Status().ConnectErrors()))
 		case <-c.ctx.Done():
 			return fmt.Errorf("set the metadata: %w", errClosed)
 		}
@@ -103,14 +103,7 @@ func (c *Client) replaceMetadata(values map[string]string) *metadata {
 
 // sendMetadata makes one attempt to change the metadata in the map.
 func (c *Client) sendMetadata(ctx context.Context, next *metadata) error {
-	l := c.bestCoordinator()
-	if l == nil {
-		return errors.Join(errors.New("no coordinator is connected"), c.connectErrors())
-	}
-	reply, err := c.callContext(ctx, l, protocol.SetMetadataRequest{
-		Sender:   protocol.NodeIncarnation{Node: c.config.NodeID, Store: c.config.Store, Incarnation: c.config.Incarnation},
-		Metadata: next.values, Revision: next.revision,
-	}, requestTimeout)
+	reply, err := c.maps.Call(ctx, protocol.SetMetadataRequest{Sender: c.incarnation(), Metadata: next.values, Revision: next.revision})
 	if err == nil && reply.Code != protocol.OK {
 		return errors.New(reply.Text)
 	}

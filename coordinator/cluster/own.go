@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/ownership"
-	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -91,7 +90,7 @@ func (c *Client) Own(ctx context.Context, p *Partition) (*Ownership, error) {
 	switch {
 	case p == nil:
 		return nil, fmt.Errorf("own a partition: %w", ErrNotPlaced)
-	case c.role != protocol.RoleNode:
+	case c.config.isFollower:
 		return nil, fmt.Errorf("own %s: a follower owns nothing; use Join", p.ID)
 	}
 	for {

@@ -3,6 +3,7 @@ package cluster
 import (
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/mapclient"
 	"github.com/holdfast-io/holdfast/coordinator/ownership"
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/partition"
@@ -54,7 +55,7 @@ func (o *owners) run() {
 	var last *partition.Map
 	isWoken := false // by an event, not by the timer
 	for {
-		newMap := o.c.notifier.changed()
+		newMap := o.c.maps.Changed()
 		if m := o.c.Map(); m != last {
 			last = m
 			o.endMoved(m)
@@ -97,8 +98,8 @@ func (o *owners) renewIfDue() (wait time.Duration, watchesMap bool) {
 	now := o.c.config.Clock()
 	lost := o.mu.holder.Expire(now)
 	o.updateWanted()
-	member := &o.c.member
-	isIdle := o.mu.holder.IsIdle() && !member.required.Load()
+	lease := &o.c.lease
+	isIdle := o.mu.holder.IsIdle() && !lease.required.Load()
 	watchesMap = len(o.mu.waiting)+len(o.mu.working) > 0
 	due := o.mu.dueAt(o.mu.holder.HasRequests())
 	if !isIdle && now >= due {
@@ -107,14 +108,14 @@ func (o *owners) renewIfDue() (wait time.Duration, watchesMap bool) {
 		due = o.mu.dueAt(o.mu.holder.HasRequests())
 	}
 	wait = due - now
-	for _, left := range []time.Duration{o.mu.holder.Remaining(now), member.Remaining(now)} {
+	for _, left := range []time.Duration{o.mu.holder.Remaining(now), lease.Remaining(now)} {
 		if left > 0 {
 			wait = min(wait, left)
 		}
 	}
 	o.mu.Unlock()
 	o.endLost(lost)
-	member.update()
+	lease.update()
 	if isIdle {
 		return time.Hour, watchesMap
 	}
@@ -138,21 +139,16 @@ func (o *owners) updateWanted() {
 // closes the returned channel after the answer. The caller holds mu.
 func (o *owners) send(r ownership.SentRenewal) (answered chan struct{}) {
 	answered = make(chan struct{})
-	l := o.c.bestCoordinator()
-	if others := o.c.connectedCoordinators(); o.mu.unanswered > 0 && len(others) > 0 {
+	l := o.c.maps.BestCoordinator()
+	if others := o.c.maps.ConnectedCoordinators(); o.mu.unanswered > 0 && len(others) > 0 {
 		l = others[o.mu.unanswered%len(others)]
 	}
 	o.mu.unanswered++
-	if l == nil || o.c.fenced.Load() != nil {
+	if l == nil || o.c.maps.Fenced() != nil {
 		return answered
 	}
-	request := protocol.TimedRequest{Timeout: requestTimeout, Request: protocol.Encode(protocol.RenewOwnership{Renewal: r.Renewal})}
-	l.conn.Call(protocol.Encode(request), requestTimeout, func(raw []byte, err error) {
+	mapclient.Request(l, protocol.RenewOwnership{Renewal: r.Renewal}, func(reply protocol.Reply, err error) {
 		defer close(answered)
-		reply := protocol.Reply{}
-		if err == nil {
-			reply, err = decodeReply(raw)
-		}
 		if err != nil || reply.Code != protocol.OK {
 			o.c.log.Debug("lease of owned partitions not renewed; retrying", "reason", reply.Text, "err", err)
 			return
@@ -165,7 +161,7 @@ func (o *owners) send(r ownership.SentRenewal) (answered chan struct{}) {
 // take takes the answer to a renewal.
 func (o *owners) take(r *ownership.SentRenewal, a *ownership.Answer) {
 	if a.NodeRenewed {
-		o.c.member.extend(r.SentAt)
+		o.c.lease.extend(r.SentAt)
 	}
 	o.mu.Lock()
 	now := o.c.config.Clock()

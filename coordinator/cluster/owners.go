@@ -100,7 +100,7 @@ func (o *owners) stopWaiting(id partition.ID, call *ownerCall) error {
 // mu, so closeAll, fence and endMoved see every ownership that has begun before.
 func (o *owners) mayOwn(m *partition.Map, id partition.ID) bool {
 	p, placed := m.Partition(id)
-	return placed && p.Primary == o.c.config.NodeID && o.closing.Err() == nil && o.c.fenced.Load() == nil
+	return placed && p.Primary == o.c.config.NodeID && o.closing.Err() == nil && o.c.maps.Fenced() == nil
 }
 
 // begin hands a new ownership to the oldest call of Own. The caller holds mu.
@@ -190,7 +190,7 @@ func (o *owners) closeAll(ctx context.Context, wait bool) {
 		o.mu.Lock()
 		o.updateWanted() // nothing is wanted any more
 		changed := o.mu.changed
-		canTell := o.c.fenced.Load() == nil && !o.mu.holder.IsIdle()
+		canTell := o.c.maps.Fenced() == nil && !o.mu.holder.IsIdle()
 		done := len(o.mu.working) == 0 && !canTell || o.mu.holder.Remaining(o.c.config.Clock()) == 0
 		o.mu.Unlock()
 		if done {

@@ -12,14 +12,6 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// newOwner returns the client of n1, the primary of partition 0, without connections.
-func newOwner(t *testing.T) *Client {
-	c := newPrimary(t)
-	c.owners.init(c)
-	c.connections.Store(&[]*coordinator{})
-	return c
-}
-
 // askForZero begins a call of Own, and returns it with the renewal that asks for the partition.
 func askForZero(t *testing.T, c *Client) (*ownerCall, ownership.SentRenewal) {
 	o := &c.owners
@@ -39,24 +31,30 @@ func grant(c *Client, r *ownership.SentRenewal, token uint64) {
 // Such an ownership would never end.
 func TestLateGrantDoesNotBegin(t *testing.T) {
 	t.Parallel()
-	for name, before := range map[string]func(c *Client){
-		"after Close": func(c *Client) { c.owners.closeAll(t.Context(), false) },
-		"after the program was fenced": func(c *Client) {
-			c.fenced.Store(&RefusedError{Node: "n1"})
+	for name, event := range map[string]func(c *Client, thenGrant func()){
+		"after Close": func(c *Client, thenGrant func()) {
+			c.owners.closeAll(t.Context(), false)
+			thenGrant()
 		},
-		"after another node became primary": func(c *Client) {
+		"while the program is being fenced": func(c *Client, thenGrant func()) {
+			c.config.OnFenced = func(error) { thenGrant() }
+			c.maps.Fence(&RefusedError{Node: "n1"})
+		},
+		"after another node became primary": func(c *Client, thenGrant func()) {
 			c.publish(mapAtEpoch(6, func(p *partition.Configuration) { p.Primary = "n2" }))
+			thenGrant()
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			c := newOwner(t)
+			c := newPrimary(t)
 			call, r := askForZero(t, c)
-			before(c)
-			grant(c, &r, 7)
+			event(c, func() { grant(c, &r, 7) })
 			select {
 			case own := <-call.granted:
-				t.Errorf("got %+v, want no ownership", own)
+				if own != nil { // fencing closes the channel
+					t.Errorf("got %+v, want no ownership", own)
+				}
 			default:
 			}
 			if next := c.owners.mu.holder.Renew(c.config.Clock()); len(next.Release) != 1 {
@@ -69,14 +67,14 @@ func TestLateGrantDoesNotBegin(t *testing.T) {
 func TestOwnFailsWhenFenced(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := newOwner(t)
+		c := newPrimary(t)
 		p, result := partitionZero(t, c), make(chan error)
 		go func() {
 			_, err := c.Own(t.Context(), p)
 			result <- err
 		}()
 		synctest.Wait()
-		c.fence(&RefusedError{Node: "n1"})
+		c.maps.Fence(&RefusedError{Node: "n1"})
 		if err := <-result; !errors.Is(err, ErrFenced) {
 			t.Errorf("a call that waits: got %v, want %v", err, ErrFenced)
 		}
@@ -90,7 +88,7 @@ func TestOwnFailsWhenFenced(t *testing.T) {
 func TestEveryMapEndsMovedOwnerships(t *testing.T) {
 	t.Parallel()
 	for range 10 {
-		c := newOwner(t)
+		c := newPrimary(t)
 		call, r := askForZero(t, c)
 		grant(c, &r, 7)
 		own := <-call.granted
@@ -120,7 +118,7 @@ func TestEveryMapEndsMovedOwnerships(t *testing.T) {
 // A call of Own may wait for a partition that another node still owns.
 func TestCloseDoesNotWaitForRequests(t *testing.T) {
 	t.Parallel()
-	c := newOwner(t)
+	c := newPrimary(t)
 	call, r := askForZero(t, c)
 	grant(c, &r, 7)
 	(<-call.granted).Release()
@@ -138,8 +136,7 @@ func TestCloseDoesNotWaitForRequests(t *testing.T) {
 // A primary with an old map may still send writes to a server that the coordinators have removed.
 func TestAcceptNeedsLeaseInEphemeralCluster(t *testing.T) {
 	t.Parallel()
-	c := newOwner(t)
-	c.member.c = c
+	c := newPrimary(t)
 	m := mapAtEpoch(6, nil)
 	m.Settings.Ephemeral = true
 	c.publish(m)
@@ -147,7 +144,7 @@ func TestAcceptNeedsLeaseInEphemeralCluster(t *testing.T) {
 	if err := c.Accept(p, 6); !errors.Is(err, ErrNotReplica) || !errors.Is(err, ErrLeaseExpired) {
 		t.Errorf("without a lease: got %v, want %v", err, ErrLeaseExpired)
 	}
-	if c.member.extend(c.config.Clock()); c.Accept(p, 6) != nil {
+	if c.lease.extend(c.config.Clock()); c.Accept(p, 6) != nil {
 		t.Errorf("with a lease: got %v", c.Accept(p, 6))
 	}
 }

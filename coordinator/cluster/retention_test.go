@@ -2,12 +2,10 @@ package cluster
 
 import (
 	"context"
-	"log/slog"
 	"runtime"
 	"testing"
 	"weak"
 
-	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -46,10 +44,7 @@ func countAlive(versions []version, wanted int) (partitions, nodes int) {
 // events, must not keep old maps in memory.
 func TestHooksDoNotRetainMaps(t *testing.T) {
 	t.Parallel()
-	c := &Client{role: protocol.RoleNode, config: Config{NodeID: "n1", Store: 1, Incarnation: partition.Incarnation{Number: 1}, ManagesReplication: true}, log: slog.New(slog.DiscardHandler)}
-	c.ctx, c.cancel = context.WithCancel(t.Context())
-	c.notifier.init()
-	c.hooks.init(c)
+	c := newClient(t.Context(), Config{NodeID: "n1", Store: 1, Incarnation: partition.Incarnation{Number: 1}, ManagesReplication: true})
 	defer c.hooks.waitDone()
 	defer c.cancel()
 	called := make(chan struct{}, 100)

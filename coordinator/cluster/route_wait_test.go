@@ -26,8 +26,7 @@ func TestRouteWaitsForSendersEpoch(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				c := &Client{ctx: t.Context(), config: Config{NodeID: "n1", Store: 1, Incarnation: partition.Incarnation{Number: 1, ID: 1}}}
-				c.notifier.init()
+				c := newClient(t.Context(), Config{NodeID: "n1", Store: 1, Incarnation: first})
 				mapAt := func(epoch partition.Epoch, primary partition.NodeID) *partition.Map {
 					m := smallMap()
 					m.Version = uint64(epoch)
@@ -42,7 +41,7 @@ func TestRouteWaitsForSendersEpoch(t *testing.T) {
 					defer close(arrived)
 					<-time.After(test.arrives)
 					c.current.Store(&view{m: mapAt(2, test.primary)})
-					c.notifier.notify()
+					c.maps.Notify()
 				}()
 				if test.arrives == 0 {
 					<-arrived

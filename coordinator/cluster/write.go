@@ -107,14 +107,14 @@ func (c *Client) Write(ctx context.Context, p *Partition, function func(ctx cont
 	case p.Epoch < l.since:
 		return fmt.Errorf("write %s: looked up at epoch %d, primary since epoch %d: %w", p.ID, p.Epoch, l.since, ErrStaleEpoch)
 	}
-	if !c.member.isValid() {
+	if !c.lease.isValid() {
 		return fmt.Errorf("write %s: %w: %w", p.ID, ErrNotPrimary, ErrLeaseExpired)
 	}
 	if err := l.ensureTakenOver(ctx); err != nil {
 		return fmt.Errorf("write %s: take over: %w", p.ID, err)
 	}
 	called, err := l.write(ctx, false, function)
-	if err == nil && !c.member.isValid() { // the partition may have started empty elsewhere
+	if err == nil && !c.lease.isValid() { // the partition may have started empty elsewhere
 		err = ErrLeaseExpired
 	}
 	switch {
@@ -312,6 +312,6 @@ func (l *leadership) finish(w *Write) {
 	opened := l.openCopies()
 	l.mu.Unlock()
 	for to, list := range opened {
-		l.c.sendHints(l.c.bestCoordinator(), to, list)
+		l.c.sendHints(l.c.maps.BestCoordinator(), to, list)
 	}
 }

@@ -35,12 +35,12 @@ func TestWriteErrors(t *testing.T) {
 		}, ErrStaleEpoch, true},
 		"fenced": {func(t *testing.T, c *Client) error {
 			p := partitionZero(t, c)
-			c.fence(&RefusedError{Node: "n1", Reason: "removed"})
+			c.maps.Fence(&RefusedError{Node: "n1", Reason: "removed"})
 			return c.Write(t.Context(), p, never)
 		}, ErrFenced, true},
 		"fenced during the write": {func(t *testing.T, c *Client) error {
 			return c.Write(t.Context(), partitionZero(t, c), func(ctx context.Context, _ *Write) error {
-				c.fence(&RefusedError{Node: "n1", Reason: "removed"})
+				c.maps.Fence(&RefusedError{Node: "n1", Reason: "removed"})
 				<-ctx.Done()
 				return nil
 			})

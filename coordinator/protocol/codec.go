@@ -1,5 +1,5 @@
 // Package protocol defines the messages between coordinators, nodes and followers of the
-// partition map. Packages coordinator and coordinator/cluster encode and decode them with
+// partition map. The coordinators and package mapclient encode and decode them with
 // it. It opens no connections: package transport does. DESIGN.md lists the messages.
 package protocol
 

@@ -1,7 +1,6 @@
 package executor
 
 import (
-	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/dataplane/storage"
 	"github.com/holdfast-io/holdfast/partition"
@@ -81,8 +80,8 @@ func (s Set) GrantsSettled() bool {
 // frozenUpTo is replica.NotFrozen, the replicas adopt no configuration from then on until a map above
 // that version (see replica.Shard.Freeze). Replicas waits for the executors. If done is closed first,
 // some replicas are missing.
-func (s Set) Replicas(frozenUpTo uint64, done <-chan struct{}) (all []cluster.StoredReplica) {
-	results := make(chan []cluster.StoredReplica, len(s))
+func (s Set) Replicas(frozenUpTo uint64, done <-chan struct{}) (all []partition.StoredReplica) {
+	results := make(chan []partition.StoredReplica, len(s))
 	asked := 0
 	for _, e := range s {
 		if e.inbox.addEvent(func(replica.Time) { results <- e.replicas(frozenUpTo) }) {
@@ -100,14 +99,14 @@ func (s Set) Replicas(frozenUpTo uint64, done <-chan struct{}) (all []cluster.St
 	return all
 }
 
-func (e *Executor) replicas(frozenUpTo uint64) (all []cluster.StoredReplica) {
+func (e *Executor) replicas(frozenUpTo uint64) (all []partition.StoredReplica) {
 	e.Freeze(frozenUpTo)
 	for _, shard := range e.shards {
 		if shard == nil {
 			continue
 		}
 		shard.Copies(func(c replica.Copy) {
-			all = append(all, cluster.StoredReplica{Partition: c.Partition, Epoch: c.Adopted, Lineage: c.Lineage, Configuration: c.Configuration})
+			all = append(all, partition.StoredReplica{Partition: c.Partition, Epoch: c.Adopted, Lineage: c.Lineage, Configuration: c.Configuration})
 		})
 	}
 	return all

@@ -3,7 +3,7 @@ package executor
 import (
 	"slices"
 
-	"github.com/holdfast-io/holdfast/coordinator/cluster"
+	"github.com/holdfast-io/holdfast/coordinator/mapclient"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -19,7 +19,7 @@ type Status struct {
 	Uncommitted      uint64 // the most uncommitted entries that one partition has
 	PendingTakeovers []PendingTakeover
 	CatchingUp       []CatchUp
-	Corrupt          []cluster.CorruptReplica
+	Corrupt          []mapclient.CorruptReplica
 	SlowNodes        []partition.NodeID // these nodes delay writes; the list may have duplicates
 }
 
@@ -83,7 +83,7 @@ func (s *Status) add(r *replica.Status) {
 		s.PendingTakeovers = append(s.PendingTakeovers, PendingTakeover{Partition: r.Partition, Epoch: r.Epoch, Since: r.NotServingSince})
 	}
 	if r.CorruptReason != "" {
-		s.Corrupt = append(s.Corrupt, cluster.CorruptReplica{Partition: r.Partition, Unusable: r.Invalid})
+		s.Corrupt = append(s.Corrupt, mapclient.CorruptReplica{Partition: r.Partition, Unusable: r.Invalid})
 	}
 	for i := range r.Learners {
 		s.LearnerBytes = max(s.LearnerBytes, r.Learners[i].RetainedBytes)

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/holdfast-io/holdfast/coordinator/cluster"
+	"github.com/holdfast-io/holdfast/coordinator/mapclient"
 	"github.com/holdfast-io/holdfast/dataplane/listing"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/dataplane/watch"
@@ -62,13 +62,13 @@ func Listen(addr string, c Config, node Handler) (*Listener, error) {
 			return h.append(nil)
 		},
 		Verify: h.verify, Handler: h, HTTPResponse: c.HTTPResponse,
-		Streams: map[byte]func(net.Conn, *certs.Peer){cluster.AddressCheckStream: func(conn net.Conn, peer *certs.Peer) {
+		Streams: map[byte]func(net.Conn, *certs.Peer){mapclient.AddressCheckStream: func(conn net.Conn, peer *certs.Peer) {
 			if err := peer.Check(certs.Coordinator, ""); err != nil {
 				c.Logger.Warn("address check refused", slog.String("addr", conn.RemoteAddr().String()), slog.Any("err", err))
 				_ = conn.Close()
 				return
 			}
-			cluster.AnswerAddressCheck(conn, c.Self.Store, c.Self.Incarnation)
+			mapclient.AnswerAddressCheck(conn, c.Self.Store, c.Self.Incarnation)
 		}},
 	})
 	if err != nil {
@@ -96,7 +96,7 @@ func (h *inboundHandler) verify(theirs []byte, peer *certs.Peer) (any, error) {
 	if err == nil {
 		err = peer.Check(certs.Node, string(hs.Self.Node))
 	}
-	if err != nil && cluster.IsClusterHandshake(theirs) {
+	if err != nil && mapclient.IsClusterHandshake(theirs) {
 		return nil, fmt.Errorf("this is the peer address of data node %s, not of a coordinator", h.Self.Node)
 	} else if err != nil {
 		return nil, err

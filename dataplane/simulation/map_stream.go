@@ -45,7 +45,7 @@ func (c *coordinator) sendMap(p *process) {
 }
 
 // A node moves its map stream to another coordinator when the present one has known no leader,
-// or has had an older map than the node, for this long. coordinator/cluster does the same.
+// or has had an older map than the node, for this long. coordinator/mapclient does the same.
 const (
 	maxLeaderless = time.Second
 	maxMapBehind  = 2 * time.Second

@@ -1,4 +1,4 @@
-package cluster
+package mapclient
 
 import (
 	"errors"
@@ -19,49 +19,43 @@ type proposalQueue struct {
 	wake chan struct{}
 	mu   struct {
 		sync.Mutex
-		pending map[partition.ID]proposal
+		pending map[partition.ID]Proposal
 	}
 }
 
-// proposal is a change with a function that is called if it is never sent.
-type proposal struct {
-	change  partition.Change
-	dropped func() // may be nil
-}
-
-func (p *proposal) drop() {
-	if p.dropped != nil {
-		p.dropped()
-	}
+// Proposal is a change of a partition that a node proposes.
+type Proposal struct {
+	Change partition.Change
+	// Dropped, if set, is called once if the proposal was never sent, because no coordinator was connected or a
+	// later proposal for the partition replaced it. It is never called if a coordinator may have received the
+	// proposal. Dropped may run before Propose returns, and must not block.
+	Dropped func()
 }
 
 func (p *proposalQueue) init() {
 	p.wake = make(chan struct{}, 1)
-	p.mu.pending = make(map[partition.ID]proposal)
+	p.mu.pending = make(map[partition.ID]Proposal)
 }
 
 // add queues proposals. Each one replaces and drops a queued proposal for the same partition.
-func (p *proposalQueue) add(proposals ...proposal) {
-	var replaced []proposal
+func (p *proposalQueue) add(proposals ...Proposal) {
+	var replaced []Proposal
 	p.mu.Lock()
 	for _, next := range proposals {
-		if earlier, isQueued := p.mu.pending[next.change.Partition]; isQueued {
+		if earlier, isQueued := p.mu.pending[next.Change.Partition]; isQueued {
 			replaced = append(replaced, earlier)
 		}
-		p.mu.pending[next.change.Partition] = next
+		p.mu.pending[next.Change.Partition] = next
 	}
 	p.mu.Unlock()
 	dropAll(replaced)
-	select {
-	case p.wake <- struct{}{}:
-	default:
-	}
+	signal(p.wake)
 }
 
-func (p *proposalQueue) take() []proposal {
+func (p *proposalQueue) take() []Proposal {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	var out []proposal
+	var out []Proposal
 	for _, next := range p.mu.pending {
 		out = append(out, next)
 	}
@@ -69,22 +63,14 @@ func (p *proposalQueue) take() []proposal {
 	return out
 }
 
-// Propose proposes a change to the coordinators. It returns at once. The proposal may be
-// lost, so the caller repeats it until the map shows a higher epoch. The coordinators take
-// this node as the Proposer, whatever the change says. Only the primary of a partition can
-// add a learner to its in-sync replicas.
-func (c *Client) Propose(change partition.Change) { c.ProposeNotify(change, nil) }
+// Propose sends proposals to the coordinators, in one request. It returns at once. A proposal may be lost, so the
+// caller repeats it until the map shows a higher epoch. The coordinators take this node as the Proposer, whatever
+// the change says. Only the primary of a partition can add a learner to the in-sync replicas.
+func (c *Client) Propose(proposals ...Proposal) { c.proposals.add(proposals...) }
 
-// ProposeNotify is Propose for callers that must know whether the coordinators may have
-// received the change. It calls dropped once if the proposal was never sent, because no
-// coordinator was connected or a later proposal for the partition replaced it. It never
-// calls dropped if a coordinator may have received the proposal. dropped may run before
-// ProposeNotify returns, and must not block.
+// ProposeNotify is Propose for one change.
 func (c *Client) ProposeNotify(change partition.Change, dropped func()) {
-	if change.Proposer == "" {
-		change.Proposer = c.config.NodeID
-	}
-	c.proposals.add(proposal{change: change, dropped: dropped})
+	c.Propose(Proposal{change, dropped})
 }
 
 // sendProposals sends the queued proposals until the client is closed.
@@ -100,10 +86,10 @@ func (c *Client) sendProposals() {
 }
 
 // sendWaiting sends all queued proposals in one request, and returns when the next request
-// may start. It drops proposals that it cannot send. A fenced client sends nothing.
+// may start. It drops the proposals if no coordinator is connected. A fenced client sends nothing.
 func (c *Client) sendWaiting() {
 	waiting := c.proposals.take()
-	l := c.bestCoordinator()
+	l := c.BestCoordinator()
 	if l == nil || c.fenced.Load() != nil {
 		dropAll(waiting)
 		return
@@ -120,27 +106,25 @@ func (c *Client) sendWaiting() {
 	}
 }
 
-func dropAll(proposals []proposal) {
+func dropAll(proposals []Proposal) {
 	for i := range proposals {
-		proposals[i].drop()
+		if dropped := proposals[i].Dropped; dropped != nil {
+			dropped()
+		}
 	}
 }
 
 // sendTogether sends proposals in one request and calls done when the request has ended.
-func (c *Client) sendTogether(l *coordinator, proposals []proposal, done func()) {
+func (c *Client) sendTogether(l transport.Link, proposals []Proposal, done func()) {
 	changes := make([]partition.Change, len(proposals))
 	for i := range proposals {
-		changes[i] = proposals[i].change
+		changes[i] = proposals[i].Change
+		changes[i].Proposer = c.config.NodeID
 	}
-	request := protocol.TimedRequest{Timeout: requestTimeout, Request: protocol.Encode(protocol.ProposeChanges{Changes: changes})}
-	l.conn.Call(protocol.Encode(request), requestTimeout, func(raw []byte, err error) {
+	Request(l, protocol.ProposeChanges{Changes: changes}, func(reply protocol.Reply, err error) {
 		defer done()
 		if neverSent(err) {
 			dropAll(proposals)
-		}
-		reply := protocol.Reply{Code: protocol.OK}
-		if err == nil {
-			reply, err = decodeReply(raw)
 		}
 		if err != nil || reply.Code != protocol.OK {
 			c.log.Debug("changes not proposed", "partitions", len(changes), "reason", reply.Text, "err", err)

@@ -19,12 +19,11 @@ func TestRemovedNodeDoesNotWait(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			c := newPrimary(t)
-			c.connections.Store(&[]*coordinator{})
 			ctx, cancel := context.WithCancel(t.Context())
 			defer cancel()
 			c.config.OnFenced = onFenced(cancel)
 			waited := make(chan error, 1)
-			go func() { waited <- c.waitMap(ctx, func(*partition.Map) bool { return false }) }()
+			go func() { waited <- c.maps.WaitFor(ctx, func(*partition.Map) bool { return false }) }()
 			next := mapAtEpoch(6, nil)
 			next.Settings.Ephemeral, next.Nodes = true, next.Nodes[1:]
 			c.publish(next)

@@ -1,7 +1,6 @@
-package cluster
+package mapclient
 
 import (
-	"log/slog"
 	"testing"
 	"time"
 
@@ -41,9 +40,8 @@ func TestProposalIsDroppedOnlyIfNeverSent(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			c := &Client{ctx: t.Context(), log: slog.New(slog.DiscardHandler)}
+			c := newNode(t)
 			c.connections.Store(&one.links)
-			c.proposals.init()
 			dropped := 0
 			c.ProposeNotify(partition.Change{Partition: 1}, func() { dropped++ })
 			c.sendWaiting()
@@ -56,8 +54,7 @@ func TestProposalIsDroppedOnlyIfNeverSent(t *testing.T) {
 
 func TestProposalReplacesQueuedOne(t *testing.T) {
 	t.Parallel()
-	c := &Client{}
-	c.proposals.init()
+	c := newNode(t)
 	var dropped []int
 	for i := range 3 {
 		c.ProposeNotify(partition.Change{Partition: 1}, func() { dropped = append(dropped, i) })

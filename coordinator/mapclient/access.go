@@ -1,4 +1,4 @@
-package cluster
+package mapclient
 
 import (
 	"sync/atomic"
@@ -15,9 +15,9 @@ const storeAccessRetry = time.Second
 // accessTables has the newest access table, for a program with Config.OnAccessTable. It never goes back
 // to an older one.
 type accessTables struct {
-	newest atomic.Pointer[access.Table] // nil: none yet
-	stored atomic.Uint64                // version of the last one that the program has stored
-	wake   chan struct{}                // wakes storeAccessTables
+	newest atomic.Pointer[access.Table] // newest is nil before the first table
+	stored atomic.Uint64                // the program has stored the table of this version
+	wake   chan struct{}                // a signal wakes storeAccessTables
 }
 
 func (a *accessTables) init(stored *access.Table) {
@@ -29,10 +29,10 @@ func (a *accessTables) init(stored *access.Table) {
 }
 
 // reportAccessVersion tells a coordinator which table the program has stored. The coordinator then
-// sends a newer one, now and later.
+// sends each newer table.
 func (c *Client) reportAccessVersion(conn transport.Conn) {
 	if c.config.OnAccessTable != nil {
-		_ = conn.Send(protocol.Encode(protocol.AccessVersion{Version: c.access.stored.Load()})) // the next connection reports it again
+		_ = conn.Send(protocol.Encode(protocol.AccessVersion{Version: c.access.stored.Load()})) // the next connection reports the version again
 	}
 }
 
@@ -53,7 +53,7 @@ func (c *Client) takeAccessTable(t *access.Table) {
 	}
 }
 
-// returnAccessTable sends the program's table to coordinators that have only an older one, because they
+// returnAccessTable sends the program's table to coordinators that have only an older table, because they
 // were restored from a backup.
 func (c *Client) returnAccessTable(conn transport.Conn, version uint64) {
 	if t := c.access.newest.Load(); t != nil && t.Version > version {
@@ -61,7 +61,7 @@ func (c *Client) returnAccessTable(conn transport.Conn, version uint64) {
 	}
 }
 
-// storeAccessTables passes each new table to the program, and reports to the coordinators what it has
+// storeAccessTables passes each new table to the program, and reports to the coordinators what the program has
 // stored.
 func (c *Client) storeAccessTables() {
 	for {
@@ -72,7 +72,7 @@ func (c *Client) storeAccessTables() {
 		}
 		t := c.access.newest.Load()
 		var err error
-		c.callbacks.call("OnAccessTable", func() { err = c.config.OnAccessTable(t) })
+		err = c.config.OnAccessTable(t)
 		if err != nil {
 			c.log.Error("access table not stored; retrying", "version", t.Version, "err", err)
 			c.pause(storeAccessRetry)

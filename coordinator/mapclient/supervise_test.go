@@ -1,4 +1,4 @@
-package cluster
+package mapclient
 
 import (
 	"errors"
@@ -55,7 +55,7 @@ func (l brokenLink) Err() error { return l.err }
 func TestRemovedNodeWithRevokedCertificateEnds(t *testing.T) {
 	t.Parallel()
 	refused, unreachable := fmt.Errorf("connect: %w", certs.ErrRefused), errors.New("connection refused")
-	without, with := mapAtEpoch(6, nil), mapAtEpoch(6, nil)
+	without, with := mapAtVersion(6), mapAtVersion(6)
 	without.Nodes = without.Nodes[1:]
 	for name, test := range map[string]struct {
 		next *partition.Map
@@ -71,7 +71,7 @@ func TestRemovedNodeWithRevokedCertificateEnds(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			c := newPrimary(t)
+			c := newNode(t)
 			c.accepted.Store(true)
 			c.publish(test.next)
 			var links []*coordinator

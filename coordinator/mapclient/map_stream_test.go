@@ -1,9 +1,9 @@
-package cluster
+package mapclient
 
 import (
 	"errors"
-	"log/slog"
 	"testing"
+	"testing/synctest"
 
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/partition"
@@ -25,16 +25,13 @@ func (s *sentMessages) Send(body []byte) error {
 // could act again as the primary that it was.
 func TestOlderMapIsIgnored(t *testing.T) {
 	t.Parallel()
-	c := &Client{config: Config{Logger: slog.New(slog.DiscardHandler)}, role: protocol.RoleFollower, log: slog.New(slog.DiscardHandler)}
-	c.init(t.Context())
-	newest := smallMap()
-	newest.Version = 5
-	c.current.Store(c.partitions.viewOf(newest, &view{m: &partition.Map{}}))
+	c := New(t.Context(), Config{IsFollower: true}, nil)
+	newest := mapAtVersion(5)
+	c.publish(newest)
 
 	conn := &sentMessages{}
 	for version := uint64(1); version <= 5; version++ {
-		older := smallMap()
-		older.Version = version
+		older := mapAtVersion(version)
 		c.takeSnapshot(protocol.MapSnapshot{Map: older})
 		c.takeDelta(conn, partition.Delta{BaseVersion: version - 1, Version: version})
 		if c.Map() != newest {
@@ -58,7 +55,7 @@ func TestOlderMapIsIgnored(t *testing.T) {
 // replicas would wait for a map after the recovered one.
 func TestRollbackEndsWithNewMap(t *testing.T) {
 	t.Parallel()
-	c := newPrimary(t)
+	c := newNode(t)
 	old := protocol.Keepalive{Version: 5, FrozenSince: 9}
 	c.stream.recordRollback(&old)
 	c.publish(mapAtVersion(5)) // the old one, to a node that has just started
@@ -80,8 +77,55 @@ func TestRollbackEndsWithNewMap(t *testing.T) {
 	}
 }
 
+// mapAtVersion returns a map with the nodes n1 and n2.
 func mapAtVersion(version uint64) *partition.Map {
-	m := mapAtEpoch(6, nil)
-	m.Version = version
-	return m
+	return &partition.Map{
+		Version: version, ClusterID: "c", Settings: partition.Settings{Partitions: 1, ReplicationFactor: 2, MinInSync: 1},
+		Nodes: []partition.Node{{ID: "n1", Store: 1, IncarnationNumber: 1, IncarnationID: 1, Weight: 1}, {ID: "n2", Store: 2, IncarnationNumber: 1, IncarnationID: 1, Weight: 1}},
+	}
 }
+
+// newNode returns the client of n1, with a map of version 5 and without connections.
+func newNode(t *testing.T) *Client {
+	c := New(t.Context(), Config{NodeID: "n1", Store: 1, Incarnation: partition.Incarnation{Number: 1, ID: 1}}, nil)
+	c.publish(mapAtVersion(5))
+	return c
+}
+
+// The coordinators suspect a node that does not apply new maps. A map counts once OnMap has returned.
+func TestMapIsAppliedAfterOnMap(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		proceed := make(chan struct{})
+		c := New(t.Context(), Config{IsFollower: true, OnMap: func(*partition.Map) { <-proceed }}, nil)
+		go c.deliverMaps()
+		c.publish(mapAtVersion(5))
+		if synctest.Wait(); c.layer.AppliedMap().Version != 0 {
+			t.Error("the map counts as applied while OnMap runs")
+		}
+		close(proceed)
+		if synctest.Wait(); c.layer.AppliedMap().Version != 5 {
+			t.Error("the map does not count as applied after OnMap has returned")
+		}
+	})
+}
+
+// A Layer must not act on a map that names another incarnation of its node.
+func TestNodeIsFencedBeforeLayerTakesMap(t *testing.T) {
+	t.Parallel()
+	c := newNode(t)
+	var reason *RefusedError
+	c.layer = mapTaker{take: func() { reason = c.Fenced() }}
+	later := mapAtVersion(6)
+	later.Nodes[0].IncarnationNumber = 2
+	if c.publish(later); reason == nil || !errors.Is(reason, ErrFenced) {
+		t.Errorf("got %v, want ErrFenced", reason)
+	}
+}
+
+type mapTaker struct {
+	Layer
+	take func()
+}
+
+func (l mapTaker) TakeMap(*partition.Map) { l.take() }

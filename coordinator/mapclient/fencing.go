@@ -1,10 +1,10 @@
-package cluster
+package mapclient
 
 import (
 	"errors"
 	"fmt"
+	"sync/atomic"
 
-	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -15,17 +15,17 @@ var ErrFenced = errors.New("fenced: this incarnation is not a node of the cluste
 
 // RefusedError means that the coordinators do not accept the program.
 type RefusedError struct {
-	Node   partition.NodeID // "" for a follower
-	Reason string           // for operators
+	Node   partition.NodeID // Node is "" for a follower
+	Reason string           // Reason is a text for operators
 	// HighestIncarnation is a number that the node's next incarnation must exceed, because
-	// another copy of its store has used it. Zero means no such limit.
+	// another copy of its store has used the number. Zero means no such limit.
 	HighestIncarnation uint64
 	// Removed is true if the node and its disk were removed from the cluster for good.
 	Removed bool
 	// Temporary is true if the program may be accepted later. The client registers again
 	// every second until the condition in Reason has ended.
 	Temporary bool
-	// HandshakeRefused is true if every coordinator rejects the connection, because it
+	// HandshakeRefused is true if every coordinator rejects the connection, because the program
 	// belongs to another cluster or runs another version. The node is not ready meanwhile.
 	HandshakeRefused bool
 }
@@ -47,19 +47,52 @@ func (e *RefusedError) Is(target error) bool {
 	return target == ErrFenced && !e.Temporary && e.Node != ""
 }
 
-// Fenced returns nil while this program may act as its node. Otherwise the error wraps
-// ErrFenced and a [*RefusedError]. Its reason comes from the map at first, and from the
-// coordinators once they have answered.
-func (c *Client) Fenced() error {
+// acceptance says whether this incarnation may act as its node.
+type acceptance struct {
+	refused  atomic.Pointer[RefusedError] // refused is the coordinators' last refusal, or nil if they accept the program
+	fenced   atomic.Pointer[RefusedError] // fenced says why the program must not act as its node, or is nil if it may
+	accepted atomic.Bool                  // a map has named this incarnation
+	isFinal  atomic.Bool                  // Fence was called, so the client never registers again
+	// registerError says why the last registration failed, or is nil.
+	registerError atomic.Pointer[error]
+	// supersededAt is the version of the map that replaced this incarnation by another, or notSuperseded.
+	supersededAt atomic.Uint64
+}
+
+const notSuperseded = 0
+
+// namesSelf reports whether the map names this incarnation of this node.
+func (c *Client) namesSelf(m *partition.Map) bool {
+	n, known := m.Node(c.config.NodeID)
+	return known && n.Store == c.config.Store && n.Incarnation() == c.config.Incarnation
+}
+
+// Err returns why the coordinators do not accept the program now, as a [*RefusedError], or
+// nil if they accept it. If the refusal is temporary, the program keeps its last map and registers
+// again. Otherwise the program is fenced: see [Client.Fenced].
+func (c *Client) Err() error {
 	if reason := c.fenced.Load(); reason != nil {
 		return reason
+	}
+	if refused := c.refused.Load(); refused != nil && (refused.HandshakeRefused || !c.namesSelf(c.Map())) {
+		return refused
 	}
 	return nil
 }
 
+// Fenced returns nil while this program may act as its node, and otherwise the reason. The reason comes from the
+// map at first, and from the coordinators once they have answered.
+func (c *Client) Fenced() *RefusedError { return c.fenced.Load() }
+
+// Fence fences the program for good, because a Layer has found a reason.
+func (c *Client) Fence(reason *RefusedError) {
+	c.isFinal.Store(true)
+	c.fence(reason)
+}
+
 // refusedForGood returns why the coordinators will never accept this incarnation, or nil.
 func (c *Client) refusedForGood() *RefusedError {
-	if c.member.expired.Load() {
+	if c.isFinal.Load() {
 		return c.fenced.Load()
 	}
 	if refused := c.refused.Load(); refused != nil && !refused.Temporary {
@@ -69,12 +102,9 @@ func (c *Client) refusedForGood() *RefusedError {
 }
 
 // fenceIfSuperseded fences this program if the next map names another incarnation of the
-// node. publish calls it before the map becomes current, so the program stops acting as the
-// node before it asks the coordinators.
+// node. publish calls fenceIfSuperseded before the map becomes current, so the program stops acting as the
+// node before the client asks the coordinators.
 func (c *Client) fenceIfSuperseded(next *partition.Map) {
-	if c.role != protocol.RoleNode {
-		return
-	}
 	self := partition.Node{ID: c.config.NodeID, Store: c.config.Store, IncarnationNumber: c.config.Incarnation.Number, IncarnationID: c.config.Incarnation.ID}
 	switch {
 	case c.accepted.Load() && partition.IsSuperseded(c.Map(), next, &self):
@@ -86,7 +116,7 @@ func (c *Client) fenceIfSuperseded(next *partition.Map) {
 			"map version %d names another incarnation of the node: %v on store %v at %s", next.Version, other.Incarnation(), other.Store, other.Address())})
 	case c.namesSelf(next):
 		c.accepted.Store(true)
-		c.supersededAt.Store(0)
+		c.supersededAt.Store(notSuperseded)
 		if reason := c.fenced.Load(); reason != nil && c.refused.Load() != reason {
 			c.fenced.CompareAndSwap(reason, nil) // the coordinators have accepted this incarnation again
 		}
@@ -96,32 +126,26 @@ func (c *Client) fenceIfSuperseded(next *partition.Map) {
 // fence stops this program from acting as its node. Only the first call runs
 // Config.OnFenced.
 func (c *Client) fence(reason *RefusedError) {
-	if c.fenced.Swap(reason) != nil {
-		return
+	if c.fenced.Swap(reason) == nil && c.config.OnFenced != nil {
+		c.config.OnFenced(reason)
 	}
-	if c.config.OnFenced != nil {
-		c.callbacks.call("OnFenced", func() { c.config.OnFenced(reason) })
-	}
-	c.leaderships.endAll()
-	c.owners.fence(reason)
-	c.notifier.redeliver() // to end the hooks that copy partitions
 }
 
 // handleRefusal records a refusal and wakes Join. It fences a node that is refused for
 // good.
 func (c *Client) handleRefusal(reason *RefusedError) {
 	switch last := c.refused.Swap(reason); {
-	case last != nil && *last == *reason: // logged already
+	case last != nil && *last == *reason: // the log has this refusal already
 	case reason.Temporary:
 		c.log.Error("coordinators do not accept this program yet; retrying", "node", c.config.NodeID, "err", reason)
 	default:
 		c.log.Error("coordinators refused this program for good; not retrying", "node", c.config.NodeID, "err", reason)
 	}
-	if c.role == protocol.RoleNode && !reason.Temporary {
+	if !c.config.IsFollower && !reason.Temporary {
 		c.fence(reason)
 	}
-	c.notifier.notify()
+	c.Notify()
 	if c.config.OnRefused != nil {
-		c.callbacks.call("OnRefused", func() { c.config.OnRefused(reason) })
+		c.config.OnRefused(reason)
 	}
 }

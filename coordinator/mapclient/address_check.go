@@ -1,4 +1,4 @@
-package cluster
+package mapclient
 
 import (
 	"net"
@@ -9,7 +9,7 @@ import (
 )
 
 // AddressCheckStream is the first byte of a connection with which a coordinator checks a
-// node's peer address. Pass it to transport.Options.Streams: see
+// node's peer address. Pass the byte to transport.Options.Streams: see
 // Config.AnswersAddressChecks.
 const AddressCheckStream = protocol.AddressCheckStream
 
@@ -22,7 +22,7 @@ func AnswerAddressCheck(conn net.Conn, store partition.StoreID, incarnation part
 }
 
 // IsClusterHandshake reports whether a handshake comes from a Client. A server that
-// receives one is not a coordinator, but is listed in that client's Config.Coordinators by
+// receives such a handshake is not a coordinator, but is listed in that client's Config.Coordinators by
 // mistake.
 func IsClusterHandshake(handshake []byte) bool {
 	_, err := protocol.DecodeHandshake(handshake)

@@ -10,41 +10,40 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// memberLease is the lease under which this program acts as a node of an ephemeral cluster. Other
+// nodeLease is the lease under which this program acts as a node of an ephemeral cluster. Other
 // clusters need none. It may begin again after it has run out, as long as the map names the node.
-type memberLease struct {
+type nodeLease struct {
 	c        *Client
 	required atomic.Bool // the cluster is ephemeral
 	ownership.NodeLease
-	lapsed  atomic.Bool // it is required, and had run out at the last check
-	expired atomic.Bool // the coordinators have removed this incarnation
+	lapsed atomic.Bool // it is required, and had run out at the last check
 }
 
 // isValid reports whether the program may act as its node now. It reads the clock.
-func (l *memberLease) isValid() bool {
+func (l *nodeLease) isValid() bool {
 	return !l.required.Load() || l.IsValid(l.c.config.Clock())
 }
 
 // extend makes the lease last from the sending of a request that the leader accepted.
-func (l *memberLease) extend(sentAt time.Duration) {
+func (l *nodeLease) extend(sentAt time.Duration) {
 	l.Extend(sentAt)
 	l.update()
 }
 
 // update lets lookups and hooks know whether the lease has run out.
-func (l *memberLease) update() {
+func (l *nodeLease) update() {
 	if lapsed := !l.isValid(); l.lapsed.Swap(lapsed) != lapsed {
 		if lapsed {
 			l.c.log.Warn("the lease of this node has run out; it is no primary until the coordinators renew it", "node", l.c.config.NodeID)
 		}
-		l.c.notifier.notify()
-		l.c.notifier.redeliver()
+		l.c.maps.Notify()
+		l.c.redeliver()
 	}
 }
 
 // handleMap is called with each map before it becomes current. An ephemeral cluster removes a node
 // whose lease has run out. Its data is lost then, so the program must not continue.
-func (l *memberLease) handleMap(next *partition.Map) {
+func (l *nodeLease) handleMap(next *partition.Map) {
 	if !next.Settings.Ephemeral {
 		return
 	}
@@ -53,16 +52,15 @@ func (l *memberLease) handleMap(next *partition.Map) {
 		l.lapsed.Store(!l.isValid())
 		signal(c.owners.wake)
 	}
-	if c.accepted.Load() && next.Version > c.Map().Version && !c.namesSelf(next) && c.ctx.Err() == nil {
-		l.expired.Store(true)
-		c.fence(&RefusedError{Node: c.config.NodeID, Reason: fmt.Sprintf(
+	if c.namesSelf(c.Map()) && !c.namesSelf(next) && c.ctx.Err() == nil {
+		c.maps.Fence(&RefusedError{Node: c.config.NodeID, Reason: fmt.Sprintf(
 			"map version %d does not have this node any more: it was cut off from the coordinators for longer than its lease", next.Version)})
 	}
 }
 
 // resign tells the coordinators of an ephemeral cluster that this node has stopped. They need not
 // wait for its lease.
-func (l *memberLease) resign(ctx context.Context) {
+func (l *nodeLease) resign(ctx context.Context) {
 	if !l.required.Load() || !l.isValid() {
 		return
 	}

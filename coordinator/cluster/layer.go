@@ -1,0 +1,168 @@
+package cluster
+
+import (
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/mapclient"
+	"github.com/holdfast-io/holdfast/coordinator/protocol"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// layer connects the library with the client of the coordinators. It implements mapclient.Layer.
+type layer struct {
+	c *Client
+	// registeredFrom is when the last registration was sent, by Config.Clock. Only the goroutine that registers
+	// uses the field.
+	registeredFrom time.Duration
+}
+
+// newMapClient returns the client of the coordinators. It calls the program's functions through c.callbacks, so
+// that these may call Close.
+func newMapClient(c *Client) *mapclient.Client {
+	own, config := &c.config, c.config.forMapClient()
+	config.Report = c.report
+	config.OnFenced = func(reason error) {
+		if own.OnFenced != nil {
+			c.callbacks.call("OnFenced", func() { own.OnFenced(reason) })
+		}
+		c.leaderships.endAll()
+		c.owners.fence(reason)
+		c.redeliver() // the delivery ends the hooks that copy partitions
+	}
+	if own.OnRefused != nil {
+		config.OnRefused = func(reason *RefusedError) { c.callbacks.call("OnRefused", func() { own.OnRefused(reason) }) }
+	}
+	if own.OnCoordinatorStatus != nil {
+		config.OnCoordinatorStatus = func(all []CoordinatorStatus) {
+			c.callbacks.call("OnCoordinatorStatus", func() { own.OnCoordinatorStatus(all) })
+		}
+	}
+	if own.CurrentReplicas != nil {
+		config.CurrentReplicas = func(frozenUpTo uint64) (replicas []StoredReplica) {
+			c.copies.keepUntilAfter(frozenUpTo)
+			c.callbacks.call("CurrentReplicas", func() { replicas = own.CurrentReplicas(frozenUpTo) })
+			return replicas
+		}
+	}
+	return mapclient.New(c.ctx, config, &layer{c: c})
+}
+
+// TakeMap implements mapclient.Layer. Lookups and Write use the map from now on.
+func (l *layer) TakeMap(next *partition.Map) {
+	c := l.c
+	if !c.config.isFollower {
+		c.lease.handleMap(next)
+	}
+	v := c.partitions.viewOf(next, c.current.Load())
+	c.current.Store(v)
+	c.leaderships.handleMap(v)
+}
+
+// AppliedMap implements mapclient.Layer. Lookups and Write use a new map at once, also while OnMap runs. A program
+// with Config.ManagesReplication learns its roles from OnMap.
+func (l *layer) AppliedMap() partition.Stamp {
+	if l.c.config.ManagesReplication {
+		return *l.c.deliveredMap.Load()
+	}
+	return l.c.Map().Stamp()
+}
+
+// HealthChanged implements mapclient.Layer.
+func (l *layer) HealthChanged() { l.c.redeliver() }
+
+// TakeHints implements mapclient.Layer. If this node is a partition's primary, it answers requests for copies.
+func (l *layer) TakeHints(m protocol.CopyHints) protocol.CopyHints {
+	c := l.c
+	answer := protocol.CopyHints{From: c.incarnation(), To: m.From}
+	if m.To != answer.From || c.config.ManagesReplication {
+		return answer
+	}
+	for _, hint := range m.List {
+		if hint.Kind == protocol.CopyOpened {
+			c.hooks.copyOpened(m.From, hint)
+		} else if sequence, open := c.leaderships.handleRequest(m.From, hint); open {
+			hint.Kind, hint.Sequence = protocol.CopyOpened, sequence
+			answer.List = append(answer.List, hint)
+		}
+	}
+	return answer
+}
+
+// AmendRegistration implements mapclient.Layer. The coordinators may rely on each reported copy, so the report
+// has no copy that the drop hook was called for.
+func (l *layer) AmendRegistration(r *protocol.Register, frozenUpTo uint64) {
+	c, described := l.c, l.c.metadata.Load()
+	r.Node.Services, r.Node.Weight = c.config.Services, c.config.Weight
+	r.Node.Metadata, r.Node.MetadataRevision = described.values, described.revision
+	r.StartsEmpty = c.config.startsEmpty
+	c.copies.keepUntilAfter(frozenUpTo)
+	if frozenUpTo != mapclient.NotFrozen && c.config.CurrentReplicas == nil {
+		r.Replicas = c.replicasInMap()
+	}
+	r.Replicas = c.copies.withoutDropped(r.Replicas)
+	l.registeredFrom = c.config.Clock()
+}
+
+// Registered implements mapclient.Layer.
+func (l *layer) Registered() { l.c.lease.extend(l.registeredFrom) }
+
+// replicasInMap returns the replicas of a program without Config.CurrentReplicas: those that the newest map gives
+// to this incarnation.
+func (c *Client) replicasInMap() []StoredReplica {
+	m := c.Map()
+	if !c.namesSelf(m) {
+		return nil
+	}
+	var out []StoredReplica
+	for i := range m.Partitions {
+		p := &m.Partitions[i]
+		if p.InSync(c.config.NodeID) || p.IsLearner(c.config.NodeID) {
+			out = append(out, StoredReplica{Partition: p.ID, Epoch: p.Epoch, Lineage: p.Lineage, Configuration: p.Clone()})
+		}
+	}
+	return out
+}
+
+// report returns the content of a heartbeat.
+func (c *Client) report() (r Report) {
+	if c.config.Report != nil {
+		c.callbacks.call("Report", func() { r = c.config.Report() })
+	}
+	if r.Learners == nil {
+		r.Learners = c.hooks.progress()
+	}
+	r.Leaving = r.Leaving || c.leaving.Load()
+	return r
+}
+
+// redeliver passes the current map to the hooks again, for example to a new hook.
+func (c *Client) redeliver() { signal(c.redelivery) }
+
+// deliverMaps passes each new map to OnMap and to the hooks, in order.
+func (c *Client) deliverMaps() {
+	var last *partition.Map
+	again := false
+	for {
+		changed, m := c.maps.Changed(), c.Map()
+		isNew := m != last && m.Version > 0
+		if isNew && c.config.OnMap != nil {
+			c.callbacks.call("OnMap", func() { c.config.OnMap(m) })
+		}
+		if isNew {
+			c.deliveredMap.Store(new(m.Stamp()))
+			last = m
+		}
+		if isNew || again {
+			c.hooks.handleMap(m)
+			c.lifecycle.handleMap(m, c.healthOf(m))
+		}
+		select {
+		case <-c.ctx.Done():
+			return
+		case <-changed:
+			again = false
+		case <-c.redelivery:
+			again = true
+		}
+	}
+}

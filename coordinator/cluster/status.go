@@ -1,0 +1,85 @@
+package cluster
+
+import (
+	"slices"
+
+	"github.com/holdfast-io/holdfast/coordinator/mapclient"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// ErrFenced means that this program must not act as its node any more: the map names
+// another incarnation, or the coordinators refuse this one for good. Restart the program to
+// join again. An error that wraps ErrFenced also wraps a [*RefusedError] with the reason.
+var ErrFenced = mapclient.ErrFenced
+
+var errClosed = mapclient.ErrClosed
+
+// RefusedError means that the coordinators do not accept the program.
+type RefusedError = mapclient.RefusedError
+
+// Status is what a client knows about the coordinators, and about nodes beyond the map.
+type Status = mapclient.Status
+
+// CoordinatorStatus is the state of the connection to one coordinator.
+type CoordinatorStatus = mapclient.CoordinatorStatus
+
+// Status returns the state of the connections to the coordinators, and what the coordinators last reported.
+func (c *Client) Status() Status { return c.maps.Status() }
+
+// Err returns why the coordinators do not accept the program now, as a [*RefusedError], or
+// nil if they accept it. If the refusal is temporary, the program keeps its last map and registers
+// again. Otherwise the program is fenced: see [Client.Fenced].
+func (c *Client) Err() error { return c.maps.Err() }
+
+// Fenced returns nil while this program may act as its node. Otherwise the error wraps
+// ErrFenced and a [*RefusedError]. The reason comes from the map at first, and from the
+// coordinators once they have answered.
+func (c *Client) Fenced() error {
+	if reason := c.maps.Fenced(); reason != nil {
+		return reason
+	}
+	return nil
+}
+
+// Health is the health of the cluster, as far as this client knows it.
+type Health struct {
+	Leader         string             // ID of the leading coordinator; "" if there is none, or if no coordinator is reachable
+	Suspected      []partition.NodeID // nodes that send no heartbeats, sorted
+	Degraded       int                // partitions with fewer in-sync replicas than the replication factor
+	BelowMinInSync int                // partitions that accept no writes, because fewer than min-in-sync replicas are in sync
+	NoPrimary      int                // partitions without a primary
+}
+
+// IsHealthy reports whether there is a leader, no node is suspected, and every partition
+// has a primary and all its replicas.
+func (h Health) IsHealthy() bool {
+	return h.Leader != "" && len(h.Suspected) == 0 && h.Degraded == 0 && h.NoPrimary == 0
+}
+
+func (h Health) equals(o Health) bool {
+	return h.Leader == o.Leader && h.Degraded == o.Degraded && h.BelowMinInSync == o.BelowMinInSync && h.NoPrimary == o.NoPrimary && slices.Equal(h.Suspected, o.Suspected)
+}
+
+// Health returns the current health of the cluster.
+func (c *Client) Health() Health { return c.healthOf(c.Map()) }
+
+func (c *Client) healthOf(m *partition.Map) Health {
+	h := Health{}
+	if b := c.maps.Keepalive(); b != nil {
+		h.Leader, h.Suspected = b.Leader, slices.Clone(b.SuspectedNodes)
+		slices.Sort(h.Suspected)
+	}
+	for i := range m.Partitions {
+		p := &m.Partitions[i]
+		if len(p.Replicas) < m.Settings.ReplicationFactor {
+			h.Degraded++
+		}
+		if len(p.Replicas) < m.Settings.MinInSync {
+			h.BelowMinInSync++
+		}
+		if p.Primary == "" {
+			h.NoPrimary++
+		}
+	}
+	return h
+}

@@ -1,0 +1,277 @@
+// Package mapclient is the client of the coordinators. It joins a cluster, follows the partition map, sends
+// heartbeats and proposes changes. A data node needs nothing else. Package cluster builds the library for
+// other servers on top of it. The client knows nothing about a program's data, and reading the map never
+// waits for the coordinators.
+//
+// DESIGN.md explains how the client follows the map, and when it fences a node.
+package mapclient
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/protocol"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// ErrClosed means that the client was closed.
+var ErrClosed = errors.New("the client is closed")
+
+// Client follows a cluster's partition map, as a node or as a follower. All methods are safe for concurrent
+// use. While no coordinator can be reached, the Client keeps the last map.
+type Client struct {
+	config Config
+	layer  Layer
+	log    *slog.Logger
+	ctx    context.Context // Close ends the context
+	cancel context.CancelFunc
+	wg     sync.WaitGroup
+	// closing starts the goroutine that ends the connections and closes closed.
+	closing sync.Once
+	closed  chan struct{}
+
+	acceptance
+	connections atomic.Pointer[[]*coordinator]
+	announced   atomic.Pointer[[]protocol.CoordinatorAddrs] // the last keepalive named these coordinators
+	keepalive   atomic.Pointer[protocol.Keepalive]          // the followed coordinator sent this one last
+	stream      mapStream
+	mapUpdate   sync.Mutex // a stream holds the lock while it compares its map with newest, and replaces newest
+	newest      atomic.Pointer[partition.Map]
+	delivered   atomic.Pointer[partition.Map] // Config.OnMap has handled this map last
+	changed     atomic.Pointer[chan struct{}] // Notify closes and replaces the channel
+	proposals   proposalQueue
+	access      accessTables
+}
+
+// Layer is a library on top of the client that must act in step with it. Its methods must not block.
+type Layer interface {
+	// TakeMap receives each map before Map returns it. If the map fences the node, OnFenced has run before.
+	TakeMap(next *partition.Map)
+	// AppliedMap returns the newest map that the program has acted on. Heartbeats report it.
+	AppliedMap() partition.Stamp
+	// HealthChanged is called when a keepalive names another leader, or other suspected nodes.
+	HealthChanged()
+	// TakeHints receives the hints of another node. It returns the hints that answer them.
+	TakeHints(hints protocol.CopyHints) protocol.CopyHints
+	// AmendRegistration may change a registration before it is sent. frozenUpTo is as in Config.CurrentReplicas.
+	AmendRegistration(r *protocol.Register, frozenUpTo uint64)
+	// Registered is called when the coordinators have accepted the last registration.
+	Registered()
+}
+
+// Join makes the program a node of the cluster. It returns once the partition map names this incarnation of
+// the node. ctx limits only this wait: the Client works until Close. The errors are those of WaitAccepted.
+func Join(ctx context.Context, config Config) (*Client, error) {
+	if err := config.Validate(); err != nil {
+		return nil, fmt.Errorf("join the cluster: %w", err)
+	}
+	c := New(context.Background(), config, nil)
+	c.Start()
+	if err := c.WaitAccepted(ctx); err != nil {
+		return nil, errors.Join(fmt.Errorf("join the cluster as node %s: %w", config.NodeID, err), c.Close(context.WithoutCancel(ctx)))
+	}
+	return c, nil
+}
+
+// New returns a client with a valid configuration and an empty map. Its goroutines end with ctx. layer may be nil.
+func New(ctx context.Context, config Config, layer Layer) *Client {
+	config = config.withDefaults()
+	c := &Client{config: config, layer: layer, log: config.Logger, closed: make(chan struct{})}
+	if layer == nil {
+		c.layer = noLayer{c}
+	}
+	c.ctx, c.cancel = context.WithCancel(ctx)
+	c.connections.Store(&[]*coordinator{})
+	c.newest.Store(&partition.Map{})
+	c.delivered.Store(c.Map())
+	c.changed.Store(new(make(chan struct{})))
+	c.stream.check = make(chan struct{}, 1)
+	c.proposals.init()
+	c.access.init(config.AccessTable)
+	return c
+}
+
+// Start dials the coordinators, and starts all goroutines of the client.
+func (c *Client) Start() {
+	c.connect()
+	c.wg.Go(c.supervise)
+	if c.config.OnMap != nil {
+		c.wg.Go(c.deliverMaps)
+	}
+	if c.config.IsFollower {
+		return
+	}
+	c.wg.Go(c.sendHeartbeats)
+	c.wg.Go(c.registerLoop)
+	c.wg.Go(c.sendProposals)
+	if c.config.OnAccessTable != nil {
+		c.wg.Go(c.storeAccessTables)
+	}
+}
+
+// Close disconnects from the coordinators. The map keeps the node, and the coordinators soon treat the node as
+// failed. Close waits until the functions of the Config have returned, or until ctx ends. It may be called more
+// than once.
+func (c *Client) Close(ctx context.Context) error {
+	c.cancel()
+	c.closing.Do(func() {
+		go func() {
+			c.wg.Wait() // no goroutine adds a connection after this wait
+			for _, l := range c.coordinators() {
+				_ = l.conn.Close()
+			}
+			close(c.closed)
+		}()
+	})
+	select {
+	case <-c.closed:
+		return nil
+	case <-ctx.Done():
+		return fmt.Errorf("close the client: wait for callbacks: %w", ctx.Err())
+	}
+}
+
+// Map returns the newest known map. The map is never nil, and must not be modified. Before the first map
+// arrives, Map returns an empty one.
+func (c *Client) Map() *partition.Map { return c.newest.Load() }
+
+// ClusterID returns the random ID that the cluster got when it was created. Before the first map, ClusterID
+// returns Config.ClusterID.
+func (c *Client) ClusterID() string {
+	if id := c.Map().ClusterID; id != "" {
+		return id
+	}
+	return c.config.ClusterID
+}
+
+// Changed returns a channel that is closed with the next map, refusal or call of Notify.
+func (c *Client) Changed() <-chan struct{} { return *c.changed.Load() }
+
+// Notify wakes all goroutines that wait for Changed.
+func (c *Client) Notify() { close(*c.changed.Swap(new(make(chan struct{})))) }
+
+// WaitMap waits for a map with a version above after. It returns an error if ctx ends or the Client is closed
+// first.
+func (c *Client) WaitMap(ctx context.Context, after uint64) error {
+	for {
+		changed := c.Changed()
+		if c.Map().Version > after {
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return fmt.Errorf("wait for a map above version %d: %w", after, ctx.Err())
+		case <-c.ctx.Done():
+			return fmt.Errorf("wait for a map above version %d: %w", after, ErrClosed)
+		}
+	}
+}
+
+// WaitAccepted waits until the map names this incarnation, and then calls Config.OnAccepted. Its other errors are
+// those of WaitFor.
+func (c *Client) WaitAccepted(ctx context.Context) error {
+	if err := c.WaitFor(ctx, c.namesSelf); err != nil || c.config.OnAccepted == nil {
+		return err
+	}
+	if err := c.config.OnAccepted(c.Map().Version); err != nil {
+		return fmt.Errorf("call Config.OnAccepted: %w", err)
+	}
+	return nil
+}
+
+// WaitFor waits until isMet returns true for the newest map. If the coordinators refuse the program for good,
+// WaitFor returns a [*RefusedError]. If ctx ends first, the error wraps ctx's error, and says what is wrong with
+// the connections or the registration.
+func (c *Client) WaitFor(ctx context.Context, isMet func(m *partition.Map) bool) error {
+	for {
+		changed := c.Changed()
+		if isMet(c.Map()) {
+			return nil
+		}
+		if reason := c.refusedForGood(); reason != nil {
+			return reason
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			errs := []error{ctx.Err(), c.Status().ConnectErrors()}
+			if reason := c.refusedForGood(); reason != nil { // Config.OnFenced may have ended ctx
+				errs = append(errs, reason)
+			} else if refused := c.refused.Load(); refused != nil {
+				errs = append(errs, refused)
+			} else if err := c.registerError.Load(); err != nil {
+				errs = append(errs, *err)
+			}
+			return errors.Join(errs...)
+		case <-c.ctx.Done():
+			return ErrClosed
+		}
+	}
+}
+
+// publish makes a map the newest one. The caller holds mapUpdate.
+func (c *Client) publish(m *partition.Map) {
+	c.stream.endRollback(m.Version)
+	if c.config.IsFollower {
+		c.refused.Store(nil)
+	} else {
+		c.fenceIfSuperseded(m)
+	}
+	c.layer.TakeMap(m)
+	c.newest.Store(m)
+	c.Notify()
+}
+
+// deliverMaps passes new maps to Config.OnMap, in order.
+func (c *Client) deliverMaps() {
+	for {
+		changed := c.Changed()
+		if m := c.Map(); m != c.delivered.Load() {
+			c.config.OnMap(m)
+			c.delivered.Store(m)
+		}
+		select {
+		case <-c.ctx.Done():
+			return
+		case <-changed:
+		}
+	}
+}
+
+// noLayer is the Layer of a program that uses the client directly.
+type noLayer struct{ c *Client }
+
+func (noLayer) TakeMap(*partition.Map)                                 {}
+func (noLayer) HealthChanged()                                         {}
+func (noLayer) TakeHints(protocol.CopyHints) (none protocol.CopyHints) { return none }
+func (noLayer) AmendRegistration(*protocol.Register, uint64)           {}
+func (noLayer) Registered()                                            {}
+
+func (l noLayer) AppliedMap() partition.Stamp {
+	if l.c.config.OnMap == nil {
+		return l.c.Map().Stamp()
+	}
+	return l.c.delivered.Load().Stamp()
+}
+
+// pause waits for a duration, or until the client is closed.
+func (c *Client) pause(d time.Duration) {
+	select {
+	case <-c.ctx.Done():
+	case <-time.After(d):
+	}
+}
+
+// signal wakes the goroutine that reads from c, a channel with a buffer of one.
+func signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}

@@ -1,0 +1,151 @@
+package mapclient
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"strings"
+
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport"
+	"github.com/holdfast-io/holdfast/transport/access"
+	"github.com/holdfast-io/holdfast/transport/certs"
+)
+
+// Config is the configuration of a client. The fields that cluster.Config has too are explained there.
+//
+// The functions in a Config run on goroutines of the client. They must not block, and must not call Close.
+type Config struct {
+	NodeID partition.NodeID
+	// IsFollower means that the program only follows the map. A follower has no NodeID. If it has no
+	// Application either, it accepts every cluster.
+	IsFollower   bool
+	Coordinators []string
+	Application  string
+	Zone         string
+	HTTPAddr     string
+	PeerAddr     string
+	// AnswersAddressChecks says that this program calls AnswerAddressCheck for connections
+	// to PeerAddr, and sends its node ID in the header Holdfast-Node from HTTPAddr. The
+	// coordinators then check new addresses. So they do not accept a node that other nodes
+	// cannot reach, or that has another node's address by mistake.
+	AnswersAddressChecks bool
+
+	// The fields below describe the node's store. A node must have a Store and an Incarnation.
+	Store               partition.StoreID
+	Incarnation         partition.Incarnation
+	AcceptedIncarnation partition.Incarnation
+	LaterIncarnations   []partition.Incarnation
+	AcceptedMapVersion  uint64
+	OnAccepted          func(mapVersion uint64) error
+	ClusterID           string
+	Settings            partition.Settings
+	StoredReplicas      []partition.StoredReplica
+	// CurrentReplicas, if set, returns the node's replicas when the client registers again. Unless frozenUpTo
+	// is NotFrozen, the coordinators went back to an old map. From then on, the program must ignore maps up
+	// to version frozenUpTo.
+	CurrentReplicas func(frozenUpTo uint64) []partition.StoredReplica
+
+	// Report, if set, returns the content of each heartbeat. The client fills in a MapVersion that is zero.
+	Report func() Report
+	// OnMap, if set, is called with new maps, in order and on one goroutine. If several maps arrive during a
+	// call, only the newest one follows. The coordinators suspect the node if a call takes longer than a second.
+	OnMap               func(m *partition.Map)
+	OnCoordinatorStatus func([]CoordinatorStatus)
+	OnFenced            func(error)
+	OnRefused           func(*RefusedError)
+
+	// OnAccessTable, if set, receives the cluster's users, tokens and roles: the newest table, and each
+	// later one. The function must store the table durably. After an error it is called again.
+	OnAccessTable func(*access.Table) error
+	// AccessTable is the table that the program has stored, or nil.
+	AccessTable *access.Table
+
+	Certificates *certs.Store
+	Insecure     bool
+	Network      transport.Network
+	Logger       *slog.Logger
+}
+
+// NotFrozen is the argument of Config.CurrentReplicas unless the coordinators went back to an old map.
+const NotFrozen uint64 = 0
+
+// DefaultApplication is the application of the data nodes.
+const DefaultApplication = "holdfast"
+
+// Validate reports all faults of the configuration in one error.
+func (c Config) Validate() error {
+	if c.IsFollower {
+		return errors.Join(checkCoordinators(c.Coordinators), c.checkSecurity(certs.Follower))
+	}
+	var errs []error
+	if c.NodeID == "" {
+		errs = append(errs, errors.New("no NodeID"))
+	} else if !c.NodeID.IsValid() {
+		errs = append(errs, fmt.Errorf("NodeID %q: want at most %d letters, digits, '.', '_' and '-'", c.NodeID, partition.MaxNameSize))
+	}
+	if len(c.Zone) > partition.MaxNameSize {
+		errs = append(errs, fmt.Errorf("zone: got %d bytes, want at most %d", len(c.Zone), partition.MaxNameSize))
+	}
+	if c.Store == 0 {
+		errs = append(errs, errors.New("no Store"))
+	} else if c.Incarnation.Number == 0 || c.Incarnation.ID == 0 {
+		errs = append(errs, errors.New("no Incarnation: with a Store, its Number and ID must not be zero"))
+	}
+	errs = append(errs, checkCoordinators(c.Coordinators), c.checkSecurity(certs.Node))
+	return errors.Join(errs...)
+}
+
+// checkSecurity returns an error if the certificates belong to another process, or if there are no certificates
+// and other machines can reach the node or a coordinator.
+func (c *Config) checkSecurity(role certs.Role) error {
+	if c.Certificates != nil {
+		if err := c.Certificates.CheckOwner(role, string(c.NodeID)); err != nil {
+			return fmt.Errorf("certificates: %w", err)
+		}
+	}
+	if c.Network != nil && !transport.ReachesOtherMachines(c.Network) {
+		return nil
+	}
+	return transport.CheckExposure(c.Certificates, c.Insecure, append(Addresses(c.Coordinators), c.HTTPAddr, c.PeerAddr)...)
+}
+
+func checkCoordinators(addrs []string) error {
+	addrs = Addresses(addrs)
+	if len(addrs) == 0 {
+		return errors.New("no Coordinators: want the peer address of at least one")
+	}
+	var errs []error
+	for _, addr := range addrs {
+		if _, _, err := net.SplitHostPort(addr); err != nil {
+			errs = append(errs, fmt.Errorf("coordinator %q: %w", addr, err))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func (c Config) withDefaults() Config {
+	c.Coordinators = Addresses(c.Coordinators)
+	if c.Application == "" && !c.IsFollower {
+		c.Application = DefaultApplication
+	}
+	if c.Network == nil {
+		c.Network = transport.TCP()
+	}
+	if c.Logger == nil {
+		c.Logger = slog.New(slog.DiscardHandler)
+	}
+	return c
+}
+
+// Addresses returns the addresses without surrounding blanks and without empty elements.
+func Addresses(list []string) []string {
+	var out []string
+	for _, addr := range list {
+		if addr = strings.TrimSpace(addr); addr != "" {
+			out = append(out, addr)
+		}
+	}
+	return out
+}

@@ -1,0 +1,236 @@
+package mapclient
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/protocol"
+	"github.com/holdfast-io/holdfast/transport"
+	"github.com/holdfast-io/holdfast/transport/certs"
+)
+
+// coordinator is the connection to one coordinator.
+type coordinator struct {
+	addr       string
+	configured bool // Config.Coordinators has the address; otherwise another coordinator has named it
+	conn       transport.Link
+	name       atomic.Pointer[string] // name is the coordinator's ID, or nil while the connection is down
+
+	// The fields below belong to the goroutine of supervise.
+	wasConnected bool
+	warned       time.Time // the client last warned at this time that the coordinator is unreachable
+}
+
+// session is one connection to a coordinator.
+type session struct {
+	theirs protocol.Handshake
+	chunks protocol.ChunkAssembler // only the connection's goroutine uses the field
+}
+
+// identity returns the coordinator's handshake, or false while disconnected.
+func (l *coordinator) identity() (protocol.Handshake, bool) {
+	if s, ok := l.conn.Identity().(*session); ok {
+		return s.theirs, true
+	}
+	return protocol.Handshake{}, false
+}
+
+// connect dials all coordinators of the configuration.
+func (c *Client) connect() {
+	var links []*coordinator
+	for _, addr := range c.config.Coordinators {
+		links = append(links, c.dial(addr, true))
+	}
+	c.connections.Store(&links)
+}
+
+func (c *Client) dial(addr string, configured bool) *coordinator {
+	l := &coordinator{addr: addr, configured: configured}
+	l.conn = c.config.Network.Dial(addr, transport.Options{
+		Certificates: c.config.Certificates, Handshake: c.handshake, Verify: c.verify, Handler: streamHandler{c: c, from: l}, Logger: c.log,
+		OnDialError: func(error) { signal(c.stream.check) },
+	})
+	return l
+}
+
+// coordinators returns the connections to all known coordinators. The list is immutable.
+func (c *Client) coordinators() []*coordinator { return *c.connections.Load() }
+
+// ConnectedCoordinators returns the links to all coordinators that are connected.
+func (c *Client) ConnectedCoordinators() (links []transport.Link) {
+	for _, l := range c.coordinators() {
+		if l.conn.Connected() {
+			links = append(links, l.conn)
+		}
+	}
+	return links
+}
+
+func (c *Client) handshake() []byte {
+	role := protocol.RoleNode
+	if c.config.IsFollower {
+		role = protocol.RoleFollower
+	}
+	return protocol.Handshake{
+		Role: role, Name: string(c.config.NodeID), ClusterID: c.ClusterID(), Application: c.config.Application,
+		Store: c.config.Store, Incarnation: c.config.Incarnation,
+	}.Encode()
+}
+
+func (c *Client) verify(theirs []byte, peer *certs.Peer) (any, error) {
+	h, err := protocol.DecodeHandshake(theirs)
+	if err != nil {
+		return nil, err
+	}
+	if h.Role != protocol.RoleCoordinator {
+		return nil, errors.New("the peer is not a coordinator")
+	}
+	if err := peer.Check(certs.Coordinator, h.Name); err != nil {
+		return nil, err
+	}
+	if own := c.ClusterID(); own != "" && h.ClusterID != "" && own != h.ClusterID {
+		return nil, fmt.Errorf("this program belongs to cluster %s, coordinator %s to cluster %s", own, h.Name, h.ClusterID)
+	}
+	if own := c.config.Application; own != "" && h.Application != "" && own != h.Application {
+		return nil, fmt.Errorf("this program is for application %q, the cluster serves %q", own, h.Application)
+	}
+	return &session{theirs: h}, nil
+}
+
+// allRefused returns the reason if every coordinator refused this client's handshake, or
+// the client refused theirs.
+func (c *Client) allRefused() (string, bool) {
+	reason := ""
+	for _, l := range c.coordinators() {
+		var refusal *transport.RefusedError
+		if err := l.conn.Err(); err == nil || !errors.As(err, &refusal) {
+			return "", false
+		}
+		reason = refusal.Reason
+	}
+	return reason, true
+}
+
+// wasRemoved reports whether the node was removed with its certificate revoked, before the node could ask the
+// coordinators: the map does not have the node any more, and every coordinator refuses its certificate.
+func (c *Client) wasRemoved() bool {
+	if _, known := c.Map().Node(c.config.NodeID); known || !c.accepted.Load() {
+		return false
+	}
+	return !slices.ContainsFunc(c.coordinators(), func(l *coordinator) bool { return !errors.Is(l.conn.Err(), certs.ErrRefused) })
+}
+
+// BestCoordinator returns the link for a request: that of the leader if the client knows the leader, else
+// that of the followed coordinator, else any connected one. It returns nil if none is connected.
+func (c *Client) BestCoordinator() transport.Link {
+	leader := ""
+	if b := c.keepalive.Load(); b != nil {
+		leader = b.Leader
+	}
+	followed := c.stream.coordinator()
+	var fallback transport.Link
+	for _, l := range c.coordinators() {
+		h, connected := l.identity()
+		switch {
+		case !connected:
+			continue
+		case leader != "" && h.Name == leader:
+			return l.conn
+		case fallback == nil || l == followed:
+			fallback = l.conn
+		}
+	}
+	return fallback
+}
+
+// updateCoordinators dials the coordinators that another one has named, and disconnects
+// from those that left the group. A node sends heartbeats to all coordinators, so that each
+// coordinator can lead. Configured addresses are never removed.
+func (c *Client) updateCoordinators() {
+	announced := c.announced.Load()
+	if announced == nil {
+		return
+	}
+	var links, removed []*coordinator
+	for _, l := range c.coordinators() {
+		if l.configured || slices.ContainsFunc(*announced, func(m protocol.CoordinatorAddrs) bool { return m.PeerAddr == l.addr || l.hasName(m.ID) }) && !c.isDuplicate(l) {
+			links = append(links, l)
+		} else {
+			removed = append(removed, l)
+		}
+	}
+	dialed := false
+	for _, m := range *announced {
+		if !slices.ContainsFunc(links, func(l *coordinator) bool { return l.addr == m.PeerAddr || l.hasName(m.ID) }) {
+			links, dialed = append(links, c.dial(m.PeerAddr, false)), true
+		}
+	}
+	if len(removed) == 0 && !dialed {
+		return
+	}
+	c.connections.Store(&links)
+	for _, l := range removed {
+		_ = l.conn.Close()
+	}
+}
+
+// isDuplicate reports whether a learned address leads to a coordinator that is configured
+// under another address.
+func (c *Client) isDuplicate(l *coordinator) bool {
+	name := l.name.Load()
+	return name != nil && slices.ContainsFunc(c.coordinators(), func(o *coordinator) bool { return o.configured && o.hasName(*name) })
+}
+
+// hasName reports whether the connection is up and leads to the coordinator with that ID.
+func (l *coordinator) hasName(id string) bool {
+	name := l.name.Load()
+	return name != nil && *name == id
+}
+
+// requestTimeout limits one request. A leader that hangs is replaced sooner.
+const requestTimeout = 2 * time.Second
+
+// Request sends a request to a coordinator, and calls done with the reply. done must not block.
+func Request(to transport.Link, m protocol.Message, done func(protocol.Reply, error)) {
+	// The coordinator answers a little earlier, so that its reason arrives.
+	request := protocol.TimedRequest{Timeout: requestTimeout - requestTimeout/10, Request: protocol.Encode(m)}
+	to.Call(protocol.Encode(request), requestTimeout, func(raw []byte, err error) {
+		var answer protocol.Message
+		if err == nil {
+			answer, err = protocol.Decode(raw)
+		}
+		reply, isReply := answer.(protocol.Reply)
+		if err == nil && !isReply {
+			err = protocol.ErrMalformed
+		}
+		done(reply, err)
+	})
+}
+
+// Call sends a request to the best coordinator, and waits for the reply.
+func (c *Client) Call(ctx context.Context, m protocol.Message) (protocol.Reply, error) {
+	to := c.BestCoordinator()
+	if to == nil {
+		return protocol.Reply{}, errNotConnected
+	}
+	type outcome struct {
+		reply protocol.Reply
+		err   error
+	}
+	answered := make(chan outcome, 1)
+	Request(to, m, func(reply protocol.Reply, err error) { answered <- outcome{reply, err} })
+	select {
+	case o := <-answered:
+		return o.reply, o.err
+	case <-ctx.Done():
+		return protocol.Reply{}, ctx.Err()
+	case <-c.ctx.Done():
+		return protocol.Reply{}, ErrClosed
+	}
+}
+
+var errNotConnected = errors.New("no coordinator is connected")

@@ -1,0 +1,72 @@
+package mapclient
+
+import (
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/liveness"
+	"github.com/holdfast-io/holdfast/coordinator/protocol"
+)
+
+// Report is the content of a node's heartbeat.
+type Report = protocol.Report
+
+// CorruptReplica is a replica that a heartbeat reports as corrupt.
+type CorruptReplica = liveness.CorruptReplica
+
+// heartbeatInterval is the time between heartbeats. The coordinators suspect a node that
+// misses four heartbeats.
+const heartbeatInterval = 250 * time.Millisecond
+
+// sendHeartbeats sends heartbeats to every coordinator. Each coordinator judges the nodes by
+// itself, so a new leader knows at once which nodes are live.
+func (c *Client) sendHeartbeats() {
+	ticks := time.NewTicker(heartbeatInterval)
+	defer ticks.Stop()
+	var pending undeliveredMap
+	for {
+		// A fenced program must not report for its node.
+		for c.fenced.Load() != nil {
+			select {
+			case <-c.ctx.Done():
+				return
+			case <-ticks.C:
+			}
+		}
+		var r Report
+		if c.config.Report != nil {
+			r = c.config.Report()
+		}
+		if r.MapVersion == 0 {
+			applied := c.layer.AppliedMap()
+			r.MapVersion, r.MapHistory = applied.Version, applied.History
+		}
+		r.MapPending = pending.pendingFor(time.Now(), r.MapVersion, c.Map().Version)
+		body := protocol.Encode(protocol.Heartbeat{Report: r})
+		for _, l := range c.coordinators() {
+			_ = l.conn.Send(body) // a disconnected coordinator gets the next heartbeat
+		}
+		select {
+		case <-c.ctx.Done():
+			return
+		case <-ticks.C:
+		}
+	}
+}
+
+// undeliveredMap is the oldest known map that the program has not acted on yet.
+type undeliveredMap struct {
+	version uint64
+	seen    time.Time
+}
+
+// pendingFor returns for how long the program has known a newer map than the last map that it
+// has acted on. acted and newest are the versions of the two maps.
+func (u *undeliveredMap) pendingFor(now time.Time, acted, newest uint64) time.Duration {
+	if acted >= u.version {
+		u.version, u.seen = newest, now
+	}
+	if acted >= newest {
+		return 0
+	}
+	return now.Sub(u.seen)
+}

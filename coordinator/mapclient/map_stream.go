@@ -1,0 +1,254 @@
+package mapclient
+
+import (
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/protocol"
+	"github.com/holdfast-io/holdfast/transport"
+)
+
+const (
+	// silenceTimeout is how long the followed coordinator may send nothing, or have no
+	// leader, before the client switches to another. Keepalives come every 250 ms.
+	silenceTimeout = time.Second
+	// lagTimeout is how long the followed coordinator may have an older map than the
+	// client.
+	lagTimeout = 2 * time.Second
+	// newerMapTimeout is how long another coordinator may have a newer map than the
+	// followed one has sent. Changes normally reach all coordinators within milliseconds.
+	// If a change takes longer, the log of the followed coordinator has stalled.
+	newerMapTimeout = 500 * time.Millisecond
+)
+
+// mapStream is the stream of map changes from one coordinator, the followed one.
+type mapStream struct {
+	check chan struct{} // a signal wakes supervise
+	mu    struct {
+		sync.Mutex
+		connections map[*coordinator]transport.Conn // each connected coordinator has an entry
+		coordinator *coordinator
+		conn        transport.Conn // the stream uses this connection; conn is nil while the stream is down
+		streamCount uint64         // the client has started this many streams
+		rollback    rollback       // the stream reports this rollback now
+		recovered   rollback       // a new map has ended this rollback
+		lastMessage time.Time
+		lastLeader  time.Time // a keepalive named a leader at this time, or the stream began
+		leaderAt    time.Time // a keepalive named a leader at this time
+		lastCurrent time.Time // a keepalive had a map at least as new as the client's at this time
+		newer       newerMap
+	}
+}
+
+// newerMap is a coordinator that has a newer map than the followed one has sent.
+type newerMap struct {
+	from    *coordinator
+	version uint64
+	since   time.Time
+}
+
+// rollback describes a report that the coordinators went back to an old map. The same
+// backup can be restored twice with the same id. The number of the stream tells the two
+// restores apart, because each restore ends the stream.
+type rollback struct {
+	stream  uint64
+	id      uint64 // id is Keepalive.FrozenSince
+	version uint64 // the coordinators' map has this version
+}
+
+// noRollback means that the coordinators' map is not frozen.
+var noRollback = rollback{}
+
+// rollback returns the last report of the followed stream.
+func (s *mapStream) rollback() rollback {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.mu.rollback
+}
+
+// coordinator returns the followed coordinator, or the last one that was followed. It returns
+// nil before the first stream.
+func (s *mapStream) coordinator() *coordinator {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.mu.coordinator
+}
+
+// chooseOther returns another coordinator to follow if the stream has a problem. It prefers
+// a coordinator with a newer map than version have, then takes the next connected one in
+// the order of the configuration. The result may be the followed coordinator. chooseOther returns false
+// if the stream is fine or no coordinator is connected.
+func (s *mapStream) chooseOther(links []*coordinator, now time.Time, have uint64) (*coordinator, transport.Conn, bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if a := s.mu.newer; a.version > have && now.Sub(a.since) >= newerMapTimeout && a.from != s.mu.coordinator && s.mu.connections[a.from] != nil {
+		return a.from, s.mu.connections[a.from], true
+	}
+	if s.mu.conn != nil && now.Sub(s.mu.lastMessage) < silenceTimeout && now.Sub(s.mu.lastLeader) < silenceTimeout && now.Sub(s.mu.lastCurrent) < lagTimeout {
+		return nil, nil, false
+	}
+	at := slices.Index(links, s.mu.coordinator)
+	for i := range links {
+		l := links[(at+1+i)%len(links)]
+		if conn := s.mu.connections[l]; conn != nil {
+			return l, conn, true
+		}
+	}
+	return nil, nil, false
+}
+
+// recordActivity records a message of the followed stream. It returns false if conn is not
+// the followed connection.
+func (c *Client) recordActivity(conn transport.Conn, m protocol.Message) bool {
+	now := time.Now()
+	c.stream.mu.Lock()
+	defer c.stream.mu.Unlock()
+	if c.stream.mu.conn != conn {
+		return false
+	}
+	c.stream.mu.lastMessage = now
+	if _, is := m.(protocol.Chunk); is {
+		c.stream.mu.lastLeader, c.stream.mu.lastCurrent = now, now // keepalives follow after the map
+		c.stream.mu.newer.since = now                              // this chunk may belong to the newer map
+	}
+	if b, is := m.(protocol.Keepalive); is {
+		if b.Leader != "" {
+			c.stream.mu.lastLeader, c.stream.mu.leaderAt = now, now
+		}
+		if b.Version >= c.Map().Version || b.FrozenSince != 0 {
+			c.stream.mu.lastCurrent = now
+		}
+	}
+	return true
+}
+
+// leaderAt returns when the followed coordinator last reported that there is a leader.
+func (s *mapStream) leaderAt() time.Time {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.mu.leaderAt
+}
+
+// recordNewerMap records that a coordinator has a newer map than this client. It ignores
+// coordinators that went back to an old map, and those without a leader.
+func (s *mapStream) recordNewerMap(from *coordinator, b *protocol.Keepalive, have uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if b.Version <= have || b.Leader == "" || b.FrozenSince != 0 || from == s.mu.coordinator {
+		return
+	}
+	switch a := &s.mu.newer; {
+	case a.version <= have:
+		*a = newerMap{from: from, version: b.Version, since: time.Now()}
+		signal(s.check)
+	case s.mu.connections[a.from] == nil:
+		a.from = from
+	}
+}
+
+// recordRollback records what a keepalive reports about an old map. It returns false if
+// nothing has changed.
+func (s *mapStream) recordRollback(b *protocol.Keepalive) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	reported := noRollback
+	if b.FrozenSince != 0 && (b.FrozenSince != s.mu.recovered.id || s.mu.streamCount != s.mu.recovered.stream) {
+		reported = rollback{stream: s.mu.streamCount, id: b.FrozenSince, version: b.Version}
+	}
+	fresh := reported != s.mu.rollback
+	s.mu.rollback = reported
+	return fresh
+}
+
+// endRollback is called before a new map becomes current. An old map does not change before an operator has
+// recovered the map. If the node reported its replicas after the recovery, the replicas would wait for yet another map, and serve nothing.
+func (s *mapStream) endRollback(version uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.mu.rollback != noRollback && version > s.mu.rollback.version {
+		s.mu.recovered, s.mu.rollback = s.mu.rollback, noRollback
+	}
+}
+
+// startStream requests the stream on a connection and stops the previous one.
+func (c *Client) startStream(from *coordinator, conn transport.Conn) {
+	now := time.Now()
+	c.stream.mu.Lock()
+	old := c.stream.mu.conn
+	c.stream.mu.coordinator, c.stream.mu.conn = from, conn
+	c.stream.mu.streamCount++
+	c.stream.mu.lastMessage, c.stream.mu.lastLeader, c.stream.mu.lastCurrent = now, now, now
+	if c.stream.mu.newer.since = now; c.stream.mu.newer.from == from {
+		c.stream.mu.newer = newerMap{}
+	}
+	c.stream.mu.Unlock()
+	if old != nil && old != conn {
+		_ = old.Send(protocol.Encode(protocol.Follow{Stop: true}))
+	}
+	_ = conn.Send(protocol.Encode(protocol.Follow{Stamp: c.Map().Stamp(), ClusterID: c.ClusterID()}))
+}
+
+const (
+	// superviseMin is the shortest time between two checks of the stream that no event caused.
+	superviseMin = 50 * time.Millisecond
+	// superviseMax is the longest time. Everything that may need an earlier check wakes
+	// supervise.
+	superviseMax = 10 * time.Second
+)
+
+// supervise switches to another coordinator when the followed one is silent, has no leader,
+// or does not advance. supervise runs when a connection or the list of coordinators changes, and when a
+// limit of the stream may have passed: about once a second, because an idle program should
+// rarely wake.
+func (c *Client) supervise() {
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for {
+		select {
+		case <-c.ctx.Done():
+			return
+		case <-c.stream.check:
+		case <-timer.C:
+		}
+		now := time.Now()
+		c.updateCoordinators()
+		c.reportUnreachable(now)
+		if l, conn, change := c.stream.chooseOther(c.coordinators(), now, c.Map().Version); change {
+			c.startStream(l, conn)
+		}
+		reason, all := c.allRefused()
+		switch last := c.refused.Load(); {
+		case all && last == nil:
+			// A program that was accepted before continues, as during an outage.
+			c.handleRefusal(&RefusedError{Node: c.config.NodeID, Reason: reason, Temporary: c.accepted.Load(), HandshakeRefused: true})
+		case c.wasRemoved() && c.refusedForGood() == nil:
+			c.handleRefusal(&RefusedError{Node: c.config.NodeID, Reason: "the map does not name the node any more, and every coordinator refuses its certificate", Removed: true})
+		case !all && last != nil && last.HandshakeRefused && last.Temporary:
+			c.refused.CompareAndSwap(last, nil)
+		}
+		timer.Reset(c.stream.nextCheck(time.Now(), c.Map().Version))
+	}
+}
+
+// nextCheck returns how long chooseOther will find no problem, unless an event wakes supervise.
+// Messages of the followed coordinator only postpone its limits.
+func (s *mapStream) nextCheck(now time.Time, have uint64) time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	next := now.Add(superviseMax)
+	earliest := func(limit time.Time) {
+		if limit.Before(next) {
+			next = limit
+		}
+	}
+	if s.mu.conn != nil {
+		earliest(s.mu.lastMessage.Add(silenceTimeout))
+		earliest(s.mu.lastLeader.Add(silenceTimeout))
+		earliest(s.mu.lastCurrent.Add(lagTimeout))
+	}
+	if s.mu.newer.version > have {
+		earliest(s.mu.newer.since.Add(newerMapTimeout))
+	}
+	return max(next.Sub(now), superviseMin)
+}

@@ -1,0 +1,165 @@
+package mapclient
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/holdfast-io/holdfast/coordinator/protocol"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport"
+)
+
+// streamHandler receives the messages of one coordinator. It implements transport.Handler.
+type streamHandler struct {
+	c    *Client
+	from *coordinator
+}
+
+// Up implements transport.Handler. The client follows this coordinator if there is no stream, or if conn
+// replaces the stream's connection.
+func (h streamHandler) Up(conn transport.Conn) {
+	if s, is := conn.Identity().(*session); is {
+		h.from.name.Store(&s.theirs.Name)
+	}
+	h.c.stream.mu.Lock()
+	if h.c.stream.mu.connections == nil {
+		h.c.stream.mu.connections = make(map[*coordinator]transport.Conn)
+	}
+	idle := h.c.stream.mu.conn == nil || h.c.stream.mu.conn == h.c.stream.mu.connections[h.from]
+	h.c.stream.mu.connections[h.from] = conn
+	h.c.stream.mu.Unlock()
+	if idle {
+		h.c.startStream(h.from, conn)
+	}
+	signal(h.c.stream.check)
+	h.c.reportAccessVersion(conn)
+}
+
+// Down implements transport.Handler.
+func (h streamHandler) Down(conn transport.Conn, _ error) {
+	defer signal(h.c.stream.check)
+	h.c.stream.mu.Lock()
+	defer h.c.stream.mu.Unlock()
+	if h.c.stream.mu.connections[h.from] == conn { // otherwise another connection has replaced conn
+		h.from.name.Store(nil) // another coordinator may get the address
+		delete(h.c.stream.mu.connections, h.from)
+	}
+	if h.c.stream.mu.conn == conn {
+		h.c.stream.mu.conn = nil
+	}
+}
+
+// Message implements transport.Handler.
+func (h streamHandler) Message(conn transport.Conn, body []byte) {
+	m, err := protocol.Decode(body)
+	if err != nil {
+		h.c.log.Warn("coordinator sent an invalid message; reconnecting", "addr", h.from.addr, "err", err)
+		_ = conn.Close()
+		return
+	}
+	switch m := m.(type) {
+	case protocol.CopyHints:
+		if answer := h.c.layer.TakeHints(m); len(answer.List) > 0 {
+			_ = conn.Send(protocol.Encode(answer)) // the other node repeats its hints
+		}
+		return
+	case protocol.AccessTable:
+		h.c.takeAccessTable(m.Table)
+		return
+	case protocol.AccessVersion:
+		h.c.returnAccessTable(conn, m.Version)
+		return
+	}
+	if b, is := m.(protocol.Keepalive); is {
+		if last := h.c.announced.Swap(&b.Coordinators); last == nil || !slices.Equal(*last, b.Coordinators) {
+			defer signal(h.c.stream.check)
+		}
+		h.c.stream.recordNewerMap(h.from, &b, h.c.Map().Version)
+	}
+	if h.c.recordActivity(conn, m) { // otherwise the client follows another stream now
+		h.handleStream(conn, m)
+	}
+}
+
+// handleStream handles a message of the followed stream.
+func (h streamHandler) handleStream(conn transport.Conn, m protocol.Message) {
+	if chunk, is := m.(protocol.Chunk); is {
+		s, is := conn.Identity().(*session)
+		if !is {
+			return
+		}
+		var err error
+		if m, err = s.chunks.Add(chunk); err != nil {
+			h.c.log.Warn("coordinator sent a malformed map; reconnecting", "addr", h.from.addr, "err", err)
+			_ = conn.Close()
+			return
+		}
+	}
+	switch m := m.(type) {
+	case protocol.MapSnapshot:
+		if id := h.c.ClusterID(); id != "" && id != m.Map.ClusterID {
+			h.c.log.Error("coordinator sent the map of another cluster; reconnecting", "addr", h.from.addr, "cluster", m.Map.ClusterID)
+			_ = conn.Close()
+			return
+		}
+		h.c.takeSnapshot(m)
+	case protocol.MapDelta:
+		h.c.takeDelta(conn, m.Delta)
+	case protocol.Keepalive:
+		h.c.takeKeepalive(&m)
+	}
+}
+
+// takeKeepalive stores a keepalive of the followed coordinator.
+func (c *Client) takeKeepalive(m *protocol.Keepalive) {
+	last := c.keepalive.Swap(m)
+	if c.stream.recordRollback(m) {
+		c.Notify() // the node must report its replicas, or need not wait any more
+	}
+	if last == nil || last.Leader != m.Leader || !slices.Equal(last.SuspectedNodes, m.SuspectedNodes) {
+		c.layer.HealthChanged()
+	}
+}
+
+// Request implements transport.Handler. Coordinators send no requests.
+func (h streamHandler) Request(_ transport.Conn, _ []byte, reply func([]byte)) {
+	reply(protocol.Encode(protocol.Reply{Code: protocol.Invalid, Text: "a client accepts no requests"}))
+}
+
+// takeSnapshot replaces the map.
+func (c *Client) takeSnapshot(s protocol.MapSnapshot) {
+	c.mapUpdate.Lock()
+	defer c.mapUpdate.Unlock()
+	cur := c.Map()
+	if own := c.config.Application; own != "" && own != s.Map.Application {
+		if c.refused.Load() == nil {
+			c.handleRefusal(&RefusedError{Node: c.config.NodeID, Reason: fmt.Sprintf(
+				"this program is for application %q, the cluster serves %q", own, s.Map.Application), Temporary: c.accepted.Load()})
+		}
+		return
+	}
+	if s.Map.Version <= cur.Version {
+		return
+	}
+	c.publish(s.Map)
+}
+
+// takeDelta applies a delta to the map. If the delta does not fit, takeDelta requests a snapshot.
+func (c *Client) takeDelta(conn transport.Conn, d partition.Delta) {
+	c.mapUpdate.Lock()
+	defer c.mapUpdate.Unlock()
+	cur := c.Map()
+	if d.Version <= cur.Version {
+		return
+	}
+	next, err := cur.Apply(d)
+	if err != nil {
+		if !errors.Is(err, partition.ErrGap) {
+			c.log.Warn("map delta does not fit; requesting a snapshot", "err", err)
+		}
+		_ = conn.Send(protocol.Encode(protocol.Follow{Stamp: cur.Stamp(), WantSnapshot: true, ClusterID: c.ClusterID()}))
+		return
+	}
+	c.publish(next)
+}

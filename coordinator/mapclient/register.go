@@ -1,0 +1,151 @@
+package mapclient
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/protocol"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+const (
+	// registerRetry is the delay after a failed registration, refusedRetry the delay after
+	// a temporary refusal.
+	registerRetry = 50 * time.Millisecond
+	refusedRetry  = time.Second
+	// registeredTimeout limits the wait for a map that shows the registration.
+	registeredTimeout = 2 * time.Second
+)
+
+// registerLoop registers this incarnation whenever the map does not name the incarnation. The loop also
+// registers once each time the coordinators went back to an old map, to report this node's
+// replicas.
+func (c *Client) registerLoop() {
+	first, reported := true, noRollback
+	for c.ctx.Err() == nil && c.refusedForGood() == nil {
+		changed := c.Changed()
+		m, back := c.Map(), c.stream.rollback()
+		first = first && !c.accepted.Load() // the reply to the first registration may be lost
+		// The first registration does not wait for a map.
+		if c.namesSelf(m) && (back == noRollback || reported == back) || !first && m.Version == 0 {
+			select {
+			case <-changed:
+			case <-c.ctx.Done():
+			}
+			continue
+		}
+		reply, err := c.register(first, back)
+		var refusal *RefusedError
+		switch {
+		case errors.As(err, &refusal) && refusal.Temporary && c.namesSelf(m):
+			c.log.Warn("coordinators went back to an old map; this node has reported its replicas and keeps its map", "node", c.config.NodeID, "err", refusal)
+			reported = back
+			c.pauseUntil(changed)
+		case errors.As(err, &refusal):
+			c.handleRefusal(refusal)
+			if !refusal.Temporary {
+				return // this incarnation will never be accepted
+			}
+			reported = back
+			// handleRefusal has closed changed.
+			if changed = c.Changed(); c.Map() == m {
+				c.pauseUntil(changed)
+			}
+		case err != nil:
+			c.log.Debug("registration failed; retrying", "node", c.config.NodeID, "err", err)
+			c.registerError.Store(&err)
+			c.pause(registerRetry)
+		default:
+			first, reported = false, back
+			c.refused.Store(nil)
+			c.registerError.Store(nil)
+			c.waitRegistered(reply.Version)
+		}
+	}
+}
+
+// register sends one registration. If the coordinators went back to an old map, the registration reports
+// the node's current replicas.
+func (c *Client) register(first bool, back rollback) (protocol.Reply, error) {
+	if c.BestCoordinator() == nil {
+		return protocol.Reply{}, errNotConnected
+	}
+	current, replicas, frozenUpTo := c.Map(), c.config.StoredReplicas, NotFrozen
+	if c.stream.rollback() != back {
+		return protocol.Reply{}, errors.New("the coordinators' map was recovered, or is another one")
+	}
+	if back != noRollback {
+		// The next map to adopt is the recovered one, which has a higher version than both.
+		frozenUpTo = max(current.Version, back.version)
+	}
+	if !first && c.config.CurrentReplicas != nil {
+		replicas = c.config.CurrentReplicas(frozenUpTo)
+		if frozenUpTo != NotFrozen && c.Map().Version > frozenUpTo {
+			return protocol.Reply{}, errors.New("the map changed while CurrentReplicas ran")
+		}
+	}
+	request := c.registration(current, replicas)
+	c.layer.AmendRegistration(&request, frozenUpTo)
+	reply, err := c.Call(c.ctx, request)
+	switch {
+	case err != nil:
+		return reply, err
+	case reply.Code == protocol.OK:
+		c.layer.Registered()
+		return reply, nil
+	case reply.Code == protocol.Retry, reply.Code == protocol.OutcomeUnknown:
+		return reply, errors.New(reply.Text)
+	}
+	return reply, &RefusedError{
+		Node: c.config.NodeID, Reason: reply.Text, HighestIncarnation: reply.HighestIncarnation,
+		Removed: reply.Code == protocol.NodeRemoved, Temporary: reply.Code == protocol.Wait,
+	}
+}
+
+// registration returns the request that registers this incarnation with its replicas.
+func (c *Client) registration(current *partition.Map, replicas []partition.StoredReplica) protocol.Register {
+	o := &c.config
+	m := protocol.Register{
+		Node: partition.Node{
+			ID: o.NodeID, Store: o.Store, IncarnationNumber: o.Incarnation.Number, IncarnationID: o.Incarnation.ID,
+			Zone: o.Zone, HTTPAddr: o.HTTPAddr, PeerAddr: o.PeerAddr,
+		},
+		ClusterID: c.ClusterID(), Application: o.Application, Replicas: replicas, Settings: o.Settings,
+		AcceptedIncarnation: o.AcceptedIncarnation, AcceptedMapVersion: o.AcceptedMapVersion, LaterIncarnations: o.LaterIncarnations,
+		SupersededMapVersion: c.supersededAt.Load(), MapStamp: current.Stamp(),
+		Stateless: o.CurrentReplicas == nil, AnswersAddressChecks: o.AnswersAddressChecks,
+	}
+	if current.Placed() { // the empty map of recreated coordinators only repeats their flags, which may be wrong
+		m.Settings = current.Settings
+	}
+	return m
+}
+
+// waitRegistered waits until the map names this incarnation, until a later map than version does not, or
+// until registeredTimeout.
+func (c *Client) waitRegistered(version uint64) {
+	ctx, cancel := context.WithTimeout(c.ctx, registeredTimeout)
+	defer cancel()
+	for {
+		changed := c.Changed()
+		m := c.Map()
+		if c.namesSelf(m) || m.Version > version {
+			return
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// pauseUntil waits for refusedRetry, or until changed is closed.
+func (c *Client) pauseUntil(changed <-chan struct{}) {
+	select {
+	case <-changed:
+	case <-time.After(refusedRetry):
+	case <-c.ctx.Done():
+	}
+}
