@@ -25,7 +25,11 @@ type Files struct {
 	// with that error. At must be set before the files are used.
 	At func(operation string) error
 
-	mu       sync.Mutex
+	// operationMu is held during an operation and its call of At. So nothing becomes durable while At
+	// copies the files for a crash.
+	operationMu sync.Mutex
+
+	mu       sync.Mutex                 // guards the fields below
 	unsynced map[string][]unsyncedWrite // the key is the path
 	names    []unsyncedName             // the oldest change is first
 }
@@ -49,6 +53,8 @@ func New() *Files {
 
 // Create implements sharedlog.FileSystem.
 func (f *Files) Create(path string, size int64) (sharedlog.WritableFile, error) {
+	f.operationMu.Lock()
+	defer f.operationMu.Unlock()
 	if err := f.At("create"); err != nil {
 		return nil, err
 	}
@@ -64,6 +70,8 @@ func (f *Files) Create(path string, size int64) (sharedlog.WritableFile, error) 
 
 // Open implements sharedlog.FileSystem.
 func (f *Files) Open(path string) (sharedlog.WritableFile, error) {
+	f.operationMu.Lock()
+	defer f.operationMu.Unlock()
 	if err := f.At("open"); err != nil {
 		return nil, err
 	}
@@ -73,6 +81,8 @@ func (f *Files) Open(path string) (sharedlog.WritableFile, error) {
 
 // Rename implements sharedlog.FileSystem. The file must have no unsynced writes.
 func (f *Files) Rename(from, to string) error {
+	f.operationMu.Lock()
+	defer f.operationMu.Unlock()
 	if err := f.At("rename"); err != nil {
 		return err
 	}
@@ -87,6 +97,8 @@ func (f *Files) Rename(from, to string) error {
 
 // Remove implements sharedlog.FileSystem.
 func (f *Files) Remove(path string) error {
+	f.operationMu.Lock()
+	defer f.operationMu.Unlock()
 	if err := f.At("delete"); err != nil {
 		return err
 	}
@@ -102,6 +114,8 @@ func (f *Files) Remove(path string) error {
 
 // SyncDir implements sharedlog.FileSystem.
 func (f *Files) SyncDir(dir string) error {
+	f.operationMu.Lock()
+	defer f.operationMu.Unlock()
 	if err := f.At("sync"); err != nil {
 		return err
 	}
@@ -120,6 +134,8 @@ type writer struct {
 
 // WriteAt implements sharedlog.WritableFile.
 func (w *writer) WriteAt(b []byte, offset int64) (int, error) {
+	w.f.operationMu.Lock()
+	defer w.f.operationMu.Unlock()
 	if err := w.f.At("write"); err != nil {
 		return 0, err
 	}
@@ -133,19 +149,17 @@ func (w *writer) WriteAt(b []byte, offset int64) (int, error) {
 
 // Sync implements sharedlog.WritableFile.
 func (w *writer) Sync() error {
+	w.f.operationMu.Lock()
+	defer w.f.operationMu.Unlock()
 	if err := w.f.At("sync"); err != nil {
 		return err
 	}
-	w.f.mu.Lock()
-	before := len(w.f.unsynced[w.path])
-	w.f.mu.Unlock()
 	if err := w.WritableFile.Sync(); err != nil {
 		return err
 	}
 	w.f.mu.Lock()
 	defer w.f.mu.Unlock()
-	// The sync need not cover writes that began after it.
-	w.f.unsynced[w.path] = w.f.unsynced[w.path][before:]
+	delete(w.f.unsynced, w.path)
 	return nil
 }
 
