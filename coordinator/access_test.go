@@ -66,12 +66,24 @@ func joinWithAccess(t *testing.T, g *coordinatortest.Group, n int, incarnation u
 	t.Helper()
 	c := dataNodeConfig(nodeConfig(g, n, numbered(incarnation), numbered(incarnation-1)))
 	c.AccessTable, c.OnAccessTable = s.newest(), s.store
+	var client atomic.Pointer[mapclient.Client]
+	c.CurrentReplicas = func(uint64) (replicas []partition.StoredReplica) { // recover-map needs them
+		if joined := client.Load(); joined != nil {
+			for _, p := range joined.Map().Partitions {
+				if p.Contains(c.NodeID) {
+					replicas = append(replicas, partition.StoredReplica{Partition: p.ID, Epoch: p.Epoch, Lineage: p.Lineage, Configuration: &p})
+				}
+			}
+		}
+		return replicas
+	}
 	ctx, cancel := context.WithTimeout(t.Context(), coordinatortest.Timeout)
 	defer cancel()
 	joined, err := mapclient.Join(ctx, c)
 	if err != nil {
 		t.Fatal(err)
 	}
+	client.Store(joined)
 	t.Cleanup(func() { _ = joined.Close(context.Background()) })
 	return joined
 }
