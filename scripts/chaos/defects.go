@@ -50,8 +50,8 @@ var powerDefects = []defect{
 
 var exampleDefects = []defect{
 	// No write is on the disk.
-	{name: "store-disk", noticedBy: "store", edits: edit(exampleSources+"store/disk_log.go",
-		"content snapshot) error {\n	if l == nil {\n", "content snapshot) error {\n	if true {\n")},
+	{name: "store-disk", noticedBy: "store", edits: edit(exampleSources+"store/disk.go",
+		"		return putWrite(b, w)\n", "		return b.SetSequence(b.Sequence())\n")},
 	// New replicas start empty.
 	{name: "cache-copies", noticedBy: "cache", edits: edit(exampleSources+"cache/cache.go",
 		"IsSnapshot: true, Entries: answer.Entries})", `IsSnapshot: true, Entries: map[string]entry{"": answer.Entries[""]}})`)},

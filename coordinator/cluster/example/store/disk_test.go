@@ -1,100 +1,84 @@
 package main
 
 import (
-	"bytes"
 	"errors"
-	"fmt"
-	"os"
-	"path/filepath"
-	"runtime"
+	"maps"
+	"strings"
 	"testing"
+
+	"go.etcd.io/bbolt"
 
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// reopen returns a replica with the content of a log.
-func reopen(t *testing.T, path string) *replica {
+// openReplica returns a replica with the content of a data directory.
+func openReplica(t *testing.T, dir string, id partition.ID, fail func(error)) *replica {
 	t.Helper()
-	l, content, err := openLog(path, func(err error) { t.Error(err) })
+	d, err := openDisk(dir, fail)
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { _ = l.file.Close() })
-	return &replica{accept: acceptFrom(1), log: l, snapshotSequence: content.Sequence, values: content.Values}
+	t.Cleanup(func() { _ = d.db.Close() })
+	content, err := d.load(id)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &replica{id: id, accept: acceptFrom(1), disk: d, snapshotSequence: content.Sequence, values: content.Values}
 }
 
-func TestLogKeepsWrites(t *testing.T) {
+func TestDiskKeepsWrites(t *testing.T) {
 	t.Parallel()
-	path := filepath.Join(t.TempDir(), "partition-0.log")
-	r := reopen(t, path)
-	for i := range 3 * minCompactedWrites / 2 {
-		if err := r.apply(writeOf(1, uint64(i+1), fmt.Sprintf("key%d", i%10))); err != nil {
+	dir, fail := t.TempDir(), func(err error) { t.Error(err) }
+	r := openReplica(t, dir, 1, fail)
+	restart := func(wantValues int) {
+		t.Helper()
+		before := r
+		_ = r.disk.db.Close()
+		if r = openReplica(t, dir, 1, fail); len(r.values) != wantValues || !maps.Equal(r.values, before.values) || r.snapshotSequence != before.snapshotSequence {
+			t.Fatalf("got %d values and sequence %d, want the %d values and sequence %d from before", len(r.values), r.snapshotSequence, wantValues, before.snapshotSequence)
+		}
+	}
+	for i, key := range []string{"a", "", "\xff", strings.Repeat("long", 10_000), "a"} {
+		if err := r.apply(writeOf(1, uint64(i+1), key)); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if text, err := os.ReadFile(path); err != nil || bytes.Count(text, []byte("\n")) > minCompactedWrites+2 {
-		t.Errorf("the log has %d lines, %v, want it to be compacted", bytes.Count(text, []byte("\n")), err)
+	restart(4)
+	if other, err := r.disk.load(0); err != nil || len(other.Values) > 0 {
+		t.Errorf("another partition has %d values, %v", len(other.Values), err)
 	}
-	next := reopen(t, path)
-	if len(next.values) != 10 || next.values[binaryText{"key9"}].Sequence != 3*minCompactedWrites/2 {
-		t.Errorf("got %v", next.values)
-	}
-	if err := next.replace(snapshot{Epoch: 1, Sequence: 9000, Values: map[binaryText]value{{"new"}: {Sequence: 8000}}}); err != nil {
+	copied := snapshot{Epoch: 1, Sequence: 9000, Values: map[binaryText]value{{"new"}: {Sequence: 8000}}}
+	if err := errors.Join(r.apply(writeOf(1, 9001, "newer")), r.replace(copied)); err != nil {
 		t.Fatal(err)
 	}
-	if err := next.apply(writeOf(1, 9001, "newer")); err != nil {
+	restart(2)
+	if err := r.clear(); err != nil {
 		t.Fatal(err)
 	}
-	last := reopen(t, path)
-	if len(last.values) != 2 || last.snapshotSequence != 9000 {
-		t.Errorf("got %v and sequence %d, want two values and 9000", last.values, last.snapshotSequence)
-	}
+	restart(0)
 }
 
-func TestLogAfterCrash(t *testing.T) {
+func TestCorruptWriteIsNotLoaded(t *testing.T) {
 	t.Parallel()
-	path := filepath.Join(t.TempDir(), "partition-0.log")
-	r := reopen(t, path)
-	if err := errors.Join(r.apply(writeOf(1, 1, "a")), r.apply(writeOf(1, 2, "b"))); err != nil {
-		t.Fatal(err)
-	}
-	whole, err := os.ReadFile(path)
+	r := openReplica(t, t.TempDir(), 0, nil)
+	err := errors.Join(r.apply(writeOf(1, 1, "a")), r.disk.db.Update(func(tx *bbolt.Tx) error {
+		return tx.Bucket([]byte("partition-0")).Put([]byte("hash"), []byte("x"))
+	}))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if err := os.WriteFile(path, whole[:len(whole)-9], 0o600); err != nil { // a part of the last write
-		t.Fatal(err)
-	}
-	next := reopen(t, path)
-	if len(next.values) != 1 {
-		t.Errorf("got %v, want the first write", next.values)
-	}
-	if err := next.apply(writeOf(1, 3, "c")); err != nil {
-		t.Fatal(err)
-	}
-	if last := reopen(t, path); len(last.values) != 2 {
-		t.Errorf("got %v, want two writes", last.values)
-	}
-	if err := os.WriteFile(path, append([]byte("x"), whole...), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	if _, _, err := openLog(path, nil); err == nil {
-		t.Error("a corrupt log was opened")
+	if _, err := r.disk.load(0); err == nil {
+		t.Error("a corrupt partition was loaded")
 	}
 }
 
 // A write that is not on the disk is not confirmed, and the server ends.
 func TestDiskFailure(t *testing.T) {
 	t.Parallel()
-	l, content, err := openLog(filepath.Join(t.TempDir(), "partition-0.log"), nil)
-	if err != nil {
-		t.Fatal(err)
-	}
 	failures := 0
-	l.fail = func(error) { failures++ }
-	_ = l.file.Close()
-	r := &replica{accept: acceptFrom(1), log: l, values: content.Values}
+	r := openReplica(t, t.TempDir(), 0, func(error) { failures++ })
+	_ = r.disk.db.Close()
 	for sequence := range uint64(2) {
 		if err := r.apply(writeOf(1, sequence+1, "a")); !errors.Is(err, errDisk) {
 			t.Errorf("got %v, want errDisk", err)
@@ -109,21 +93,21 @@ func TestDiskFailure(t *testing.T) {
 func TestIdentityOfEachStart(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
+	var d *disk
 	start := func() cluster.Config {
 		t.Helper()
-		if err := os.Remove(filepath.Join(dir, "lock")); err != nil && !errors.Is(err, os.ErrNotExist) { // as after the end of the process
-			t.Fatal(err)
+		if d != nil {
+			_ = d.db.Close()
 		}
+		d = openReplica(t, dir, 0, func(err error) { t.Error(err) }).disk
 		c := cluster.Config{NodeID: "n1"}
-		if err := openIdentity(dir, &c, func(err error) { t.Error(err) }); err != nil {
+		if err := openIdentity(d, &c); err != nil {
 			t.Fatal(err)
 		}
 		return c
 	}
 	first := start()
-	runtime.GC() // must not release the lock
-	runtime.GC()
-	if err := openIdentity(dir, &cluster.Config{}, nil); err == nil {
+	if _, err := openDisk(dir, nil); err == nil {
 		t.Error("two processes use the directory")
 	}
 	second := start() // the first one was never accepted
@@ -144,5 +128,4 @@ func TestIdentityOfEachStart(t *testing.T) {
 	if len(third.StoredReplicas) != 2 || third.StoredReplicas[0].Lineage != 9 || third.StoredReplicas[1].Epoch != 4 {
 		t.Errorf("got replicas %+v", third.StoredReplicas)
 	}
-	runtime.KeepAlive(first.OnMap)
 }

@@ -1,65 +1,54 @@
 package main
 
 import (
+	"bytes"
 	"encoding/gob"
 	"errors"
 	"fmt"
-	"io"
-	"io/fs"
 	"math/rand/v2"
-	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 
-	"github.com/gofrs/flock"
+	"go.etcd.io/bbolt"
 
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// identity is what a server with a data directory tells the coordinators when it starts. They compare it
-// with the map, so that no outdated copy of the directory becomes a replica.
+// identity is what a server with a data directory tells the coordinators when it starts. The coordinators compare the
+// identity with the map, so that no outdated copy of the directory becomes a replica.
 type identity struct {
-	path string
-	lock *flock.Flock // until the process ends; the garbage collector would release one that nothing refers to
-	fail func(error)  // ends the server if the file cannot be written
+	disk *disk
 	mu   sync.Mutex
-	identityFile
+	storedIdentity
 }
 
-// identityFile is the content of the file.
-type identityFile struct {
+// storedIdentity is the part of the identity that the disk has.
+type storedIdentity struct {
 	Store              partition.StoreID
-	Accepted           partition.Incarnation // the last one that the coordinators have accepted
+	Accepted           partition.Incarnation // the coordinators have accepted this incarnation last
 	AcceptedMapVersion uint64
-	Started            []partition.Incarnation // since then, oldest first
+	Started            []partition.Incarnation // these incarnations have started after Accepted, oldest first
 	ClusterID          string
 	Settings           partition.Settings
 	Replicas           []cluster.StoredReplica
 }
 
-// openIdentity prepares the configuration for another start on the data directory.
-func openIdentity(dir string, config *cluster.Config, fail func(error)) error {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return err
-	}
-	lock := flock.New(filepath.Join(dir, "lock"))
-	if locked, err := lock.TryLock(); !locked {
-		return errors.Join(fmt.Errorf("%s: another process uses the directory", dir), err)
-	}
-	i := &identity{lock: lock, path: filepath.Join(dir, "identity"), fail: fail}
-	f, err := os.Open(i.path)
-	switch {
-	case errors.Is(err, fs.ErrNotExist):
-		i.Store = partition.StoreID(randomID())
-	case err != nil:
-		return err
-	default:
-		defer f.Close()
-		if err := gob.NewDecoder(f).Decode(&i.identityFile); err != nil {
-			return fmt.Errorf("read %s: %w", i.path, err)
+// identityName names the identity's bucket, and its key there.
+var identityName = []byte("identity")
+
+// openIdentity prepares the configuration for another start on the disk.
+func openIdentity(d *disk, config *cluster.Config) error {
+	i := &identity{disk: d}
+	err := d.db.View(func(tx *bbolt.Tx) error {
+		if b := tx.Bucket(identityName); b != nil {
+			return gob.NewDecoder(bytes.NewReader(b.Get(identityName))).Decode(&i.storedIdentity)
 		}
+		i.Store = partition.StoreID(randomID())
+		return nil
+	})
+	if err != nil {
+		return fmt.Errorf("read the identity: %w", err)
 	}
 	last := i.Accepted
 	if len(i.Started) > 0 {
@@ -83,7 +72,7 @@ func (i *identity) accept(started partition.Incarnation, mapVersion uint64) erro
 	return i.save()
 }
 
-// handleMap stores which replicas the map gives this server. It keeps those that have moved away, as
+// handleMap stores which replicas the map gives this server. Replicas that have moved away stay, as
 // incomplete ones: if the server ends before its drop hook has run, the hook is called after the restart.
 func (i *identity) handleMap(node partition.NodeID, m *partition.Map) {
 	i.mu.Lock()
@@ -102,30 +91,16 @@ func (i *identity) handleMap(node partition.NodeID, m *partition.Map) {
 		return
 	}
 	i.ClusterID, i.Settings, i.Replicas = m.ClusterID, m.Settings, replicas
-	if err := i.save(); err != nil {
-		i.fail(err)
-	}
+	_ = i.save() // a failure of the disk ends the server
 }
 
 func (i *identity) save() error {
-	return replaceFile(i.path, func(w io.Writer) error { return gob.NewEncoder(w).Encode(&i.identityFile) })
-}
-
-// replaceFile writes a file that has either its old or its new content after a crash.
-func replaceFile(path string, write func(io.Writer) error) error {
-	f, err := os.Create(path + ".new")
-	if err != nil {
-		return err
-	}
-	if err := errors.Join(write(f), f.Sync(), f.Close()); err != nil {
-		return fmt.Errorf("write %s: %w", path, err)
-	}
-	if err := os.Rename(path+".new", path); err != nil {
-		return err
-	}
-	dir, err := os.Open(filepath.Dir(path))
-	if err != nil {
-		return err
-	}
-	return errors.Join(dir.Sync(), dir.Close())
+	return i.disk.update(func(tx *bbolt.Tx) error {
+		var encoded bytes.Buffer
+		b, err := tx.CreateBucketIfNotExists(identityName)
+		if err := errors.Join(err, gob.NewEncoder(&encoded).Encode(&i.storedIdentity)); err != nil {
+			return err
+		}
+		return b.Put(identityName, encoded.Bytes())
+	})
 }

@@ -47,7 +47,7 @@ func main() {
 	if err != nil {
 		logger.Error("server failed", "err", err)
 		stop()
-		os.Exit(1) //nolint:forbidigo // the command's own exit code
+		os.Exit(1) //nolint:forbidigo // the command sets its own exit code
 	}
 }
 
@@ -56,8 +56,14 @@ func run(ctx context.Context, config cluster.Config, dir string, listener net.Li
 	defer listener.Close()
 	ctx, fail := context.WithCancelCause(ctx)
 	defer fail(nil)
+	var d *disk
 	if dir != "" {
-		if err := openIdentity(dir, &config, fail); err != nil {
+		var err error
+		if d, err = openDisk(dir, fail); err != nil {
+			return err
+		}
+		defer d.db.Close()
+		if err := openIdentity(d, &config); err != nil {
 			return err
 		}
 	}
@@ -71,8 +77,8 @@ func run(ctx context.Context, config cluster.Config, dir string, listener net.Li
 		return err
 	}
 	defer s.close()
-	if dir != "" {
-		if err := s.openLogs(dir, fail); err != nil {
+	if d != nil {
+		if err := s.load(d); err != nil {
 			return err
 		}
 	}
@@ -90,7 +96,7 @@ func run(ctx context.Context, config cluster.Config, dir string, listener net.Li
 	err = errors.Join(err, s.leave(context.WithoutCancel(ctx)))
 	stopping, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout)
 	defer cancel()
-	if server.Shutdown(stopping) != nil { // it finishes the requests that it forwards to the next primaries
+	if server.Shutdown(stopping) != nil { // Shutdown finishes the requests that the server forwards to the next primaries
 		_ = server.Close()
 	}
 	return err

@@ -9,7 +9,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"path/filepath"
 	"strconv"
 	"strings"
 	"time"
@@ -47,11 +46,11 @@ type server struct {
 	// checkReceiver returns an error if a message is for another process. Tests replace it.
 	checkReceiver func(receiver string) error
 
-	requestContext context.Context // ends with the server
+	requestContext context.Context // the context ends with the server
 	cancelRequests context.CancelFunc
 }
 
-// join makes the server a node of the cluster. Other servers reach it at addr, and it reaches them
+// join makes the server a node of the cluster. The server listens at addr, and reaches other servers
 // through peers.
 func join(ctx context.Context, config cluster.Config, addr string, peers http.RoundTripper) (*server, error) {
 	config.Services = map[string]string{service: addr}
@@ -66,6 +65,7 @@ func join(ctx context.Context, config cluster.Config, addr string, peers http.Ro
 	}
 	s.requestContext, s.cancelRequests = context.WithCancel(context.WithoutCancel(ctx))
 	for i := range s.replicas {
+		s.replicas[i].id = partition.ID(i)
 		s.replicas[i].accept = func(epoch partition.Epoch) error {
 			p, err := c.GetPartitionByID(partition.ID(i))
 			if err != nil {
@@ -77,16 +77,15 @@ func join(ctx context.Context, config cluster.Config, addr string, peers http.Ro
 	return s, nil
 }
 
-// openLogs reads the data from the disk, and stores all writes there from now on. If the disk fails, it
-// calls fail.
-func (s *server) openLogs(dir string, fail func(error)) error {
+// load reads the data from the disk, and stores all writes there from now on.
+func (s *server) load(d *disk) error {
 	for i := range s.replicas {
 		r := &s.replicas[i]
-		opened, content, err := openLog(filepath.Join(dir, partition.ID(i).String()+".log"), fail)
+		content, err := d.load(r.id)
 		if err != nil {
 			return err
 		}
-		r.log, r.snapshotSequence, r.values = opened, content.Sequence, content.Values
+		r.disk, r.snapshotSequence, r.values = d, content.Sequence, content.Values
 	}
 	return nil
 }
@@ -122,7 +121,7 @@ func (s *server) handler() http.Handler {
 }
 
 // serveKey handles a client's request: locally if this node is the primary of the key's
-// partition, else by forwarding it. It retries while nothing was applied. Status 503 means
+// partition, else by forwarding the request. serveKey retries while nothing was applied. Status 503 means
 // that nothing was applied, 504 that the outcome is unknown.
 func (s *server) serveKey(w http.ResponseWriter, r *http.Request) {
 	// A client that disconnects must not cancel a write.
@@ -157,7 +156,7 @@ func (s *server) serveKey(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// try makes one attempt. done is true if it has written the response.
+// try makes one attempt. done is true if try has written the response.
 func (s *server) try(ctx context.Context, w http.ResponseWriter, r *http.Request, key string, body []byte) (done bool, err error) {
 	forwarded := r.Header.Get(cluster.ReceiverHeader)
 	route, err := s.client.Route(ctx, key, forwarded)
@@ -200,7 +199,7 @@ func (s *server) forward(ctx context.Context, w http.ResponseWriter, r *http.Req
 		return false, err
 	}
 	onward.Header.Set(cluster.ReceiverHeader, route.String())
-	answer, err := s.http.Do(onward) //nolint:gosec // as above
+	answer, err := s.http.Do(onward) //nolint:gosec // the host comes from the partition map
 	var network *net.OpError
 	switch {
 	case errors.As(err, &network) && network.Op == "dial":
@@ -227,9 +226,9 @@ func (s *server) forward(ctx context.Context, w http.ResponseWriter, r *http.Req
 	return true, nil
 }
 
-// serveSync answers 200 if all replicas of this server are in sync. In a rolling restart, wait for that
-// before you stop the next server. It is not for load balancers, because this server can answer requests
-// before.
+// serveSync answers 200 if all replicas of this server are in sync. In a rolling restart, wait for that answer
+// before you stop the next server. The path is not for load balancers, because this server can answer
+// requests earlier.
 func (s *server) serveSync(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithTimeout(r.Context(), syncTimeout)
 	defer cancel()
@@ -265,8 +264,8 @@ func (s *server) serveInternal(w http.ResponseWriter, r *http.Request) {
 	_ = json.NewEncoder(w).Encode(answer)
 }
 
-// send sends one message to another server. The error wraps cluster.ErrStaleEpoch if that
-// server rejects it.
+// send sends one message to another server. The error wraps cluster.ErrStaleEpoch if the other
+// server rejects the message.
 func (s *server) send(ctx context.Context, to *cluster.Node, id partition.ID, kind string, message, answer any) error {
 	text, err := json.Marshal(message)
 	if err != nil {

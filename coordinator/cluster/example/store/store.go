@@ -34,13 +34,14 @@ type write struct {
 
 // replica is this server's replica of a partition.
 type replica struct {
-	// accept calls cluster.Client.Accept. It is called with mu held. So nothing of an old
+	id   partition.ID
+	disk *disk
+	// accept calls cluster.Client.Accept. The caller holds mu. So nothing of an old
 	// epoch is stored after a later primary has read the data.
 	accept func(partition.Epoch) error
 
 	mu               sync.Mutex
-	log              *diskLog
-	snapshotSequence uint64 // sequence of the last snapshot
+	snapshotSequence uint64 // the last snapshot had this sequence
 	values           map[binaryText]value
 }
 
@@ -64,14 +65,17 @@ func (r *replica) apply(w write) error {
 	if r.values[w.Key].Sequence >= w.Sequence {
 		return nil
 	}
-	if err := r.log.add(w, snapshot{Sequence: r.snapshotSequence, Values: r.values}); err != nil {
+	if err := r.disk.add(r.id, w); err != nil {
 		return err
 	}
-	r.set(w.Key, w.value)
+	if r.values == nil {
+		r.values = map[binaryText]value{}
+	}
+	r.values[w.Key] = w.value
 	return nil
 }
 
-// replace replaces the data by a snapshot. It keeps newer writes of the primary.
+// replace replaces the data by a snapshot. The replica keeps newer writes of the primary.
 func (r *replica) replace(s snapshot) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -81,29 +85,30 @@ func (r *replica) replace(s snapshot) error {
 	if s.Sequence < r.snapshotSequence {
 		return fmt.Errorf("snapshot %d: %w, of sequence %d", s.Sequence, errOlder, r.snapshotSequence)
 	}
-	r.snapshotSequence = s.Sequence
-	maps.DeleteFunc(r.values, func(_ binaryText, v value) bool { return v.Sequence < s.Sequence })
-	for key, v := range s.Values {
-		if r.values[key].Sequence < v.Sequence {
-			r.set(key, v)
+	next := snapshot{Sequence: s.Sequence, Values: map[binaryText]value{}}
+	maps.Copy(next.Values, s.Values)
+	for key, v := range r.values {
+		if v.Sequence >= max(s.Sequence, next.Values[key].Sequence) {
+			next.Values[key] = v
 		}
 	}
-	return r.log.replace(snapshot{Sequence: r.snapshotSequence, Values: r.values})
+	return r.setContent(next)
 }
 
 // clear deletes all values.
 func (r *replica) clear() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.values = nil
-	return r.log.replace(snapshot{Sequence: r.snapshotSequence})
+	return r.setContent(snapshot{Sequence: r.snapshotSequence})
 }
 
-func (r *replica) set(key binaryText, v value) {
-	if r.values == nil {
-		r.values = map[binaryText]value{}
+// setContent replaces all values, first on the disk. The caller holds mu.
+func (r *replica) setContent(s snapshot) error {
+	if err := r.disk.replace(r.id, s); err != nil {
+		return err
 	}
-	r.values[key] = v
+	r.snapshotSequence, r.values = s.Sequence, s.Values
+	return nil
 }
 
 func (r *replica) get(key string) (value, bool) {
