@@ -75,10 +75,9 @@ func (c *Client) ProposeNotify(change partition.Change, dropped func()) {
 
 // sendProposals sends the queued proposals until the client is closed.
 func (c *Client) sendProposals() {
-	for {
+	for c.ctx.Err() == nil {
 		select {
 		case <-c.ctx.Done():
-			return
 		case <-c.proposals.wake:
 			c.sendWaiting()
 		}
