@@ -7,7 +7,7 @@ import "math"
 // needs no hash, and a call needs no allocation.
 type callTable struct {
 	slots     []call
-	firstFree int32 // first free slot plus one; 0 if there is none
+	firstFree int32 // firstFree is the first free slot plus one, so 0 ends the list
 	count     int
 	// earliest is a lower bound of all deadlines. It may stay below the true minimum after
 	// a reply, so the table is searched about once per timeout and not once per call.
@@ -17,9 +17,9 @@ type callTable struct {
 type call struct {
 	done       func(reply []byte, err error)
 	deadline   int64
-	offset     uint64 // position of the request in the stream of normal-priority bytes
+	offset     uint64 // the request begins here in the stream of normal-priority bytes
 	generation uint32
-	nextFree   int32 // next free slot plus one, if this slot is free
+	nextFree   int32 // in a free slot, nextFree is the next free slot plus one, so 0 ends the list
 }
 
 const (
@@ -92,7 +92,7 @@ func (t *callTable) expire(now int64) (expired []func([]byte, error)) {
 }
 
 // removeAll removes all calls. taken is the number of bytes that the writer has taken.
-// Calls that start before it may have reached the peer; the others were never sent.
+// Calls that start before that offset may have reached the peer; the others were never sent.
 func (t *callTable) removeAll(taken uint64) (sent, unsent []func([]byte, error)) {
 	for i := range t.slots {
 		c := &t.slots[i]

@@ -24,42 +24,45 @@ const (
 	closeGrace = 500 * time.Millisecond
 )
 
+// These are the values of a connection's times that are not set.
+const noDeadline, notRetired = 0, 0
+
 // conn is one verified connection. Three goroutines serve it: the one that calls serve
 // reads frames and calls the handler, one writes, and one checks the timers.
 type conn struct {
 	options  *Options
-	nc, raw  net.Conn    // raw is the connection below TLS; without TLS it is nc
-	secured  *certs.Conn // nil without TLS
+	nc, raw  net.Conn    // raw is the connection below TLS; without TLS, raw is nc
+	secured  *certs.Conn // secured is nil without TLS
 	reader   *frameReader
 	identity any
 	remote   string
 	started  time.Time
-	onEnd    func(err error) // called before the calls end and before Handler.Down; may be nil
-	onRenew  func()          // called when another connection should replace this one; may be nil
+	onEnd    func(err error) // onEnd, if set, runs before the calls end and before Handler.Down
+	onRenew  func()          // onRenew, if set, runs when another connection should replace this one
 
 	activity
-	requestBytes atomic.Int64 // cost of the unanswered requests
+	requestBytes atomic.Int64 // requestBytes is the cost of the unanswered requests
 	closed       chan struct{}
-	wake         chan struct{} // wakes the timer goroutine for an earlier deadline
+	wake         chan struct{} // a signal wakes the timer goroutine for an earlier deadline
 
-	mu            sync.Mutex // guards the fields below
-	outputQueued  sync.Cond  // wakes the writer: there is data, or the connection ends
+	mu            sync.Mutex // mu guards the fields below
+	outputQueued  sync.Cond  // outputQueued wakes the writer: there is data, or the connection ends
 	queues        [priorityCount]queue
 	writing       bool   // a write is in progress
-	takenBytes    uint64 // normal-priority bytes that the writer has taken so far
+	takenBytes    uint64 // the writer has taken this many normal-priority bytes so far
 	calls         callTable
-	nextCheck     int64 // when the timer goroutine wakes next
+	nextCheck     int64 // the timer goroutine wakes next at this time
 	writerWaiting bool  // the writer waits for data
 	closing       bool  // Close was called: nothing more is queued
-	retiredAt     int64 // when another connection has replaced this one; 0: none has
-	err           error // why the connection ended; set once
+	retiredAt     int64 // another connection replaced this one at this time, or retiredAt is notRetired
+	err           error // err says why the connection ended, and is set once
 }
 
 // activity has the times that the timers check, in nanoseconds since started.
 type activity struct {
 	lastRead, lastWrite atomic.Int64
-	frameDeadline       atomic.Int64 // for the rest of the frame that is being read; 0 if there is none
-	pieceDeadline       atomic.Int64 // for the next piece of a large message; 0 if there is none
+	frameDeadline       atomic.Int64 // the rest of the current frame must arrive by this time, or frameDeadline is noDeadline
+	pieceDeadline       atomic.Int64 // the next piece of a large message must arrive by this time, or pieceDeadline is noDeadline
 }
 
 func newConn(o *Options, nc, raw net.Conn, in *frameReader, identity any) *conn {
@@ -95,10 +98,10 @@ func (c *conn) close() {
 	}
 	c.closing = true
 	c.outputQueued.Signal()
-	_ = c.raw.SetDeadline(time.Now().Add(closeGrace)) // fails only if the connection is gone already
+	_ = c.raw.SetDeadline(time.Now().Add(closeGrace)) // SetDeadline fails only if the connection is gone already
 }
 
-// serve runs the connection until it ends and calls the handler. When serve returns, all
+// serve runs the connection until the connection ends, and calls the handler. When serve returns, all
 // goroutines of the connection have ended.
 func (c *conn) serve(ctx context.Context) {
 	stop := context.AfterFunc(ctx, func() { _ = c.Close() })
@@ -161,12 +164,12 @@ func (c *conn) readFrames() error {
 			c.pieceDeadline.Store(c.reader.deadline(c.now(), int64(c.options.frameTimeout())))
 		}
 		k, id, body, err := c.reader.next()
-		if c.frameDeadline.Load() != 0 {
-			c.frameDeadline.Store(0) // the time until the next read is not the peer's
+		if c.frameDeadline.Load() != noDeadline {
+			c.frameDeadline.Store(noDeadline) // the time until the next read is not the peer's
 		}
 		var began int64
-		if c.pieceDeadline.Load() != 0 {
-			c.pieceDeadline.Store(0)
+		if c.pieceDeadline.Load() != noDeadline {
+			c.pieceDeadline.Store(noDeadline)
 			began = c.now()
 		}
 		if errors.Is(err, io.EOF) {
@@ -192,7 +195,7 @@ func (c *conn) readFrames() error {
 		case replyLostFrame:
 			c.endCall(id, nil, ErrBroken)
 		case renewFrame:
-			// The peer repeats the frame. One that sends it all the time causes one connection a second.
+			// The peer repeats the frame. A peer that sends the frame all the time causes one connection a second.
 			if c.onRenew != nil && c.now() > int64(time.Second) {
 				c.onRenew()
 			}
@@ -230,7 +233,7 @@ func (o *Options) frameTimeout() time.Duration { return 3 * o.IdleTimeout }
 // Read implements io.Reader for the frame reader. It records when the peer last sent data,
 // and sets the deadline of a frame that is incomplete.
 func (c *conn) Read(b []byte) (int, error) {
-	if c.reader.end > c.reader.start && c.frameDeadline.Load() == 0 {
+	if c.reader.end > c.reader.start && c.frameDeadline.Load() == noDeadline {
 		c.frameDeadline.Store(c.now() + int64(c.options.frameTimeout()))
 	}
 	n, err := c.nc.Read(b)
@@ -242,8 +245,9 @@ func (c *conn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// checkIdle returns an error if nothing was read for IdleTimeout. The reader checks that too, not only the
-// timers: after a pause of this process it may run first, and would handle what waited in the socket.
+// checkIdle returns an error if nothing was read for IdleTimeout. The reader calls checkIdle too, not only
+// the timers: after a pause of this process the reader may run first, and would handle what waited in the
+// socket.
 func (c *conn) checkIdle(now int64) error {
 	if now-c.lastRead.Load() >= int64(c.options.IdleTimeout) {
 		return fmt.Errorf("%w: nothing received for %s", ErrIdle, c.options.IdleTimeout)

@@ -6,8 +6,7 @@ var (
 	// ErrDown means that there is no connection. The message was not sent.
 	ErrDown = errors.New("no connection")
 	// ErrBacklog means that too much data waits for the peer, or that the peer has too many
-	// unanswered requests. The message was not sent, or the peer rejected it before a
-	// handler saw it.
+	// unanswered requests. The message was not sent, or the peer rejected the message before any handler ran.
 	ErrBacklog = errors.New("peer does not keep up")
 	// ErrTooLarge means that a message exceeds Options.MaxMessage. It was not sent.
 	ErrTooLarge = errors.New("message is too large")
@@ -21,7 +20,7 @@ var (
 	// *RefusedError with the reason.
 	ErrRefused = errors.New("handshake refused")
 	// ErrNotJoined is for Options.Verify: this process cannot judge a peer yet. The refusal is no fault, and
-	// the peer tries again, so only the level debug shows it.
+	// the peer tries again, so only the level debug shows the refusal.
 	ErrNotJoined = errors.New("has not joined its cluster yet")
 	// ErrProtocol means that the peer violated the protocol.
 	ErrProtocol = errors.New("protocol violation")

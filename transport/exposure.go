@@ -12,7 +12,7 @@ import (
 // ErrExposed means that a process without TLS would talk to other machines.
 var ErrExposed = errors.New("other machines can reach it, and nothing is encrypted or authenticated: set --certs-dir, or --insecure to accept that")
 
-// CheckExposure returns an error if a process may not use addresses: without certificates, they
+// CheckExposure returns an error if a process may not use addresses: without certificates, the addresses
 // must be loopback addresses, unless insecure is set. Empty addresses are allowed.
 func CheckExposure(certificates *certs.Store, insecure bool, addrs ...string) error {
 	if certificates != nil && insecure {

@@ -21,8 +21,8 @@ const (
 	rejectedFrame  // the request was rejected before a handler saw it
 	replyLostFrame // the request was handled, but its reply could not be sent
 	pingFrame
-	largeMessageFrame // announces a message that comes in pieces
-	pieceFrame        // the next piece
+	largeMessageFrame // the frame announces a message that comes in pieces
+	pieceFrame        // the frame has the next piece
 	renewFrame        // the dialing side should replace the connection
 	lastKind          = renewFrame
 )
@@ -31,8 +31,8 @@ const (
 	headerSize    = 16
 	idBits        = 56
 	idMask        = 1<<idBits - 1
-	minBufferSize = 64 << 10 // size that a buffer shrinks to
-	shrinkAfter   = 64       // uses in a row that need little of a large buffer before it shrinks
+	minBufferSize = 64 << 10 // a buffer shrinks to this size
+	shrinkAfter   = 64       // a large buffer shrinks after this many uses in a row that need little of it
 )
 
 var castagnoli = crc32.MakeTable(crc32.Castagnoli)
@@ -58,13 +58,13 @@ func appendFrame(dst []byte, k kind, id uint64, body []byte, shared ...Shared) [
 // arrive, not with the length that a header claims.
 type frameReader struct {
 	r          io.Reader
-	maxBody    int // maximum length of a body
+	maxBody    int // a body has at most this length
 	buf        []byte
-	start, end int // the unread part of buf
-	underused  int // reads in a row that needed little of a large buffer
+	start, end int // buf[start:end] is unread
+	underused  int // this many reads in a row needed little of a large buffer
 
-	largeMessages [priorityCount]assembly // incomplete large messages
-	openLarge     int                     // number of incomplete large messages
+	largeMessages [priorityCount]assembly // each priority may have an incomplete large message
+	openLarge     int                     // this many large messages are incomplete
 }
 
 // next returns the next frame. The body is valid until the next call, except for bodies
@@ -102,7 +102,7 @@ func (f *frameReader) next() (k kind, id uint64, body []byte, err error) {
 	return k, id, frame[headerSize:], nil
 }
 
-// take returns the next n bytes and skips them. They are valid until the next call.
+// take returns the next n bytes and skips them. The bytes are valid until the next call.
 func (f *frameReader) take(n int) ([]byte, error) {
 	b, err := f.peek(n)
 	f.start += len(b)
@@ -169,9 +169,9 @@ func (f *frameReader) unreadByte(b byte) {
 type assembly struct {
 	kind     kind
 	id       uint64
-	size     int // 0 if there is no message
+	size     int // size is 0 while no message is being assembled
 	body     []byte
-	deadline int64 // for the next piece; 0 if it is not set yet
+	deadline int64 // the next piece must arrive by this time, or deadline is still noDeadline
 }
 
 // startLarge handles the announcement of a large message.
@@ -219,7 +219,7 @@ func (f *frameReader) readPiece(header [headerSize]byte, length int) (k kind, id
 	if sum != binary.LittleEndian.Uint32(header[:]) {
 		return 0, 0, nil, fmt.Errorf("%w: wrong checksum of a piece of %d bytes", ErrProtocol, length)
 	}
-	a.deadline = 0
+	a.deadline = noDeadline
 	if a.body = a.body[:len(a.body)+length]; len(a.body) < a.size {
 		return pieceFrame, 0, nil, nil
 	}
@@ -237,10 +237,10 @@ func (f *frameReader) deadline(now, timeout int64) (earliest int64) {
 		if a.size == 0 {
 			continue
 		}
-		if a.deadline == 0 {
+		if a.deadline == noDeadline {
 			a.deadline = now + timeout
 		}
-		if earliest == 0 || a.deadline < earliest {
+		if earliest == noDeadline || a.deadline < earliest {
 			earliest = a.deadline
 		}
 	}
@@ -251,7 +251,7 @@ func (f *frameReader) deadline(now, timeout int64) (earliest int64) {
 // side did not read.
 func (f *frameReader) extendDeadlines(by int64) {
 	for i := range f.largeMessages {
-		if f.largeMessages[i].deadline != 0 {
+		if f.largeMessages[i].deadline != noDeadline {
 			f.largeMessages[i].deadline += by
 		}
 	}

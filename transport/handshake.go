@@ -17,7 +17,7 @@ const (
 	version   byte = 2
 	preamble       = magic + string(rune(version))
 
-	maxHandshake = 64 << 10 // maximum length of a handshake, and of the reason of a refusal
+	maxHandshake = 64 << 10 // a handshake, and the reason of a refusal, have at most this length
 )
 
 // clientHandshake runs the handshake of the dialing side. That side speaks first and last,
@@ -66,7 +66,7 @@ func sendHandshake(nc net.Conn, o *Options) error {
 }
 
 // verifyHandshake reads the peer's handshake and passes it to Options.Verify. It returns a
-// *RefusedError if Verify rejects it, or if the peer sent a refusal instead.
+// *RefusedError if Verify rejects the handshake, or if the peer sent a refusal instead.
 func verifyHandshake(nc net.Conn, in *frameReader, o *Options, peer *certs.Peer) (any, error) {
 	start, err := in.take(len(preamble))
 	if err != nil {
@@ -98,10 +98,10 @@ func verifyHandshake(nc net.Conn, in *frameReader, o *Options, peer *certs.Peer)
 	return identity, nil
 }
 
-// refuse sends the reason of a refusal to the peer and returns it as an error.
+// refuse sends the reason of a refusal to the peer and returns the reason as an error.
 func refuse(nc net.Conn, reason string) error {
 	reason = reason[:min(len(reason), maxHandshake)]
-	// The refusal stands even if the peer does not receive it.
+	// The refusal stands even if the peer does not receive the reason.
 	_, _ = nc.Write(appendFrame([]byte(preamble), refuseFrame, 0, []byte(reason)))
 	return &RefusedError{Reason: reason}
 }

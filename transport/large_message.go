@@ -7,17 +7,17 @@ import (
 )
 
 // pieceBytes is the maximum length of a frame's body. A longer message is sent in pieces of
-// this size, so that messages of other priorities do not wait for all of it.
+// this size, so that messages of other priorities do not wait for the whole message.
 const pieceBytes = 256 << 10
 
-// OwnedBodySize is the length above which a received body belongs to the handler: it may
+// OwnedBodySize is the length above which a received body belongs to the handler: the handler may
 // keep the slice without copying it.
 const OwnedBodySize = pieceBytes
 
 // Shared is a part of a message that is not copied when the message is queued. The caller
 // must never modify the bytes again.
 type Shared struct {
-	Offset int // position in the body before which the bytes are inserted
+	Offset int // the bytes are inserted before this position in the body
 	Bytes  []byte
 }
 
@@ -33,8 +33,8 @@ type largeMessage struct {
 	kind      kind
 	id        uint64
 	size      int
-	remaining int      // bytes that were not taken yet, including the header before the first piece
-	parts     [][]byte // the remaining bytes of the message
+	remaining int      // this many bytes were not taken yet, including the header before the first piece
+	parts     [][]byte // parts has the remaining bytes of the message
 }
 
 // newLargeMessage copies the body but not the shared parts.

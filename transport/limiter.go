@@ -15,7 +15,7 @@ type Limiter struct {
 
 	mu   sync.Mutex
 	used int
-	of   map[string]int // slots in use, by source
+	of   map[string]int // of counts the slots that each source uses
 }
 
 // NewLimiter returns a Limiter with total slots. No source gets more than perSource.

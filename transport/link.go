@@ -16,17 +16,16 @@ import (
 type dialFunc func(ctx context.Context, addr string) (net.Conn, error)
 
 // link implements Link. One goroutine opens a connection, serves it until it ends, and
-// opens the next. With certificates, it opens the next one before the end if that is
-// necessary.
+// opens the next. With certificates, the goroutine may open the next connection before the last one ends.
 type link struct {
 	options  Options
 	addr     string
 	dial     dialFunc
 	cancel   context.CancelFunc
 	wg       sync.WaitGroup
-	retryNow chan struct{} // ends the current backoff
+	retryNow chan struct{} // a signal ends the current backoff
 	current  atomic.Pointer[conn]
-	err      atomic.Pointer[error] // why there is no connection
+	err      atomic.Pointer[error] // err says why there is no connection
 }
 
 func newLink(addr string, o Options, dial dialFunc) *link {
@@ -76,8 +75,9 @@ func (l *link) serve(ctx context.Context, c *conn) {
 }
 
 // serveUntilReplaced serves a connection on another goroutine. If the connection should be
-// replaced because of a certificate, it returns the next one. The old one then ends by itself
-// after the replies to its requests. serveUntilReplaced returns nil if the connection has ended.
+// replaced because of a certificate, serveUntilReplaced returns the next connection. The old connection
+// then ends by itself after the replies to its requests. serveUntilReplaced returns nil if the connection
+// has ended.
 func (l *link) serveUntilReplaced(ctx context.Context, c *conn) (next *conn) {
 	c.onEnd = func(err error) { l.setEnded(c, err) }
 	renew, ended := make(chan struct{}, 1), make(chan struct{})

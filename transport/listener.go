@@ -13,21 +13,21 @@ import (
 )
 
 // listener implements Listener. One goroutine accepts connections, and each connection has
-// its own. Close waits for all of them, except for connections that a function of
+// its own. Close waits for all these goroutines, except for connections that a function of
 // Options.Streams has taken over.
 type listener struct {
 	options Options
 	nl      net.Listener
-	ctx     context.Context // ends with Close
+	ctx     context.Context // Close ends the context
 	cancel  context.CancelFunc
 	wg      sync.WaitGroup
 	// byAddress limits all connections, byPeer those with a certificate.
 	byAddress, byPeer *Limiter
 
-	atLimit    rate.Sometimes // warnings
-	withoutTLS rate.Sometimes // warnings about peers that have no certificates, or that have some
+	atLimit    rate.Sometimes // atLimit limits the rate of warnings
+	withoutTLS rate.Sometimes // withoutTLS limits the rate of warnings about peers that disagree on using TLS
 	mu         sync.Mutex
-	unverified []net.Conn // oldest first
+	unverified []net.Conn // the oldest connection comes first
 }
 
 func newListener(nl net.Listener, o Options) *listener {
@@ -123,9 +123,9 @@ func (c *countedConn) Close() error {
 	return c.Conn.Close()
 }
 
-// addUnverified adds a connection whose handshake has not finished. At the limit it closes
-// the oldest one: an honest peer needs only milliseconds, so this keeps an attacker from
-// blocking new peers.
+// addUnverified adds a connection whose handshake has not finished. At the limit, the listener closes the
+// oldest such connection: an honest peer needs only milliseconds, so this keeps an attacker from blocking
+// new peers.
 func (l *listener) addUnverified(raw net.Conn) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -170,9 +170,9 @@ func (l *listener) serve(raw net.Conn, held *slots) {
 	}
 }
 
-// negotiate finds out which protocol a new connection uses. For the transport protocol it
-// returns a conn. For another protocol of Options.Streams it returns a function that serves
-// the connection; that connection counts until it is closed.
+// negotiate finds out which protocol a new connection uses. For the transport protocol, negotiate returns
+// a conn. For another protocol of Options.Streams, negotiate returns a function that serves the connection; that
+// connection counts until it is closed.
 func (l *listener) negotiate(raw net.Conn, held *slots) (c *conn, stream func(), err error) {
 	if err := raw.SetDeadline(time.Now().Add(l.options.DialTimeout)); err != nil {
 		return nil, nil, err
@@ -199,7 +199,7 @@ func (l *listener) negotiate(raw net.Conn, held *slots) (c *conn, stream func(),
 			return nil, nil, err
 		}
 		if secured != nil {
-			watchStream(secured) // until it is closed
+			watchStream(secured) // the watch ends when the stream is closed
 		}
 		return nil, func() { take(&countedConn{nc, held}, peer) }, nil
 	}

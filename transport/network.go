@@ -52,7 +52,7 @@ const userTimeout = 30 * time.Second
 // ListenTCP accepts plain TCP connections on addr, "host:port". Port 0 selects a free port.
 func ListenTCP(addr string) (net.Listener, error) {
 	c := net.ListenConfig{Control: setUserTimeout}
-	c.SetMultipathTCP(false) // its sockets do not take the timeout
+	c.SetMultipathTCP(false) // sockets of Multipath TCP do not take the timeout
 	return c.Listen(context.Background(), "tcp", addr)
 }
 
@@ -82,7 +82,7 @@ func openStream(ctx context.Context, raw net.Conn, addr string, kind byte, certi
 		return nil, fmt.Errorf("connect to %s: %w", addr, err)
 	}
 	if secured != nil {
-		watchStream(secured) // until it is closed
+		watchStream(secured) // the watch ends when the stream is closed
 	}
 	return nc, nil
 }

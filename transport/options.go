@@ -11,17 +11,17 @@ import (
 // Options configure a Listener or a Link. A zero field means its default.
 type Options struct {
 	// Certificates secure the connection with TLS, and prove to each side who the other one
-	// is. A connection ends when a certificate ends or is revoked. Before that, a Link
-	// replaces it by another one. Default: plain TCP.
+	// is. A connection ends when a certificate ends or is revoked. Before a certificate ends, a Link replaces
+	// the connection. Default: plain TCP.
 	Certificates *certs.Store
 	// Handshake returns the data that identifies this side to the peer, at most 64 KiB. It
 	// is called for each connection. Default: no data.
 	Handshake func() []byte
-	// Verify checks the peer's handshake data and returns an identity for Conn.Identity. If
-	// it returns an error, the connection is closed and the peer receives the error's text.
-	// peer is the owner of the other side's certificate, which belongs to the same cluster;
-	// Verify must check that the handshake data names no other process. Without Certificates,
-	// peer is nil. Verify must not block. Default: every peer is accepted.
+	// Verify checks the peer's handshake data and returns an identity for Conn.Identity. If Verify returns an
+	// error, the connection is closed and the peer receives the error's text. peer is the owner of the other
+	// side's certificate, which belongs to the same cluster; Verify must check that the handshake data names
+	// no other process. Without Certificates, peer is nil. Verify must not block. Default: every peer is
+	// accepted.
 	Verify func(theirs []byte, peer *certs.Peer) (identity any, err error)
 	// MaxMessage is the maximum length of a message in bytes. Both sides should use the
 	// same value. Default: 16 MiB.
@@ -61,9 +61,8 @@ type Options struct {
 	Logger *slog.Logger
 	// Streams are other protocols on the port of a Listener. A connection belongs to the
 	// protocol that its first byte selects; 0xF5 selects the transport protocol. The
-	// function gets the connection without that byte and must close it. It must check the
-	// peer, as for Verify. It runs on its own goroutine, which Listener.Close does not wait
-	// for.
+	// function gets the connection without that byte and must close the connection. The function must check
+	// the peer, as Verify does, and runs on its own goroutine, which Listener.Close does not wait for.
 	Streams map[byte]func(conn net.Conn, peer *certs.Peer)
 }
 

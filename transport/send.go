@@ -58,7 +58,7 @@ func (c *conn) queueCall(body []byte, shared []Shared, timeout time.Duration, do
 		c.nextCheck = deadline
 		select {
 		case c.wake <- struct{}{}:
-		default: // it is waking already
+		default: // the goroutine is waking already
 		}
 	}
 	return nil
@@ -110,7 +110,7 @@ func (c *conn) handleRequest(id uint64, body []byte) error {
 	err := c.err
 	c.mu.Unlock()
 	switch {
-	case backlog > 3*c.options.SendBuffer+c.options.MaxMessage: // more than replies can take
+	case backlog > 3*c.options.SendBuffer+c.options.MaxMessage: // the backlog is larger than replies can make it
 		return fmt.Errorf("%w: the peer sends requests, and does not read their rejections", ErrProtocol)
 	case err != nil, isRejected:
 		return err
@@ -126,7 +126,7 @@ func (c *conn) handleRequest(id uint64, body []byte) error {
 }
 
 // queueReply queues the reply to a request. It queues up to twice SendBuffer, because the
-// request has been handled already. Beyond that it only tells the peer that the reply is
+// request has been handled already. Beyond that limit, queueReply only tells the peer that the reply is
 // lost.
 func (c *conn) queueReply(id uint64, body []byte, cost int64) {
 	c.requestBytes.Add(-cost)
@@ -141,9 +141,9 @@ func (c *conn) queueReply(id uint64, body []byte, cost int64) {
 	}
 }
 
-// writeQueued writes the queued data until the connection ends. Before a small write it
-// yields the processor once, so that other goroutines can add their messages. With 64
-// goroutines that call and wait, this reduces a call from 1.7 to 1.0 µs.
+// writeQueued writes the queued data until the connection ends. Before a small write, the writer yields
+// the processor once, so that other goroutines can add their messages. With 64 goroutines that call and
+// wait, this reduces a call from 1.7 to 1.0 µs.
 func (c *conn) writeQueued() {
 	var batch net.Buffers
 	c.mu.Lock()
@@ -198,7 +198,7 @@ func (c *conn) nextBatch(batch net.Buffers) net.Buffers {
 }
 
 // addChecksums computes the checksums of the pieces in the batch. Only the writer uses the
-// pieces, so it needs no lock.
+// pieces, so addChecksums needs no lock.
 func (c *conn) addChecksums() {
 	for i := range c.queues {
 		for j := range c.queues[i].pieces {
@@ -260,20 +260,20 @@ const chunkBytes = 256 << 10
 // queueItem is either a buffer of whole frames or a large message.
 type queueItem struct {
 	frames []byte
-	large  *largeMessage // nil for a buffer of frames
+	large  *largeMessage // large is nil for a buffer of frames
 }
 
 // queue holds the data of one priority that waits to be written. A long queue is never
-// copied to grow, and it uses little more memory than its content. The connection's lock
+// copied to grow, and uses little more memory than its content. The connection's lock
 // guards the fields, except for pieces, which belong to the writer.
 type queue struct {
 	items       []queueItem
-	bytes       int      // length of items
-	writing     int      // bytes that are being written
-	inFlight    [][]byte // buffers that are being written
-	pieces      []piece  // pieces that are being written
-	freeBuffers [][]byte // empty buffers for reuse
-	underused   int      // uses in a row that needed little of a large buffer
+	bytes       int      // items have this many bytes
+	writing     int      // this many bytes are being written
+	inFlight    [][]byte // these buffers are being written
+	pieces      []piece  // these pieces are being written
+	freeBuffers [][]byte // these empty buffers can be used again
+	underused   int      // this many uses in a row needed little of a large buffer
 }
 
 // backlog returns the number of bytes that are not written yet.

@@ -34,7 +34,7 @@ func (c *conn) watchTimers() {
 
 const (
 	// minRetirement is how long a connection stays open after another one has replaced it.
-	// Senders that have just looked it up may still use it.
+	// Senders that have just looked up the old connection may still use that one.
 	minRetirement = 200 * time.Millisecond
 	// maxRetirement is how long such a connection waits for the replies to its requests.
 	maxRetirement = 30 * time.Second
@@ -55,7 +55,7 @@ func (c *conn) retire() {
 // checkRetired closes a retired connection that is not needed any more. It returns when the
 // next check is due. The caller holds mu.
 func (c *conn) checkRetired(now int64) (next int64) {
-	if c.retiredAt == 0 {
+	if c.retiredAt == notRetired {
 		return never
 	}
 	isUsed := c.calls.count > 0 || c.requestBytes.Load() > 0 || c.writing || c.queuedBytes() > 0
@@ -76,7 +76,7 @@ func (c *conn) checkTimers(now int64) (expired []func([]byte, error), next int64
 		return expired, 0, err
 	}
 	for _, due := range []int64{c.frameDeadline.Load(), c.pieceDeadline.Load()} {
-		if due != 0 && now >= due {
+		if due != noDeadline && now >= due {
 			return expired, 0, fmt.Errorf("%w: a message is incomplete after %s", ErrIdle, c.options.frameTimeout())
 		}
 	}

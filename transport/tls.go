@@ -12,8 +12,8 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
-// The reasons for which a connection between a process with certificates and one without is
-// refused. The dialing side gets them too.
+// These errors refuse a connection between a process with certificates and one without. The dialing side
+// gets their texts too.
 var (
 	errNeedsTLS = errors.New("it has certificates and accepts only TLS; start both processes with --certs-dir")
 	errNoTLS    = errors.New("it has no certificates, so it cannot use TLS; start both processes with --certs-dir")
@@ -73,7 +73,7 @@ func readByte(r io.Reader) (byte, error) {
 	return b[0], err
 }
 
-// refuseProtocol tells a peer why it cannot connect.
+// refuseProtocol tells a peer why the peer cannot connect.
 func (l *listener) refuseProtocol(raw net.Conn, reason error) error {
 	l.withoutTLS.Do(func() {
 		l.options.Logger.Warn("connection refused: only one side uses TLS", "addr", raw.RemoteAddr().String(), "reason", "this process: "+reason.Error())
@@ -103,8 +103,8 @@ func ReadRest(nc net.Conn) {
 	}
 }
 
-// watchStream closes a connection of another protocol when it should be replaced, or must end, because of
-// a certificate.
+// watchStream closes a connection of another protocol when the connection should be replaced, or must end,
+// because of a certificate.
 func watchStream(c *certs.Conn) { c.Watch(c.Abort, func(error) { c.Abort() }) }
 
 // unreadConn is a connection whose first bytes were read already.

@@ -1,6 +1,6 @@
 // Package transport connects two processes by one framed connection for all their messages,
 // requests and replies. Other protocols can share the port. Coordinators, data nodes and
-// the cluster library use it. The package moves bytes and does not interpret them; its
+// the cluster library use the package. The package moves bytes and does not interpret them; its
 // callers identify and verify each other in the handshake. A slow peer never blocks a
 // sender and never makes a queue grow without limit. DESIGN.md describes the frame format.
 package transport
@@ -29,11 +29,10 @@ type Conn interface {
 	// It copies the body. The reply is valid only until done returns.
 	//
 	// If the error is ErrDown, ErrBacklog or ErrTooLarge, no handler of the peer has seen
-	// the request. If it is ErrTimeout or ErrBroken, one may have.
+	// the request. After ErrTimeout or ErrBroken, a handler may have seen the request.
 	//
-	// done may run before Call returns, on the caller's goroutine or on another. It must
-	// not block, and it must not take a lock that the caller of Call holds. timeout must be
-	// positive.
+	// done may run before Call returns, on the caller's goroutine or on another. done must not block, and must
+	// not take a lock that the caller of Call holds. timeout must be positive.
 	Call(body []byte, timeout time.Duration, done func(reply []byte, err error))
 	// CallShared is Call with parts that are not copied.
 	CallShared(body []byte, shared []Shared, timeout time.Duration, done func(reply []byte, err error))
@@ -43,16 +42,16 @@ type Conn interface {
 	// RemoteAddr returns the address of the peer. For a Link, it is the dialed address.
 	RemoteAddr() string
 	// Close ends the connection. Queued data is still written if the peer accepts it
-	// within 500 ms. Close of a Link waits until Handler.Down has returned, so it must
-	// not be called from a callback. Close of another Conn does not wait.
+	// within 500 ms. Close of a Link waits until Handler.Down has returned, so a callback must not
+	// close a Link. Close of another Conn does not wait.
 	Close() error
 }
 
 // Handler receives the events of connections. For one connection, all calls run on one
 // goroutine: Up, then messages and requests in the order in which they were sent, then
-// Down. No method may block: meanwhile the connection reads nothing, and it is closed after
-// Options.IdleTimeout. A body is valid only during the call, unless it is longer than
-// OwnedBodySize: then it belongs to the handler.
+// Down. No method may block: meanwhile the connection reads nothing, and is closed after
+// Options.IdleTimeout. A body is valid only during the call, unless the body is longer than OwnedBodySize:
+// such a body belongs to the handler.
 //
 // When a Link replaces its connection because of a certificate, Up of the new one comes
 // before Down of the old one. Until then, both may call the handler at the same time.
@@ -60,7 +59,7 @@ type Handler interface {
 	// Up is called when both sides have verified each other. c is this one connection, even
 	// if a Link opened it. The calls up to Down get the same value.
 	Up(c Conn)
-	// Down is called when the connection has ended. err is the reason; it wraps ErrClosed
+	// Down is called when the connection has ended. err is the reason, and wraps ErrClosed
 	// if this side closed the connection. All calls on c have ended before.
 	Down(c Conn, err error)
 	// Message is called for a message that the peer sent with Send or SendPriority.
@@ -78,11 +77,11 @@ type Network interface {
 	// selects a free port.
 	Listen(addr string, o Options) (Listener, error)
 	// Dial returns a Link to addr. It returns at once; the Link connects in the background,
-	// with a backoff between attempts, until it is closed.
+	// with a backoff between attempts, until the Link is closed.
 	Dial(addr string, o Options) Link
 	// DialStream connects to a Listener for another protocol: the one that the Listener's
 	// Options.Streams has for kind. With certificates, verify checks who the other side is
-	// before anything is sent to it. The connection is closed shortly before a certificate
+	// before anything is sent. The connection is closed shortly before a certificate
 	// ends.
 	DialStream(ctx context.Context, addr string, kind byte, certificates *certs.Store, verify func(*certs.Peer) error) (net.Conn, error)
 }

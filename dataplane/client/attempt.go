@@ -17,8 +17,8 @@ var errNotSent = errors.New("request not sent")
 // attempt is one attempt at an operation.
 type attempt struct {
 	op        *operation
-	server    string // base URL
-	number    int    // from 1
+	server    string // server is a base URL
+	number    int    // the first attempt has number 1
 	hasOthers bool   // there are other servers to try
 }
 
@@ -45,7 +45,7 @@ func (c *Client) tryOnce(ctx context.Context, at *attempt) (*response, *Error) {
 }
 
 // send sends the request and reads the response. If the error wraps errNotSent, the server
-// did not receive the request. After any other error it may have.
+// did not receive the request. After any other error, the server may have received the request.
 func (c *Client) send(ctx context.Context, at *attempt) (*response, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, fmt.Errorf("%w: %w", errNotSent, err)
@@ -56,8 +56,8 @@ func (c *Client) send(ctx context.Context, at *attempt) (*response, error) {
 	var sent atomic.Bool
 	sent.Store(!c.http.isTraced())
 	traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-		// http.Transport takes another connection only if it wrote nothing to the first one:
-		// fillRequest prevents its other retries.
+		// http.Transport takes another connection only if no byte went to the first one: fillRequest prevents the
+		// transport's other retries.
 		GetConn: func(string) { sent.Store(!c.http.isTraced()) },
 		GotConn: func(got httptrace.GotConnInfo) {
 			sent.Store(true)

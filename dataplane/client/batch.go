@@ -14,8 +14,8 @@ const overloadDelay = time.Second
 
 // BatchError says which operations of a Batch failed. It wraps their errors.
 type BatchError struct {
-	Failed     []int // indices of the operations
-	Operations int   // number of all operations
+	Failed     []int // Failed has the indices of the failed operations
+	Operations int   // the batch had this many operations
 	errs       []error
 }
 
@@ -27,7 +27,7 @@ func (e *BatchError) Error() string {
 // Unwrap returns the errors of the failed operations, in the order of Failed.
 func (e *BatchError) Unwrap() []error { return e.errs }
 
-// Batch runs up to 1,000 operations on different keys, with values of up to 16 MiB in JSON. It is not
+// Batch runs up to 1,000 operations on different keys, with values of up to 16 MiB in JSON. A batch is not
 // atomic, and the operations have no order: use Txn for both. The results are in the order of the
 // operations.
 //
@@ -36,7 +36,7 @@ func (e *BatchError) Unwrap() []error { return e.errs }
 // and the error is an *Error.
 //
 // Batch repeats operations that were not applied, until its deadline. It does not repeat writes of unknown
-// outcome, because a batch has no Idempotency-Key. Conditions make it safe to repeat them.
+// outcome, because a batch has no Idempotency-Key. Conditions make it safe to repeat such writes.
 func (c *Client) Batch(ctx context.Context, operations []Op) ([]OpResult, error) {
 	ctx, cancel := c.withDefaultTimeout(ctx)
 	defer cancel()
@@ -60,8 +60,8 @@ func (c *Client) Batch(ctx context.Context, operations []Op) ([]OpResult, error)
 	return results, newBatchError(results)
 }
 
-// noteUnknown sets the results of repeated operations that may have been applied now. If they were not,
-// their earlier results stay.
+// noteUnknown sets the results of repeated operations that may have been applied now. The other operations
+// keep their earlier results.
 func noteUnknown(err error, operations []Op, pending []int, results []OpResult) {
 	var e *Error
 	if !errors.As(err, &e) || !e.isUnknown() {

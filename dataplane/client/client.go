@@ -1,7 +1,7 @@
 // Package client is the Go client of a Holdfast cluster. Programs and the holdfast command
 // use it. A Client sends each request to one of the configured nodes, and to another one if
-// the first fails. Every write has an Idempotency-Key, so it is applied once, however often
-// it is sent. Only a Batch has none, and is not sent again if it may have been applied.
+// the first fails. Every write has an Idempotency-Key, so the write is applied once, however often the
+// client sends it. Only a Batch has none, and is not sent again if it may have been applied.
 //
 // An error says what is known: see ErrNotApplied, ErrOutcomeUnknown and ErrUnavailable. The
 // client never reports a result that no node has confirmed.
@@ -11,7 +11,7 @@
 //
 // Keys are strings of any bytes. Values that the client returns belong to the caller, except
 // those of a View, which all readers share. A value that the caller passes must not change
-// until the method returns; the client does not use it afterwards.
+// until the method returns; the client does not use the value afterwards.
 //
 // A program that imports this package gets three small modules, and none of those that the
 // servers need. DESIGN.md has the figures.
@@ -30,10 +30,10 @@ type Client struct {
 	servers  *serverList
 	failFast bool
 	timeout  time.Duration
-	header   http.Header // of every request
+	header   http.Header // every request has these fields
 	http     connections
 	watches  watchLimit
-	router   *directRouter // nil with ServerSide
+	router   *directRouter // router is nil with ServerSide
 }
 
 // New returns a client. It does not connect yet. The error lists everything that is wrong

@@ -32,11 +32,11 @@ const (
 type Config struct {
 	// Servers are the addresses of nodes: HOST:PORT, http://HOST:PORT or https://HOST:PORT.
 	// HOST:PORT means https if Certificates is set, and http otherwise. The client starts with
-	// the first one and tries the others if it fails. After a server has not answered, operations
+	// the first one and tries the others if the first one fails. After a server has not answered, operations
 	// start with the others for 5 s.
 	Servers []string
-	// Certificates check the certificates of the servers, and identify this program to them:
-	// see certs.Open. The client follows their changes. The caller closes them after the
+	// Certificates check the certificates of the servers, and identify this program to the servers:
+	// see certs.Open. The client follows their changes. The caller closes the certificates after the
 	// client. Nil means that TLS applies.
 	Certificates *certs.Store
 	// Token says who the client is, in place of the client certificate. It is sent only over https, or to
@@ -67,9 +67,9 @@ type Config struct {
 	// The default is 1,000.
 	MaxWatches int
 	// Transport sends the requests, and replaces Certificates, TLS and MaxIdleConnsPerServer. The default is
-	// a transport of the client's own. Another one must not repeat a request that it may have
-	// sent. Unless it is an *http.Transport, the client cannot tell whether a request was sent:
-	// if a connection fails, the outcome of a write is unknown.
+	// a transport of the client's own. Another transport must not repeat a request that may have been sent.
+	// Unless the transport is an *http.Transport, the client cannot tell whether a request was sent: if a
+	// connection fails, the outcome of a write is unknown.
 	Transport http.RoundTripper
 }
 
@@ -162,7 +162,7 @@ func dial(ctx context.Context, network, address string) (net.Conn, error) {
 func ParseServer(text, scheme string) (string, error) {
 	full := text
 	if !strings.Contains(full, "://") {
-		full = scheme + "://" + strings.Replace(full, "%", "%25", 1) // an IPv6 zone, as in [fe80::1%eth0]:7070
+		full = scheme + "://" + strings.Replace(full, "%", "%25", 1) // the address has an IPv6 zone, as in [fe80::1%eth0]:7070
 	}
 	u, err := url.Parse(full)
 	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" || strings.Trim(u.Path, "/") != "" || u.RawQuery != "" {

@@ -12,22 +12,22 @@ import (
 )
 
 // connections are the client's connections to all servers. After a change of its certificates, new
-// requests use new connections: servers refuse those with an old certificate.
+// requests use new connections: servers refuse connections with an old certificate.
 type connections struct {
-	transport    http.RoundTripper // of the caller; nil: the client's own
-	certificates *certs.Store      // may be nil
-	token        *Token            // may be nil
+	transport    http.RoundTripper // transport comes from the caller, or is nil if the client has its own
+	certificates *certs.Store      // certificates may be nil
+	token        *Token            // token may be nil
 	tls          *tls.Config
-	maxIdle      int // to each server
+	maxIdle      int // the limit applies to each server
 
-	mu     sync.Mutex // held while pool is replaced
+	mu     sync.Mutex // the client holds mu while it replaces pool
 	latest atomic.Pointer[pool]
 }
 
 // pool has the connections that were made with the same certificates.
 type pool struct {
 	http.Client
-	generation any // of the certificates
+	generation any // generation identifies the pool's certificates
 }
 
 // do sends a request. A request that begins on a replaced pool makes that pool keep its idle connections
@@ -57,7 +57,7 @@ func (c *connections) current() *http.Client {
 		}}
 		c.latest.Store(p)
 		if old != nil {
-			old.CloseIdleConnections() // and later those that are in use now
+			old.CloseIdleConnections() // the call also closes busy connections once they are idle
 		}
 	}
 	return &p.Client

@@ -10,13 +10,12 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Routing says how a request gets to a node that can serve it.
+// Routing says how a request gets to a node that can serve the request.
 type Routing uint8
 
 const (
-	// ServerSide sends each request to one of the configured servers. The server forwards it
-	// if it cannot serve it. The client needs no other addresses, so this works behind a load
-	// balancer.
+	// ServerSide sends each request to one of the configured servers. The server forwards a request that it
+	// cannot serve. The client needs no other addresses, so this works behind a load balancer.
 	ServerSide Routing = iota
 	// Direct fetches the partition map and sends a write to the primary, and a read to one of
 	// the replicas in turn. This saves a hop, but the client must be able to reach all nodes.
@@ -28,7 +27,7 @@ const (
 
 const (
 	// maxMapAge is the age at which the client fetches the map again, even if no response
-	// shows that it is out of date. So the client finds new nodes.
+	// shows that the map is out of date. So the client finds new nodes.
 	maxMapAge = 30 * time.Second
 	// minRefreshInterval limits how often the map is fetched.
 	minRefreshInterval = 100 * time.Millisecond
@@ -42,12 +41,12 @@ const (
 type directRouter struct {
 	client      *Client
 	scheme      string
-	table       atomic.Pointer[routingTable] // nil before the first map
+	table       atomic.Pointer[routingTable] // table is nil before the first map
 	nextReplica atomic.Uint32
 
 	mu          sync.Mutex
-	refreshing  chan struct{} // closed when the current refresh ends; nil if there is none
-	lastRefresh time.Time     // start of the last refresh
+	refreshing  chan struct{} // the running refresh closes refreshing when it ends; the field is nil while none runs
+	lastRefresh time.Time     // the last refresh began at this time
 	refreshes   sync.WaitGroup
 	ctx         context.Context
 	cancel      context.CancelFunc
@@ -65,7 +64,7 @@ func (d *directRouter) close() {
 	d.refreshes.Wait()
 }
 
-// serverFor returns the server to try first for a key, or "" if it is unknown. Only the first
+// serverFor returns the server to try first for a key, or "" if the client knows none. Only the first
 // operations wait for the map.
 func (d *directRouter) serverFor(ctx context.Context, key string, write bool) string {
 	t := d.table.Load()
@@ -101,7 +100,7 @@ func (d *directRouter) awaitFirstMap(ctx context.Context) {
 }
 
 // observe fetches the map again if the result of a request shows that the map is out of date:
-// the node has another role for the key, or it cannot be reached.
+// the node has another role for the key, or cannot be reached.
 func (d *directRouter) observe(a *response, e *Error, write bool) {
 	switch {
 	case a != nil && (a.info.Role == "none" || write && a.info.Role == "replica"):
@@ -112,7 +111,7 @@ func (d *directRouter) observe(a *response, e *Error, write bool) {
 	d.refresh()
 }
 
-// refresh fetches the map in the background, unless it was fetched just before. The returned
+// refresh fetches the map in the background, unless the map was fetched just before. The returned
 // channel is closed when the refresh has ended.
 func (d *directRouter) refresh() <-chan struct{} {
 	d.mu.Lock()

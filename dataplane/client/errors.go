@@ -6,7 +6,7 @@ import (
 	"time"
 )
 
-// The error of every operation wraps exactly one of these. That of a Batch wraps one for each
+// The error of every operation wraps exactly one of these. The error of a Batch wraps one for each
 // operation that failed.
 var (
 	// ErrNotFound means that the key has no value.
@@ -16,13 +16,13 @@ var (
 	// ErrPreconditionFailed means that a condition does not hold, such as that of IfMatch. A write
 	// was not applied.
 	ErrPreconditionFailed = errors.New("precondition failed")
-	// ErrUnavailable means that a read has no result: no server could answer it, or it is not
-	// valid. Error.Status and Error.Code say which.
+	// ErrUnavailable means that a read has no result: no server could answer, or the read is not valid.
+	// Error.Status and Error.Code say which.
 	ErrUnavailable = errors.New("no result")
 	// ErrNotApplied means that a write was not applied, and never will be.
 	ErrNotApplied = errors.New("not applied")
 	// ErrOutcomeUnknown means that a write may have been applied, or may yet be. Read the key
-	// to find out. If the write had an IdempotencyKey, repeat it with the same one.
+	// to find out. If the write had an IdempotencyKey, repeat the write with the same IdempotencyKey.
 	ErrOutcomeUnknown = errors.New("outcome unknown")
 )
 
@@ -35,27 +35,27 @@ var (
 )
 
 // Error is the type of all errors that operations return. It wraps Kind and Cause. If the
-// caller's context ended the operation, it also wraps the context's error.
+// caller's context ended the operation, the Error also wraps the context's error.
 type Error struct {
-	Operation  string // as in "put"
+	Operation  string // Operation is a name such as "put"
 	Key        string
-	Status     int           // HTTP status of the response; 0 if there was none
-	RetryAfter time.Duration // how long the server asks to wait before a retry
-	Code       string        // the server's stable error code, as in "unavailable"; "" if there was none
-	Detail     string        // the server's explanation
-	ETag       string        // with ErrPreconditionFailed and ErrNotModified: of the current value, if there is one
-	Kind       error         // one of the errors above, such as ErrNotFound
-	Cause      error         // why there is no response, or the error of an earlier attempt; may be nil
-	Info       ResponseInfo  // with ErrNotFound and ErrNotModified: of the response
+	Status     int           // Status is the response's HTTP status, or 0 if no response came
+	RetryAfter time.Duration // the server asks the client to wait this long before a retry
+	Code       string        // Code is the server's stable error code, such as "unavailable", or ""
+	Detail     string        // Detail is the server's explanation
+	ETag       string        // with ErrPreconditionFailed and ErrNotModified, ETag is that of the current value, if the key has one
+	Kind       error         // Kind is one of the errors above, such as ErrNotFound
+	Cause      error         // Cause says why no response came, or is the error of an earlier attempt, or is nil
+	Info       ResponseInfo  // with ErrNotFound and ErrNotModified, Info describes the response
 
 	retryable        bool
-	refusal          error // ErrPermissionDenied, ErrInvalid or nil
+	refusal          error // refusal is ErrPermissionDenied, ErrInvalid or nil
 	fromIntermediary bool  // the response did not come from a Holdfast server
-	stopReason       error // why there was no retry; nil if none was needed
+	stopReason       error // stopReason says why the client did not retry, or is nil if no retry was needed
 }
 
 // Retryable reports whether the same operation may succeed later, without a change. The client has already
-// repeated it until its deadline. Repeat a write of unknown outcome only with its IdempotencyKey.
+// repeated the operation until the deadline. Repeat a write of unknown outcome only with its IdempotencyKey.
 func (e *Error) Retryable() bool { return e.retryable }
 
 // withStopReason returns a copy of the error with the reason for not retrying.

@@ -12,27 +12,27 @@ const defaultContentType = "application/octet-stream"
 // Value is a key's value.
 type Value struct {
 	Data            []byte
-	ETag            string        // identifies this value; use it with IfMatch
-	ContentType     string        // as the writer sent it; otherwise "application/octet-stream"
-	ContentEncoding string        // as the writer sent it, as in "gzip"; Data is not decoded
-	ExpiresIn       time.Duration // in whole milliseconds; 0: the value does not expire
+	ETag            string        // ETag identifies this value, for IfMatch
+	ContentType     string        // the writer sent this type; the default is "application/octet-stream"
+	ContentEncoding string        // the writer sent this encoding, such as "gzip"; the client does not decode Data
+	ExpiresIn       time.Duration // ExpiresIn has whole milliseconds, and is 0 if the value does not expire
 	Info            ResponseInfo
 }
 
 // PutResult is the result of a Put.
 type PutResult struct {
-	Created bool   // the key had no value before; false if the client may not read the key
-	ETag    string // of the new value
+	Created bool   // the key had no value before; Created is false if the client may not read the key
+	ETag    string // ETag identifies the new value
 	Info    ResponseInfo
 }
 
 // DeleteResult is the result of a Delete.
 type DeleteResult struct {
-	Existed bool // the key had a value; false if the client may not read the key
+	Existed bool // the key had a value; Existed is false if the client may not read the key
 	Info    ResponseInfo
 }
 
-// Get returns the key's value. If the key has none, the error wraps ErrNotFound. With IfNoneMatch, it may
+// Get returns the key's value. If the key has none, the error wraps ErrNotFound. With IfNoneMatch, the error may
 // wrap ErrNotModified. After any error the Value is nil.
 func (c *Client) Get(ctx context.Context, key string, options ...Option) (*Value, error) {
 	return newValue(c.do(ctx, newOperation("get", http.MethodGet, key, nil, options)))
@@ -64,12 +64,12 @@ func (c *Client) Put(ctx context.Context, key string, value []byte, options ...O
 
 // TouchResult is the result of a Touch.
 type TouchResult struct {
-	ETag string // the value has a new one
+	ETag string // the touched value has a new ETag
 	Info ResponseInfo
 }
 
 // Touch keeps the key's value and makes it expire after ttl: 1 ms to 10 years, in whole
-// milliseconds. With 0 it never expires. If the key has no value, the error wraps ErrNotFound.
+// milliseconds. With 0 the value never expires. If the key has no value, the error wraps ErrNotFound.
 func (c *Client) Touch(ctx context.Context, key string, ttl time.Duration, options ...Option) (*TouchResult, error) {
 	op := newOperation("touch", http.MethodPatch, key, nil, options)
 	op.query.Set("ttl", ttlText(ttl))

@@ -16,12 +16,12 @@ type Item struct {
 	// are then not set.
 	IsPrefix        bool
 	ETag            string
-	Size            int           // of the value, in bytes
-	Value           []byte        // with WithValues
-	ContentType     string        // "" if the writer sent none
-	ContentEncoding string        // "" if the writer sent none
+	Size            int           // the value has this many bytes
+	Value           []byte        // only WithValues sets Value
+	ContentType     string        // ContentType is "" if the writer sent none
+	ContentEncoding string        // ContentEncoding is "" if the writer sent none
 	HasTTL          bool          // the value expires after ExpiresIn
-	ExpiresIn       time.Duration // in whole milliseconds; 0: at any moment
+	ExpiresIn       time.Duration // ExpiresIn has whole milliseconds; at 0 the value may expire at any moment
 }
 
 // WithValues adds the values to a list.
@@ -30,7 +30,7 @@ func WithValues() Option {
 }
 
 // Delimiter groups the keys of a list that contain the text after the list's prefix. The list has one
-// item for each group, with the keys' common prefix. Without it, a list has all keys.
+// item for each group, with the keys' common prefix. Without Delimiter, a list has all keys.
 func Delimiter(text string) Option {
 	return func(op *operation) { op.query.Set("delimiter", text) }
 }
@@ -47,7 +47,7 @@ func PageSize(items int) Option {
 
 // List returns the keys with a prefix in the order of their bytes; "" means all keys. It asks for one
 // page after another. The keys of a page that are in the same partition are as they were at one moment;
-// other keys may change between. After an error the list ends. To continue it, use After with the last
+// other keys may change between. After an error the list ends. To continue the list, use After with the last
 // key.
 func (c *Client) List(ctx context.Context, prefix string, options ...Option) iter.Seq2[Item, error] {
 	return func(yield func(Item, error) bool) {
@@ -76,10 +76,9 @@ func (c *Client) List(ctx context.Context, prefix string, options ...Option) ite
 	}
 }
 
-// DeletePrefix deletes all keys with a prefix, and returns how many had a value. It does not delete
-// them at one moment, and keys that are created meanwhile may stay. After an error, some keys are
-// deleted; the call can be repeated. The prefix must not be empty. The count is too low if a response
-// was lost.
+// DeletePrefix deletes all keys with a prefix, and returns how many had a value. The keys are not deleted
+// at one moment, and keys that are created meanwhile may stay. After an error, some keys are deleted; the
+// call can be repeated. The prefix must not be empty. The count is too low if a response was lost.
 func (c *Client) DeletePrefix(ctx context.Context, prefix string, options ...Option) (deleted int, err error) {
 	if prefix == "" {
 		return 0, &Error{Operation: "delete", Kind: ErrNotApplied, Detail: "the prefix is empty; that would delete all keys", refusal: ErrInvalid}

@@ -17,11 +17,11 @@ type Mirror struct {
 	view      atomic.Pointer[View]
 	currentAt atomic.Pointer[time.Time]
 	cancel    context.CancelCauseFunc
-	ready     chan struct{} // closed when the copy is complete for the first time
-	done      chan struct{} // closed when the mirror has ended
-	err       error         // why; readable when done is closed
+	ready     chan struct{} // the mirror closes ready when the copy is complete for the first time
+	done      chan struct{} // the mirror closes done when it has ended
+	err       error         // err says why the mirror has ended; read it only after done is closed
 
-	next viewBuilder // the mirror's goroutine uses it
+	next viewBuilder // only the mirror's goroutine uses next
 }
 
 // errMirrorClosed is wrapped by the error of a mirror after Close.
@@ -58,7 +58,7 @@ func (c *Client) Mirror(ctx context.Context, prefix string, options ...Option) (
 	}
 }
 
-// Close ends the mirror. Views that it has returned stay valid.
+// Close ends the mirror. Views that the mirror has returned stay valid.
 func (m *Mirror) Close() {
 	m.cancel(errMirrorClosed)
 	<-m.done
@@ -68,7 +68,7 @@ func (m *Mirror) Close() {
 func (m *Mirror) View() *View { return m.view.Load() }
 
 // Views returns the present contents, and then the newest contents after each change. If the loop is slower
-// than the changes, it skips contents in between. The loop ends with an error if ctx ends, after Close, and
+// than the changes, Views skips contents in between. The loop ends with an error if ctx ends, after Close, and
 // if the cluster refuses to go on.
 func (m *Mirror) Views(ctx context.Context) iter.Seq2[*View, error] {
 	return func(yield func(*View, error) bool) {
@@ -106,7 +106,7 @@ func (m *Mirror) take(events []Event) bool {
 		isBehind = isBehind || len(events[i].Behind) > 0
 	}
 	if !m.next.isComplete {
-		return true // readers keep the contents of before
+		return true // readers keep the earlier contents
 	}
 	if !isBehind {
 		m.currentAt.Store(&now)

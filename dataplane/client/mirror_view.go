@@ -9,10 +9,10 @@ import (
 )
 
 // View is the contents of a Mirror between two changes. It never changes, and is safe for concurrent use.
-// Values belong to all its readers: do not change them.
+// Values belong to all its readers: do not change the values.
 type View struct {
 	keys     *btree.Map[string, *mirrorItem]
-	replaced chan struct{} // closed when the mirror has a newer view
+	replaced chan struct{} // the mirror closes replaced when it has a newer view
 }
 
 // mirrorItem is immutable.
@@ -30,7 +30,7 @@ func (i *mirrorItem) present() Item {
 	return item
 }
 
-// Get returns the key with its value. ok is false if it has none.
+// Get returns the key with its value. ok is false if the key has no value.
 func (v *View) Get(key string) (item Item, ok bool) {
 	i, ok := v.keys.Get(key)
 	if !ok {
@@ -82,5 +82,5 @@ func (b *viewBuilder) apply(e *Event, now time.Time) (hasChanged bool) {
 	return true
 }
 
-// view returns the contents. Later changes do not affect it.
+// view returns the contents. Later changes do not affect the view.
 func (b *viewBuilder) view() *View { return &View{keys: b.keys.Copy(), replaced: make(chan struct{})} }

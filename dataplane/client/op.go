@@ -14,9 +14,9 @@ import (
 
 // Op is an operation of a Batch or a Txn. GetOp, PutOp and so on make one. It has copies of its values.
 type Op struct {
-	name    string // as in JSON
+	name    string // the JSON object has this name
 	key     string
-	members map[string]any // others than name and key, if there are any
+	members map[string]any // the JSON object has these members besides name and key
 	options []Option
 }
 
@@ -33,14 +33,15 @@ func DeleteOp(key string, options ...Option) Op {
 	return Op{name: "delete", key: key, options: options}
 }
 
-// TouchOp makes the key's value expire after ttl; with 0 it never expires. In a Batch it takes conditions,
-// and fails if the key has no value. In a Txn it then does nothing.
+// TouchOp makes the key's value expire after ttl; with 0 the value never expires. In a Batch the operation
+// takes conditions, and fails if the key has no value. In a Txn the operation then does nothing.
 func TouchOp(key string, ttl time.Duration, options ...Option) Op {
 	return Op{name: "touch", key: key, members: map[string]any{"ttl": ttlText(ttl)}, options: options}
 }
 
-// IncrementOp adds delta to the value, a decimal number of 64 bits. A missing value counts as 0. Only a Txn
-// takes it. With TTL, ContentType and ContentEncoding, the new value gets others than the old one.
+// IncrementOp adds delta to the value, a decimal number of 64 bits. A missing value counts as 0. Only a
+// Txn takes this operation. With TTL, ContentType and ContentEncoding, the new value gets others than the
+// old one.
 func IncrementOp(key string, delta int64, options ...Option) Op {
 	return Op{name: "increment", key: key, members: map[string]any{"delta": delta}, options: options}
 }
@@ -62,7 +63,7 @@ func (o *Op) json() map[string]any {
 }
 
 // members returns what options have set, as members of a JSON object. Their names are those of the header
-// fields and parameters. The server refuses those that have no meaning.
+// fields and parameters. The server refuses members that have no meaning.
 func (op *operation) members() map[string]any {
 	out := map[string]any{}
 	for _, fields := range []map[string][]string{op.header, op.query} {
@@ -73,7 +74,7 @@ func (op *operation) members() map[string]any {
 	return out
 }
 
-// jsonOf returns the JSON objects of operations. writes reports whether one of them writes.
+// jsonOf returns the JSON objects of operations. writes reports whether an operation writes.
 func jsonOf(operations []Op) (objects []map[string]any, writes bool) {
 	for i := range operations {
 		objects = append(objects, operations[i].json())
@@ -85,9 +86,9 @@ func jsonOf(operations []Op) (objects []map[string]any, writes bool) {
 // OpResult is the result of an Op.
 type OpResult struct {
 	Existed bool   // the key had a value before the operation
-	ETag    string // of the key's value after the operation; "" if it has none
-	Value   *Value // of GetOp, without Info; nil if the key has no value
-	Sum     int64  // of IncrementOp: the new value
+	ETag    string // ETag identifies the key's value after the operation, or is "" if the key has none
+	Value   *Value // GetOp sets Value, without Info, if the key has a value
+	Sum     int64  // IncrementOp sets Sum to the new value
 	// Err says why an operation of a Batch failed. It is an *Error. Operations of a Txn do not fail
 	// singly.
 	Err error
@@ -95,7 +96,7 @@ type OpResult struct {
 
 // opResult is the JSON of an operation's result.
 type opResult struct {
-	Status          int             `json:"status"` // only in a batch
+	Status          int             `json:"status"` // only the results of a batch have a status
 	Existed         bool            `json:"existed"`
 	ETag            string          `json:"etag"`
 	ContentType     string          `json:"content_type"`

@@ -15,7 +15,7 @@ func IfMatch(etags ...string) Option {
 }
 
 // IfNoneMatch applies a write only if the key's current value has none of the ETags. A read whose value
-// still has one of them returns no value, and an error that wraps ErrNotModified.
+// still has one of the ETags returns no value, and an error that wraps ErrNotModified.
 func IfNoneMatch(etags ...string) Option {
 	return func(op *operation) { op.header.Set("If-None-Match", strings.Join(etags, ", ")) }
 }
@@ -27,17 +27,17 @@ func IfExists() Option { return IfMatch("*") }
 func IfAbsent() Option { return IfNoneMatch("*") }
 
 // TTL makes the value of a Put expire after d: 1 ms to 10 years, in whole milliseconds.
-// Without it, the value does not expire.
+// Without TTL, the value does not expire.
 func TTL(d time.Duration) Option {
 	return func(op *operation) { op.query.Set("ttl", d.String()) }
 }
 
-// ContentType says what a Put's value is, as in "application/json". Readers get it back.
+// ContentType says what a Put's value is, as in "application/json". Readers get the type back.
 func ContentType(mediaType string) Option {
 	return func(op *operation) { op.header.Set("Content-Type", mediaType) }
 }
 
-// ContentEncoding says how a Put's value is encoded, as in "gzip". Readers get it back with the
+// ContentEncoding says how a Put's value is encoded, as in "gzip". Readers get the encoding back with the
 // encoded value.
 func ContentEncoding(coding string) Option {
 	return func(op *operation) { op.header.Set("Content-Encoding", coding) }
@@ -47,7 +47,7 @@ func ContentEncoding(coding string) Option {
 // sent again with the same name within 10 minutes, it is not applied again, and the client
 // returns the first result. So a program can repeat a write after a crash.
 //
-// Without this option, each write gets a random name. It protects the client's own retries.
+// Without this option, each write gets a random name. That name protects the client's own retries.
 func IdempotencyKey(key string) Option {
 	return func(op *operation) { op.header.Set(idempotencyHeader, key) }
 }

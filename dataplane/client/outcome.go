@@ -61,7 +61,8 @@ func (op *operation) classifyStatus(e *Error) {
 	}
 }
 
-// refusalOf returns why a server has refused a request with this status, or nil if it may not do so again.
+// refusalOf returns why a server has refused a request with this status, or nil if the server may accept
+// the same request later.
 func refusalOf(status int) error {
 	switch {
 	case status == http.StatusUnauthorized, status == http.StatusForbidden:
@@ -77,7 +78,7 @@ func (op *operation) isSuccess(a *response) bool {
 	switch {
 	case a.fromIntermediary:
 		return false
-	case !op.hasTimeout(): // a question about the cluster, or a list
+	case !op.hasTimeout(): // the operation asks about the cluster, or lists keys
 		return a.status == http.StatusOK
 	case a.info.Node == "": // a coordinator has no values
 		return false

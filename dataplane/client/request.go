@@ -13,9 +13,9 @@ import (
 	"time"
 )
 
-// Paths of requests. Those with a timeout are in hasTimeout.
+// These are the paths of requests. hasTimeout names the paths that take a timeout.
 const (
-	keyRoute   = "/v1/kv/" // before the key
+	keyRoute   = "/v1/kv/" // the key follows this prefix
 	listRoute  = "/v1/kv"
 	batchRoute = "/v1/batch"
 	txnRoute   = "/v1/txn"
@@ -24,12 +24,12 @@ const (
 
 const (
 	// responseGrace is how much longer the client waits than it asks the server to wait. So
-	// the server's answer arrives before the client gives up. The server begins to count when it
-	// has the body, so large ones get more, for a connection of slowConnection bytes per second.
+	// the server's answer arrives before the client gives up. The server begins to count when the body has
+	// arrived, so large bodies get more time, for a connection of slowConnection bytes per second.
 	responseGrace  = 300 * time.Millisecond
 	slowConnection = 10 << 20
-	// batchGrace is responseGrace for a batch. Its answer needs more work on a busy server, and if it is
-	// late, the results of all operations are lost.
+	// batchGrace is responseGrace for a batch. Its answer needs more work on a busy server, and if the answer
+	// is late, the results of all operations are lost.
 	batchGrace = time.Second
 	// maxServerTimeout is the longest timeout that a server accepts.
 	maxServerTimeout = time.Minute
@@ -48,10 +48,10 @@ var identityOnly = []string{"identity"}
 
 // operation is a request without what differs between its attempts.
 type operation struct {
-	name   string // for errors
+	name   string // errors have this name
 	method string
-	key    string // for errors, and for direct routing; "" if there is none
-	path   string // escaped
+	key    string // errors and direct routing use key; it is "" if the operation has none
+	path   string // path is escaped
 	body   []byte
 	header http.Header
 	query  url.Values
@@ -95,7 +95,7 @@ func (op *operation) validate() *Error {
 	return nil
 }
 
-// url returns the attempt's URL, and how long it lets the server wait for a primary.
+// url returns the attempt's URL, and how long the URL lets the server wait for a primary.
 func (at *attempt) url(ctx context.Context) (address string, serverTimeout time.Duration) {
 	address = at.server + at.op.path
 	if at.op.path == listRoute {
@@ -129,7 +129,7 @@ func (op *operation) fillRequest(req *http.Request, common http.Header, body *re
 		}
 	}
 	if key, ok := op.header[idempotencyHeader]; ok {
-		// net/http repeats a request by itself if it finds this header in its usual form.
+		// net/http repeats a request by itself if the request has this header in the usual form.
 		// The client would then not learn that the first attempt may have been applied, and
 		// would trust the result of the second one.
 		delete(req.Header, idempotencyHeader)
@@ -139,7 +139,7 @@ func (op *operation) fillRequest(req *http.Request, common http.Header, body *re
 	req.Header["Accept-Encoding"] = identityOnly
 	if len(op.body) == 0 {
 		if op.body != nil {
-			req.Body = http.NoBody // sends Content-Length: 0
+			req.Body = http.NoBody // net/http then sends Content-Length: 0
 		}
 		return
 	}
@@ -151,10 +151,10 @@ func (op *operation) fillRequest(req *http.Request, common http.Header, body *re
 // errAttemptEnded ends the sending of a body whose attempt has ended.
 var errAttemptEnded = errors.New("the attempt has ended")
 
-// requestBody is the body of one attempt. A transport may read it after the attempt has ended, for
-// example if the server refused it early. By then the caller may have changed the value.
+// requestBody is the body of one attempt. A transport may read the body after the attempt has ended, for
+// example if the server refused the request early. By then the caller may have changed the value.
 type requestBody struct {
-	onRead func() // called after each part
+	onRead func() // Read calls onRead after each part
 
 	mu    sync.Mutex
 	ended bool

@@ -21,15 +21,15 @@ const (
 
 // ResponseInfo describes how a request was served.
 type ResponseInfo struct {
-	Node      string        // ID of the node that received the request
-	Role      string        // of that node, for the key: "primary", "replica" or "none"
-	Partition string        // of the key, as in "partition-5"
-	Route     string        // with Explain, as in "n4 > n2 (primary) > n1, n3"; see ParseRoute
-	Timing    string        // with Explain: the Server-Timing header
-	Duration  time.Duration // of the operation, retries included
-	Attempts  int           // number of requests that the client made
+	Node      string        // the node with this ID received the request
+	Role      string        // that node has this role for the key: "primary", "replica" or "none"
+	Partition string        // the key is in this partition, such as "partition-5"
+	Route     string        // Explain sets Route, such as "n4 > n2 (primary) > n1, n3"; ParseRoute reads the text
+	Timing    string        // Explain sets Timing to the Server-Timing header
+	Duration  time.Duration // the operation took this long, retries included
+	Attempts  int           // the client made this many requests
 
-	unknown *Error // of an earlier attempt with an unknown outcome; nil: there is none
+	unknown *Error // unknown is the error of an earlier attempt with an unknown outcome, or nil
 }
 
 // response is a server's complete response.

@@ -28,8 +28,8 @@ var (
 type retrier struct {
 	client    *Client
 	op        *operation
-	servers   []string // in the order of the attempts, which start again at the end
-	target    string   // the server that direct routing has chosen; "" if there is none
+	servers   []string // the attempts use the servers in this order, and start again at the end
+	target    string   // direct routing has chosen this server; target is "" if it has chosen none
 	startedAt time.Time
 	delays    *backoff.ExponentialBackOff
 
@@ -40,9 +40,8 @@ type retrier struct {
 }
 
 // do executes the operation. It tries one server after another until one gives a final
-// answer or the deadline passes. It repeats a write even after an attempt with an unknown
-// outcome, because all attempts have the same Idempotency-Key. After such an attempt it
-// trusts only a success.
+// answer or the deadline passes. do repeats a write even after an attempt with an unknown
+// outcome, because all attempts have the same Idempotency-Key. After such an attempt, do trusts only a success.
 func (c *Client) do(ctx context.Context, op *operation) (*response, error) {
 	if e := op.validate(); e != nil {
 		return nil, e
@@ -121,7 +120,7 @@ func (r *retrier) tryWithinWindow(ctx context.Context, at *attempt) (*response, 
 	return r.client.tryOnce(ctx, at)
 }
 
-// prepareRetry waits until the next attempt. If there is to be none, it returns the error of
+// prepareRetry waits until the next attempt. If there is to be none, prepareRetry returns the error of
 // the operation.
 func (r *retrier) prepareRetry(ctx context.Context, e *Error) error {
 	triedAll := r.attempts >= len(r.servers)
@@ -178,7 +177,7 @@ func sleep(ctx context.Context, d time.Duration) error {
 
 // unknownAttempt is the first attempt of a write with an unknown outcome.
 type unknownAttempt struct {
-	err   *Error // nil: there is no such attempt
+	err   *Error // err is nil if there is no such attempt
 	since time.Time
 }
 

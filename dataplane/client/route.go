@@ -4,10 +4,10 @@ import "strings"
 
 // Route lists the nodes that took part in a request.
 type Route struct {
-	ReceivedBy string   // the node that received the request
-	ServedBy   string   // the node that answered it
-	Role       string   // of ServedBy: "primary" or "replica"
-	StoredBy   []string // the other nodes that stored a write
+	ReceivedBy string   // this node received the request
+	ServedBy   string   // this node answered the request
+	Role       string   // ServedBy has this role: "primary" or "replica"
+	StoredBy   []string // these other nodes stored a write
 }
 
 // ParseRoute parses i.Route. It returns false if the request had no Explain option. Then only

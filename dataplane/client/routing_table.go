@@ -9,10 +9,10 @@ import (
 
 // routingTable has the URLs of each partition's replicas. It is immutable.
 type routingTable struct {
-	version   uint64 // of the map
+	version   uint64 // the table comes from the map with this version
 	fetchedAt time.Time
-	primaries []string   // base URL by partition; "" if unknown
-	replicas  [][]string // base URLs by partition, the primary included
+	primaries []string   // primaries has a base URL for each partition, or "" if the primary is unknown
+	replicas  [][]string // replicas has the base URLs for each partition, that of the primary included
 }
 
 func newRoutingTable(scheme string, partitions *mapjson.Partitions, nodes *mapjson.Nodes) *routingTable {

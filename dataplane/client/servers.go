@@ -16,7 +16,7 @@ const avoidTime = 5 * time.Second
 type serverList struct {
 	urls       []string
 	roundRobin bool
-	next       atomic.Uint32 // with roundRobin
+	next       atomic.Uint32 // only roundRobin uses next
 	createdAt  time.Time
 	// avoidUntil has a time since createdAt for each server whose last attempt got no answer, and else 0.
 	avoidUntil map[string]*atomic.Int64
@@ -30,9 +30,9 @@ func newServerList(urls []string, roundRobin bool) *serverList {
 	return l
 }
 
-// order returns the servers in the order in which an operation tries them. Those that have not answered come
-// last, the latest failure at the end. After avoidTime, one operation tries such a server first again, if it
-// may be repeated elsewhere.
+// order returns the servers in the order in which an operation tries them. Servers that have not answered come
+// last, the latest failure at the end. After avoidTime, one operation tries such a server first again, if
+// the operation may be repeated elsewhere.
 func (l *serverList) order(mayRepeat bool) []string {
 	start := 0
 	if l.roundRobin {
@@ -62,7 +62,7 @@ func (l *serverList) order(mayRepeat bool) []string {
 // observe notes whether a server has answered an attempt.
 func (l *serverList) observe(url string, hasAnswered bool) {
 	switch until := l.avoidUntil[url]; {
-	case until == nil: // direct routing has chosen it
+	case until == nil: // direct routing has chosen the server
 	case !hasAnswered:
 		until.Store(int64(time.Since(l.createdAt) + avoidTime))
 	case until.Load() != 0:
@@ -70,8 +70,8 @@ func (l *serverList) observe(url string, hasAnswered bool) {
 	}
 }
 
-// serverOrder returns the servers in the order in which an operation tries them. target is
-// the first one if the map has chosen it, and "" otherwise.
+// serverOrder returns the servers in the order in which an operation tries them. target is the first
+// server if the map has chosen that server, and "" otherwise.
 func (c *Client) serverOrder(ctx context.Context, op *operation) (servers []string, target string) {
 	servers = c.servers.order(!op.once)
 	if c.router == nil || !op.hasTimeout() || op.key == "" {

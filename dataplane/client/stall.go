@@ -43,10 +43,10 @@ type stallDetector struct {
 
 	mu           sync.Mutex
 	timer        *time.Timer
-	conn         net.Conn // nil before there is a connection
-	unacked      int      // unackedBytes at the last check
+	conn         net.Conn // conn is nil before the attempt has a connection
+	unacked      int      // unackedBytes returned this number at the last check
 	lastProgress time.Time
-	err          error // set when the attempt stalled
+	err          error // the detector sets err when the attempt has stalled
 }
 
 // newStallDetector returns the context for an attempt. The context ends after the timeout

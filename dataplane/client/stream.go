@@ -23,14 +23,14 @@ const (
 	linesType       = "application/x-ndjson"
 )
 
-// stream is a response whose body has one JSON object on each line, and no end. One goroutine uses it. Each
+// stream is a response whose body has one JSON object on each line, and no end. One goroutine uses a stream. Each
 // stream has a connection of its own.
 type stream struct {
-	ctx     context.Context // of the request
+	ctx     context.Context // ctx is the request's context
 	cancel  context.CancelCauseFunc
-	silence *time.Timer // ends the stream
+	silence *time.Timer // the timer ends a silent stream
 	body    io.ReadCloser
-	limit   io.LimitedReader // of the present message
+	limit   io.LimitedReader // limit bounds the present message
 	lines   *bufio.Reader
 }
 
@@ -39,7 +39,7 @@ func (c *Client) openStream(ctx context.Context, at *attempt, timeout time.Durat
 	s := &stream{}
 	s.ctx, s.cancel = context.WithCancelCause(ctx)
 	s.silence = time.AfterFunc(timeout, func() { s.cancel(fmt.Errorf("the server sent nothing for %v", timeout)) })
-	resp, err := s.request(c, at) //nolint:bodyclose // close does it
+	resp, err := s.request(c, at) //nolint:bodyclose // stream.close closes the body
 	if err != nil {
 		s.close()
 		return nil, at.op.streamError(err)
@@ -54,7 +54,7 @@ func (c *Client) openStream(ctx context.Context, at *attempt, timeout time.Durat
 	return s, nil
 }
 
-// refusal returns the error that a response means, or nil if it is a stream of a node.
+// refusal returns the error that a response means, or nil if the response is a stream of a node.
 func (s *stream) refusal(op *operation, resp *http.Response) *Error {
 	a := newResponse(resp)
 	if a.status == http.StatusOK && a.info.Node != "" && strings.HasPrefix(a.header.Get("Content-Type"), linesType) {

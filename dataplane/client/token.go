@@ -19,10 +19,10 @@ var ErrTokenNotSent = errors.New("a token is sent only over https://, or to this
 // tokenFileMaxAge is the time after which a token file is read again.
 const tokenFileMaxAge = 10 * time.Second
 
-// Token is a bearer token that says who the client is. Several clients may share it. It is safe for
+// Token is a bearer token that says who the client is. Several clients may share a Token. A Token is safe for
 // concurrent use.
 type Token struct {
-	file string // "": the text never changes
+	file string // file is "" if the text never changes
 
 	mu     sync.Mutex
 	text   string
@@ -32,9 +32,9 @@ type Token struct {
 // NewToken returns a token with a text such as "hf_k3j9x2_...".
 func NewToken(text string) *Token { return &Token{text: trimToken(text)} }
 
-// TokenFile returns the token in a file. Spaces and line breaks around it do not matter. The file is read
+// TokenFile returns the token in a file. Spaces and line breaks around the token do not matter. The file is read
 // again every 10 s, before a watch reconnects, and after a server has refused the token. So a program need
-// not restart for a new one.
+// not restart for a new token.
 func TokenFile(path string) *Token { return &Token{file: path} }
 
 // trimToken removes what editors and shells put around a token, also a byte order mark.
@@ -68,7 +68,7 @@ func (t *Token) expire() {
 	t.readAt = time.Time{}
 }
 
-// renewed returns the token's text if it differs from the one that a server has refused.
+// renewed returns the token's text if the text differs from the one that a server has refused.
 func (t *Token) renewed(refused string) (text string, isNew bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -142,12 +142,12 @@ func (t *tokenTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 			return resp, nil //nolint:nilerr // the refusal is the result
 		}
 	}
-	_, _ = io.CopyN(io.Discard, resp.Body, maxProblemBytes) // so that the connection can be used again
+	_, _ = io.CopyN(io.Discard, resp.Body, maxProblemBytes) // only a drained connection can be used again
 	_ = resp.Body.Close()
 	return t.next.RoundTrip(again)
 }
 
-// CloseIdleConnections closes those of the transport below. http.Client calls it.
+// CloseIdleConnections closes the idle connections of the transport below. http.Client calls this method.
 func (t *tokenTransport) CloseIdleConnections() {
 	if next, ok := t.next.(interface{ CloseIdleConnections() }); ok {
 		next.CloseIdleConnections()

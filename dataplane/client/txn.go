@@ -14,7 +14,7 @@ import (
 // Check is a condition of a Txn. ETag, Absent, Exists and Equals make one.
 type Check struct {
 	key    string
-	member string // of the JSON object, besides the key
+	member string // the JSON object has this member besides the key
 	value  any
 }
 
@@ -33,15 +33,15 @@ func Equals(key string, value []byte) Check {
 }
 
 // Txn is a transaction on keys of one hash slot: keys with the same hash tag, as in {user-7}:name and
-// {user-7}:mail. All of it happens at one moment, or nothing does. A Txn is used by one goroutine, and runs
-// once.
+// {user-7}:mail. The whole transaction happens at one moment, or nothing does. A Txn is used by one
+// goroutine, and runs once.
 type Txn struct {
 	client         *Client
 	checks         []Check
 	then, others   []Op
 	returnCurrent  bool
 	idempotencyKey string
-	unknown        unknownAttempt // of earlier calls of Do
+	unknown        unknownAttempt // unknown comes from earlier calls of Do
 	isDone         bool
 }
 
@@ -54,13 +54,13 @@ func (t *Txn) If(checks ...Check) *Txn {
 	return t
 }
 
-// Then adds operations that run if all checks hold. Either all of them read, or all write.
+// Then adds operations that run if all checks hold. Either all these operations read, or all write.
 func (t *Txn) Then(operations ...Op) *Txn {
 	t.then = append(t.then, operations...)
 	return t
 }
 
-// Else adds operations that run if a check does not hold. Either all of them read, or all write.
+// Else adds operations that run if a check does not hold. Either all these operations read, or all write.
 func (t *Txn) Else(operations ...Op) *Txn {
 	t.others = append(t.others, operations...)
 	return t
@@ -74,19 +74,19 @@ func (t *Txn) ReturnCurrent() *Txn {
 
 // TxnResult is the result of a Txn.
 type TxnResult struct {
-	Succeeded   bool       // all checks held, so the operations of Then have run; otherwise those of Else
-	FailedCheck int        // unless Succeeded: the index of the first check that did not hold
-	Current     *Value     // with ReturnCurrent: of that check's key; nil if it has none
-	Results     []OpResult // of the operations that have run
+	Succeeded   bool       // all checks held, so the operations of Then have run; otherwise those of Else have run
+	FailedCheck int        // unless Succeeded is set, the check with this index was the first that did not hold
+	Current     *Value     // ReturnCurrent sets Current to the value of that check's key, if the key has one
+	Results     []OpResult // Results has a result for each operation that has run
 	Info        ResponseInfo
 }
 
 // Do runs the transaction. A check that does not hold is no error: see TxnResult.Succeeded.
 //
 // The transaction has an Idempotency-Key, so it is applied once, however often it is sent. After an error
-// that wraps ErrOutcomeUnknown, call Do again within 6 minutes to learn the outcome. It stays unknown if the
-// cluster now finds that nothing is to be written: the earlier attempt may still arrive. After a success,
-// another call is an error.
+// that wraps ErrOutcomeUnknown, call Do again within 6 minutes to learn the outcome. The outcome stays
+// unknown if the cluster now finds that nothing is to be written: the earlier attempt may still arrive.
+// After a success, another call is an error.
 //
 // Do takes the options IdempotencyKey and Explain.
 func (t *Txn) Do(ctx context.Context, options ...Option) (*TxnResult, error) {
@@ -176,7 +176,7 @@ func (t *Txn) checksJSON() []map[string]any {
 	return objects
 }
 
-// firstKey returns a key of the transaction. All of them are in one partition.
+// firstKey returns a key of the transaction. All its keys are in one partition.
 func (t *Txn) firstKey() string {
 	if len(t.checks) > 0 {
 		return t.checks[0].key
@@ -196,7 +196,7 @@ func orEmpty(objects []map[string]any) []map[string]any {
 }
 
 // TxnJSON runs a transaction in the JSON of POST /v1/txn, and returns the JSON of the response. It takes the
-// same options as Txn.Do. To repeat it after ErrOutcomeUnknown, use IdempotencyKey.
+// same options as Txn.Do. To repeat the transaction after ErrOutcomeUnknown, use IdempotencyKey.
 func (c *Client) TxnJSON(ctx context.Context, transaction []byte, options ...Option) ([]byte, error) {
 	op := newPostOperation("txn", txnRoute, transaction, true, append([]Option{IdempotencyKey(rand.Text())}, options...))
 	resp, err := c.do(ctx, op)

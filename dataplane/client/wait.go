@@ -10,16 +10,16 @@ import (
 // maxWait is how long a server waits for a change until it answers that there was none.
 const maxWait = 20 * time.Second
 
-// Wait waits until the key's value has another ETag than the given one, and returns the new value. With ""
-// it waits until the key has a value. With "*" it waits until the key has none.
-// If the value is deleted, the error wraps ErrNotFound.
+// Wait waits until the key's value has another ETag than the given one, and returns the new value. With
+// "", Wait waits until the key has a value. With "*", Wait waits until the key has none. If the value is
+// deleted, the error wraps ErrNotFound.
 //
 // Wait goes on until ctx ends. It hides failures of nodes, but returns an error that wraps ErrUnavailable if
 // no node answers for some time, at least Config.Timeout. If the key has not changed when ctx ends, the error
 // also wraps ErrNotModified, or with "" ErrNotFound.
 //
 // Between two calls the value may change several times. Only the newest one is returned. Use WatchKey to get
-// all of them. Wait takes the option IgnoreTTL.
+// all values. Wait takes the option IgnoreTTL.
 func (c *Client) Wait(ctx context.Context, key, etag string, options ...Option) (*Value, error) {
 	if err := c.watches.add("wait", key); err != nil {
 		return nil, err
@@ -47,14 +47,14 @@ func (c *Client) Wait(ctx context.Context, key, etag string, options ...Option) 
 	}
 }
 
-// waitOnce makes a request that waits for at most maxWait. There is time left to repeat it elsewhere.
+// waitOnce makes a request that waits for at most maxWait. There is time left to repeat the request elsewhere.
 func (r *retrier) waitOnce(ctx context.Context) (*Value, error) {
 	ctx, cancel := context.WithTimeout(ctx, maxWait+r.client.timeout)
 	defer cancel()
 	return newValue(r.run(ctx))
 }
 
-// waitEnd returns the error of a Wait that has no time left for another request; nil: it has.
+// waitEnd returns the error of a Wait that has no time left for another request, or nil if time is left.
 func waitEnd(ctx context.Context, unchanged error) error {
 	var e *Error
 	if !errors.As(unchanged, &e) {

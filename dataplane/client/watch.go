@@ -16,12 +16,12 @@ const (
 	EventPut EventKind = iota + 1
 	// EventDelete means that a key has no value any more.
 	EventDelete
-	// EventItem is a key of the initial contents. They come in no order.
+	// EventItem is a key of the initial contents. The items come in no order.
 	EventItem
 	// EventSynced means that the initial contents are complete. All later changes follow.
 	EventSynced
 	// EventResync means that changes may be missing. Forget the contents that you know. With WithInitial
-	// they follow again, up to the next EventSynced.
+	// the contents follow again, up to the next EventSynced.
 	EventResync
 	// EventBookmark only has a newer Cursor. It comes every 10 s while nothing changes.
 	EventBookmark
@@ -48,34 +48,34 @@ type Event struct {
 	// Item is the key with its new value. After a delete only Key is set. Value is nil without WithValues,
 	// and if Refreshed.
 	Item
-	Created   bool // EventPut: the key had no value before
-	Refreshed bool // EventPut: the value is the same, but expires at another time
-	Expired   bool // EventDelete: the value has expired
+	Created   bool // with EventPut, the key had no value before
+	Refreshed bool // with EventPut, the value is the same, but expires at another time
+	Expired   bool // with EventDelete, the value has expired
 	// Partition and Sequence identify a change. The changes of a partition come in the order of their
-	// sequences. Those of one transaction have the same sequence, and come one after another.
+	// sequences. The changes of one transaction have the same sequence, and come one after another.
 	Partition partition.ID
 	Sequence  uint64
-	// Behind are partitions whose newest changes the node may not know yet. EventBookmark has them.
+	// Behind are partitions whose newest changes the node may not know yet. Only EventBookmark sets the field.
 	Behind []partition.ID
 	// Cursor is where another watch can continue: see FromCursor. It is empty before EventSynced.
 	Cursor string
 }
 
 // WithInitial begins a watch with the present contents: an EventItem for each key, then EventSynced.
-// Without it, a watch begins with EventSynced.
+// Without WithInitial, a watch begins with EventSynced.
 func WithInitial() Option {
 	return func(op *operation) { op.query.Set("initial", "true") }
 }
 
-// IgnoreTTL leaves out changes that only say when a value expires. A Wait goes on after them.
+// IgnoreTTL leaves out changes that only say when a value expires. A Wait goes on after such changes.
 func IgnoreTTL() Option {
 	return func(op *operation) { op.query.Set("ignore", "ttl") }
 }
 
 // FromCursor continues an earlier watch of the same keys, also of another program. With "" the watch
-// begins anew. Save the Cursor of an event when you have processed it. Then no change is lost; those of the
-// last second before it may come again. If the cluster no longer knows the changes, the watch begins with
-// EventResync.
+// begins anew. Save the Cursor of an event when you have processed the event. Then no change is lost;
+// changes of the last second before the event may come again. If the cluster no longer knows the changes,
+// the watch begins with EventResync.
 func FromCursor(cursor string) Option {
 	return func(op *operation) {
 		if cursor != "" {
@@ -87,12 +87,13 @@ func FromCursor(cursor string) Option {
 // Watch follows the changes of the keys with a prefix; "" means all keys. It takes the options WithValues,
 // WithInitial, IgnoreTTL and FromCursor.
 //
-// The watch goes on until the loop or ctx ends. If a node fails, it continues at another one. It shows no
-// change twice, and misses none without an EventResync. That also comes if the loop is so slow that the
-// cluster no longer knows the changes that are left.
+// The watch goes on until the loop or ctx ends. If a node fails, the watch continues at another node. The
+// watch shows no change twice, and misses none without an EventResync. An EventResync also comes if the loop is so
+// slow that the cluster no longer knows the changes that are left.
 //
-// It ends with an error if ctx ends, if the cluster refuses it, or if no node answers within Config.Timeout
-// at the beginning. After the beginning, the only sign of an outage is that EventBookmark does not come.
+// The watch ends with an error if ctx ends, if the cluster refuses the watch, or if no node answers within
+// Config.Timeout at the beginning. After the beginning, the only sign of an outage is that EventBookmark
+// does not come.
 func (c *Client) Watch(ctx context.Context, prefix string, options ...Option) iter.Seq2[Event, error] {
 	return c.watch(ctx, target{prefix, false}, options)
 }

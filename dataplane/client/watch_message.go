@@ -11,7 +11,7 @@ import (
 // watchMessage is the JSON of a message of a watch.
 type watchMessage struct {
 	Events []watchEvent `json:"events"`
-	Cursor string       `json:"cursor"` // "" if the message has no position
+	Cursor string       `json:"cursor"` // Cursor is "" if the message has no position
 }
 
 // watchEvent is the JSON of an event.
@@ -20,12 +20,12 @@ type watchEvent struct {
 	listItem
 	Created    bool            `json:"created"`
 	Refreshed  bool            `json:"refreshed"`
-	Reason     string          `json:"reason"` // of "delete" and "end"
+	Reason     string          `json:"reason"` // only "delete" and "end" have a reason
 	Partition  partition.ID    `json:"partition"`
 	Sequence   uint64          `json:"sequence"`
 	Behind     []partition.ID  `json:"behind"`
-	Detail     string          `json:"detail"`      // of "end"
-	RetryAfter mapjson.Seconds `json:"retry_after"` // of "end"
+	Detail     string          `json:"detail"`      // only "end" has a detail
+	RetryAfter mapjson.Seconds `json:"retry_after"` // only "end" has this field
 }
 
 // event returns the event for the program.
@@ -39,14 +39,14 @@ func (e *watchEvent) event(kind EventKind, cursor string) Event {
 // streamEnd is the error of a stream that should not go on.
 type streamEnd struct {
 	reason     string
-	retryAfter time.Duration // how long the node asks to wait before the next stream
+	retryAfter time.Duration // the node asks the client to wait this long before the next stream
 }
 
 // Error implements error.
 func (e *streamEnd) Error() string { return e.reason }
 
-// end returns why the node has ended the stream. A node that refuses it at once does not delay an attempt at
-// the next node.
+// end returns why the node has ended the stream. A node that refuses the stream at once does not delay an
+// attempt at the next node.
 func (e *watchEvent) end(isFirst bool) *streamEnd {
 	end := &streamEnd{reason: fmt.Sprintf("the node has ended the watch: %s (%s)", e.Detail, e.Reason)}
 	if !isFirst {

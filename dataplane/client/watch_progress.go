@@ -6,11 +6,11 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// watchProgress is how far a program has seen a watch. It turns messages into events: it leaves out changes
-// that a stream repeats, and adds an EventResync where a stream begins anew.
+// watchProgress is how far a program has seen a watch. watchProgress turns messages into events: it leaves
+// out changes that a stream repeats, and adds an EventResync where a stream begins anew.
 type watchProgress struct {
-	cursor   string // where the next stream continues; "": it begins anew
-	isSynced bool   // cursors are valid. Between EventResync and EventSynced they are not.
+	cursor   string // the next stream continues here, or begins anew if cursor is ""
+	isSynced bool   // cursors are valid, which they are not between EventResync and EventSynced
 	hasKeys  bool   // the program has got something that a new beginning replaces
 	// seen has the sequence of the last change of each partition that the program has got.
 	seen     map[partition.ID]uint64
@@ -23,7 +23,8 @@ func newWatchProgress(cursor string) watchProgress {
 	return watchProgress{cursor: cursor, isSynced: cursor != "", seen: map[partition.ID]uint64{}, behind: behindCount{limit: 1}}
 }
 
-// take returns the events of a message for the program. end says why the stream must end; nil: it goes on.
+// take returns the events of a message for the program. end says why the stream must end, or is nil if the
+// stream goes on.
 func (p *watchProgress) take(m *watchMessage) (events []Event, end *streamEnd) {
 	if p.isFirst && p.cursor == "" && p.hasKeys {
 		events = append(events, p.resync())
@@ -50,7 +51,7 @@ func (p *watchProgress) take(m *watchMessage) (events []Event, end *streamEnd) {
 			if e.Type == "end" {
 				end = e.end(p.isFirst)
 			}
-			continue // perhaps an event of a later version
+			continue // the event may come from a later version
 		}
 		p.hasKeys = p.hasKeys || kind != EventBookmark
 		events = append(events, e.event(kind, p.cursor))
@@ -72,9 +73,9 @@ func (p *watchProgress) resync() Event {
 	return Event{Kind: EventResync}
 }
 
-// isRepeated reports whether the program has got a change already, and notes it. Streams repeat what follows
-// their cursor. before are the events that come before it in the same message: all changes of a transaction
-// have one sequence, and come together.
+// isRepeated reports whether the program has got a change already, and notes the change. Streams repeat
+// what follows their cursor. before are the events that come before the change in the same message: all changes of
+// a transaction have one sequence, and come together.
 func (p *watchProgress) isRepeated(e *watchEvent, before []Event) bool {
 	if n := len(before); n > 0 && before[n-1].Partition == e.Partition && before[n-1].Sequence == e.Sequence {
 		return false
@@ -89,7 +90,7 @@ func (p *watchProgress) isRepeated(e *watchEvent, before []Event) bool {
 // maxBehindLimit is the largest behindCount.limit. It is five minutes.
 const maxBehindLimit = 32
 
-// behindCount counts the bookmarks in a row that say that the node is behind. They come every 10 s.
+// behindCount counts the bookmarks in a row that say that the node is behind. Bookmarks come every 10 s.
 type behindCount struct {
 	bookmarks int
 	// limit is how many there may be before the watch tries another node. It doubles each time: if all

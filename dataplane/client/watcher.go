@@ -24,7 +24,7 @@ const (
 
 // target is what a watch follows.
 type target struct {
-	text  string // the key, or the prefix of the keys
+	text  string // text is the key, or the prefix of the keys
 	isKey bool
 }
 
@@ -32,10 +32,10 @@ type target struct {
 type watcher struct {
 	client   *Client
 	target   target
-	request  map[string]any // the JSON that all streams have in common
+	request  map[string]any // all streams have this JSON in common
 	progress watchProgress
 	servers  []string
-	begunBy  time.Time // when the first message must have come
+	begunBy  time.Time // the first message must have come by this time
 	reached  bool      // a node has received a request
 }
 
@@ -80,7 +80,7 @@ func (w *watcher) run(ctx context.Context, show func([]Event) bool) error {
 	}
 }
 
-// prepareRetry waits until the next stream. If there is to be none, it returns the error of the watch.
+// prepareRetry waits until the next stream. If there is to be none, prepareRetry returns the error of the watch.
 func (w *watcher) prepareRetry(ctx context.Context, e *Error, attempts int, delay time.Duration) error {
 	w.reached = w.reached || !errors.Is(e, errNotSent) && !e.isPermanent()
 	if ctx.Err() != nil {
@@ -113,8 +113,8 @@ func newStreamDelays() *backoff.ExponentialBackOff {
 	return delays
 }
 
-// follow opens stream number n, and shows its events until it ends. It returns nil if show has returned
-// false.
+// follow opens stream number n, and shows its events until the stream ends. follow returns nil if show has
+// returned false.
 func (w *watcher) follow(ctx context.Context, n int, show func([]Event) bool) *Error {
 	op := w.operation()
 	s, e := w.client.openStream(ctx, &attempt{op: op, server: w.servers[n%len(w.servers)]}, w.openTimeout(n+1))
@@ -169,7 +169,7 @@ func (w *watcher) operation() *operation {
 	if w.progress.cursor != "" {
 		body["cursor"] = w.progress.cursor
 	}
-	encoded, _ := json.Marshal(body) // cannot fail: it has strings, byte slices and booleans
+	encoded, _ := json.Marshal(body) // Marshal cannot fail: body has only strings, byte slices and booleans
 	op := newPostOperation("watch", watchRoute, encoded, false, nil)
 	op.header.Set("Accept", linesType)
 	op.key = w.target.text

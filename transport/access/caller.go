@@ -16,7 +16,7 @@ const (
 	adminUser = "admin"
 )
 
-// The reasons why a caller is not known. They say nothing about others' secrets.
+// These errors say why a caller is not known. They say nothing about others' secrets.
 var (
 	ErrBadToken = errors.New("the token is unknown or revoked")
 	ErrExpired  = errors.New("has expired")
@@ -27,20 +27,20 @@ var (
 
 // Identity is what a certificate says about its owner.
 type Identity struct {
-	Name      string // as in "client/ci" or "node/n1"
-	Serial    string // of the certificate, in lower-case hexadecimal
-	ExpiresAt Time   // the end of the certificate; 0: none
+	Name      string // Name is a subject such as "client/ci" or "node/n1"
+	Serial    string // Serial is the certificate's serial number, in lower-case hexadecimal
+	ExpiresAt Time   // the certificate ends at this time, or Never
 }
 
 // Caller is the sender of a request, with its rights in one version of the table. It is immutable.
 type Caller struct {
-	kind      string // "token/", or "" for an identity
+	kind      string // kind is "token/", or "" for an identity
 	name      string
-	role      *Role // nil: it has no rights
+	role      *Role // role is nil if the caller has no rights
 	expiresAt Time
 
 	identity Identity
-	secret   Hash // of a token
+	secret   Hash // only a token has a secret
 }
 
 // String returns the caller's name for messages and logs: "client/ci" or "token/k3j9x2". It is no
@@ -77,21 +77,21 @@ func (t *Table) tokenCaller(id string, secret Hash, now Time) (Caller, error) {
 		return Caller{}, ErrBadToken
 	}
 	k := &t.Tokens[i]
-	if k.ExpiresAt != 0 && now >= k.ExpiresAt {
+	if k.ExpiresAt != Never && now >= k.ExpiresAt {
 		return Caller{}, fmt.Errorf("the token %w", ErrExpired)
 	}
 	role, _ := t.Role(k.Role)
 	return Caller{kind: "token/", name: id, role: role, expiresAt: k.ExpiresAt, secret: secret}, nil
 }
 
-// Authenticate returns the caller that has a certificate. The TLS layer has verified it. t may be nil.
-// The error wraps ErrRevoked, ErrExpired or ErrNoTable. Only clients have roles.
+// Authenticate returns the caller that has a certificate. The TLS layer has verified the certificate. t
+// may be nil. The error wraps ErrRevoked, ErrExpired or ErrNoTable. Only clients have roles.
 func (t *Table) Authenticate(i Identity, now Time) (Caller, error) {
 	c := Caller{name: i.Name, expiresAt: i.ExpiresAt, identity: i}
 	user, isClient := strings.CutPrefix(i.Name, clientPrefix)
 	isAdmin := isClient && user == adminUser
 	switch {
-	case i.ExpiresAt != 0 && now >= i.ExpiresAt:
+	case i.ExpiresAt != Never && now >= i.ExpiresAt:
 		return Caller{}, fmt.Errorf("the certificate %w", ErrExpired)
 	case t != nil && t.IsRevoked(i.Name, i.Serial):
 		return Caller{}, ErrRevoked
@@ -119,7 +119,7 @@ func (t *Table) Renew(c *Caller, now Time) (Caller, error) {
 	return t.tokenCaller(c.name, c.secret, now)
 }
 
-// NodeSubject returns the subject of a node's certificates, as revocations name it.
+// NodeSubject returns the subject of a node's certificates, as revocations name the subject.
 func NodeSubject(id string) string { return nodePrefix + id }
 
 // IsRevoked reports whether a certificate is revoked, by its identity or its serial number in
@@ -135,9 +135,9 @@ func (t *Table) IsRevoked(identity, serial string) bool {
 
 // DeniedError means that a caller lacks a right. Its text names the right.
 type DeniedError struct {
-	Caller  string // as Caller.String returns it
-	Role    string // "" if it has none
-	Missing string // as in `the verb write for "a/b"`
+	Caller  string // Caller is the result of Caller.String
+	Role    string // Role is "" if the caller has none
+	Missing string // Missing names the right, such as `the verb write for "a/b"`
 }
 
 // Error implements error.

@@ -10,7 +10,7 @@ import (
 const minBareSerial = 16
 
 // CertificateSubject says whose certificates an operator revokes or accepts: an identity such as "client/ci", or
-// the serial number of one certificate. Its value is as in Revocation, and its text as people write it.
+// the serial number of one certificate. Its value is as in Revocation, and its text is as people write a subject.
 type CertificateSubject string
 
 // String returns the text that UnmarshalText accepts.

@@ -7,7 +7,7 @@ import (
 )
 
 // keepExpired is how long an expired token stays in the table, in milliseconds. Until then its users
-// learn that it has expired.
+// learn that the token has expired.
 const keepExpired = 24 * 3600 * 1000
 
 // Change is a change of a table: one of the types of this file.
@@ -28,8 +28,8 @@ type RevokeToken struct{ ID string }
 // SetRole adds or replaces a role.
 type SetRole struct{ Role Role }
 
-// DeleteRole deletes a role. If users or tokens have it, it is refused unless Force is set. Then they
-// are deleted too: a later role of that name must not give them rights again.
+// DeleteRole deletes a role. If users or tokens have the role, the change is refused unless Force is set.
+// Force deletes these users and tokens too: a later role of that name must not give them rights again.
 type DeleteRole struct {
 	Name  string
 	Force bool
@@ -46,7 +46,7 @@ type AcceptCertificate struct{ Subject string }
 func (t *Table) Apply(c Change, version uint64, now Time) (*Table, error) {
 	next := *t
 	next.Version, next.Signature = version, Hash{}
-	next.Tokens = without(t.Tokens, func(k *Token) bool { return k.ExpiresAt != 0 && k.ExpiresAt+keepExpired < now })
+	next.Tokens = without(t.Tokens, func(k *Token) bool { return k.ExpiresAt != Never && k.ExpiresAt+keepExpired < now })
 	if err := c.apply(&next); err != nil {
 		return nil, err
 	}
@@ -56,8 +56,8 @@ func (t *Table) Apply(c Change, version uint64, now Time) (*Table, error) {
 	return &next, nil
 }
 
-// WithRevocations returns the table with the revocations of another one too. If it lacks any, the result is the
-// next version, without a signature. A table that would be too large stays as it is.
+// WithRevocations returns the table with the revocations of another one too. If this table lacks any, the
+// result is the next version, without a signature. A table that would be too large stays as it is.
 func (t *Table) WithRevocations(more []Revocation) *Table {
 	next := *t
 	next.Version, next.Signature = t.Version+1, Hash{}
@@ -122,7 +122,7 @@ func (c RevokeCertificate) apply(t *Table) error {
 	if c.Revocation.Subject == clientPrefix+adminUser {
 		return fmt.Errorf("%w: %s cannot be revoked, because it is the last way in; revoke the serial number of its certificate", ErrInvalid, c.Revocation.Subject)
 	}
-	if strings.HasPrefix(c.Revocation.Subject, "0") { // it would match no certificate
+	if strings.HasPrefix(c.Revocation.Subject, "0") { // such a subject would match no certificate
 		return fmt.Errorf("%w: serial number %.80s: leave out the zeros at its beginning", ErrInvalid, c.Revocation.Subject)
 	}
 	t.Revocations = with(t.Revocations, c.Revocation, revokedSubject)
@@ -158,7 +158,7 @@ func with[E any](list []E, e E, nameOf func(*E) string) []E {
 	return list
 }
 
-// without returns the list without some elements, and nil if none is left. It copies it if necessary.
+// without returns the list without some elements, and nil if none is left. The given list stays unchanged.
 func without[E any](list []E, drop func(*E) bool) []E {
 	if !slices.ContainsFunc(list, func(e E) bool { return drop(&e) }) {
 		return list

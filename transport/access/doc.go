@@ -1,6 +1,7 @@
 // Package access says who may do what over HTTP. A Table has the cluster's users, tokens, roles and
-// revoked certificates. The coordinators keep it in their replicated state, and nodes and coordinators
-// judge requests with it. The package is pure: callers pass in the time and random values.
+// revoked certificates. The coordinators keep the table in their replicated state, and nodes and
+// coordinators judge requests with the table. The package is pure: callers pass in the time and random
+// values.
 //
 // Authenticate or AuthenticateToken returns a Caller. Its methods judge one right each, and name the
 // missing one. A Table and everything in it is immutable: Apply returns the next one.

@@ -9,17 +9,17 @@ import (
 // Verbs is a set of things that a caller may do with keys.
 type Verbs uint8
 
-// The verbs. A role grants them for keys with a prefix.
+// A role grants these verbs for keys with a prefix.
 const (
-	Read  Verbs = 1 << iota // read a value, and learn whether the key exists
-	Write                   // set or delete a value
-	List                    // list keys
-	Watch                   // follow changes
+	Read  Verbs = 1 << iota // the caller may read a value, and learn whether the key exists
+	Write                   // the caller may set or delete a value
+	List                    // the caller may list keys
+	Watch                   // the caller may follow changes
 
 	AllVerbs = Read | Write | List | Watch
 )
 
-var verbNames = []string{"read", "write", "list", "watch"} // by bit
+var verbNames = []string{"read", "write", "list", "watch"} // the index is the verb's bit
 
 // Names returns the names of the verbs.
 func (v Verbs) Names() []string {
@@ -66,15 +66,15 @@ func (v *Verbs) UnmarshalJSON(text []byte) (err error) {
 	return err
 }
 
-// Capability is what a caller may do with the cluster. Each one includes those before it.
+// Capability is what a caller may do with the cluster. Each capability includes the lower ones.
 type Capability uint8
 
 // The capabilities.
 const (
 	NoCapability Capability = iota
-	View                    // see the cluster's state, metrics and plans
-	Operate                 // drain nodes, move partitions, free disk space
-	Admin                   // remove nodes, recover partitions, and change who may do what
+	View                    // the caller may see the cluster's state, metrics and plans
+	Operate                 // the caller may drain nodes, move partitions and free disk space
+	Admin                   // the caller may remove nodes, recover partitions, and change who may do what
 )
 
 var capabilityNames = []string{"none", "view", "operate", "admin"}

@@ -16,7 +16,7 @@ type Role struct {
 
 // Grant allows verbs for all keys with a prefix.
 type Grant struct {
-	Prefix string // any bytes; "" means all keys
+	Prefix string // Prefix may have any bytes; "" means all keys
 	Verbs  Verbs
 }
 

@@ -5,11 +5,11 @@ import (
 	"crypto/sha256"
 )
 
-// SigningKey is the key by which the coordinators recognise their own tables. Nodes do not have it.
+// SigningKey is the key by which the coordinators recognise their own tables. Nodes do not have the key.
 type SigningKey [32]byte
 
 // Signed returns the table with a signature. Coordinators that were restored from a backup get a newer
-// table back from the nodes. The signature proves that no node has changed it.
+// table back from the nodes. The signature proves that no node has changed the table.
 func (t *Table) Signed(key SigningKey) *Table {
 	signed := *t
 	signed.Signature = t.computeSignature(key)

@@ -39,17 +39,17 @@ var (
 
 // Table is the cluster's users, tokens, roles and revoked certificates. Its lists are sorted by name.
 type Table struct {
-	Version     uint64       `json:"version"` // rises with each change
+	Version     uint64       `json:"version"` // Version rises with each change
 	Users       []User       `json:"users,omitempty"`
 	Tokens      []Token      `json:"tokens,omitempty"`
-	Roles       []Role       `json:"roles,omitempty"` // without the built-in ones
+	Roles       []Role       `json:"roles,omitempty"` // the list lacks the built-in roles
 	Revocations []Revocation `json:"revocations,omitempty"`
-	Signature   Hash         `json:"signature,omitzero"` // see Signed
+	Signature   Hash         `json:"signature,omitzero"` // Signed sets the signature
 }
 
 // User gives a role to a client that has a certificate.
 type User struct {
-	Name string `json:"name"` // of the client, as in its certificate
+	Name string `json:"name"` // the client's certificate has this name
 	Role string `json:"role"`
 }
 
@@ -57,9 +57,9 @@ type User struct {
 type Token struct {
 	ID        string `json:"id"`
 	Role      string `json:"role"`
-	Secret    Hash   `json:"secret_sha256"` // SHA-256 of the secret's text
+	Secret    Hash   `json:"secret_sha256"` // Secret is the SHA-256 of the secret's text
 	CreatedAt Time   `json:"created_at,omitzero"`
-	ExpiresAt Time   `json:"expires_at,omitzero"` // 0: never
+	ExpiresAt Time   `json:"expires_at,omitzero"` // the token ends at this time, or Never
 }
 
 // Revocation ends the validity of certificates before their time.
@@ -72,6 +72,9 @@ type Revocation struct {
 
 // Time is a wall-clock time in milliseconds since 1970. 0 means none.
 type Time int64
+
+// Never is the end of a token or a certificate that does not expire.
+const Never Time = 0
 
 // TimeOf returns t as a Time.
 func TimeOf(t time.Time) Time { return Time(t.UnixMilli()) }
@@ -144,7 +147,7 @@ func tokenID(t *Token) string             { return t.ID }
 func roleName(r *Role) string             { return r.Name }
 func revokedSubject(r *Revocation) string { return r.Subject }
 
-// find returns the index of a name in a sorted list, or where it would be.
+// find returns the index of a name in a sorted list, or where the name would be.
 func find[E any](list []E, name string, nameOf func(*E) string) (int, bool) {
 	return sort.Find(len(list), func(i int) int { return cmp.Compare(name, nameOf(&list[i])) })
 }

@@ -11,7 +11,7 @@ const (
 	tokenPrefix = "hf_"
 	maxTokenID  = 16
 	idBytes     = 5
-	secretBytes = 20 // 160 bits
+	secretBytes = 20 // a secret has 160 bits
 )
 
 // TokenRandomness is the random input of NewToken.

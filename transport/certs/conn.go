@@ -18,7 +18,7 @@ const (
 	// certificate has changed. With the second until each check, that takes at most 5 s.
 	renewSpread = 3 * time.Second
 	// renewBefore is how long before the end of a certificate its connections are renewed. If the
-	// certificate has less than ten times as long left, it is a tenth of that.
+	// certificate has less than ten times as long left, the time is a tenth of what is left.
 	renewBefore = time.Minute
 	// untrustedTimeout is how long a connection stays open after the authority of its peer has left
 	// ca.crt. Meanwhile the peer may open another one with its new certificate.
@@ -29,13 +29,13 @@ const (
 // others, so a server recognizes a peer that does not use TLS, or that does.
 const FirstByte = 0x16
 
-// Peer is the other side of a connection, as its certificate proves it.
+// Peer is the other side of a connection, as its certificate proves.
 type Peer struct {
 	Identity Identity
-	Subject  string    // role and name, as in "client/ci"
-	Serial   string    // of the certificate, in lower-case hexadecimal digits
-	EndsAt   time.Time // of the certificate
-	issuers  []*Peer   // intermediate certificates, with their serial numbers only
+	Subject  string    // Subject has role and name, as in "client/ci"
+	Serial   string    // Serial is the certificate's serial number, in lower-case hexadecimal digits
+	EndsAt   time.Time // the certificate ends at this time
+	issuers  []*Peer   // issuers are the intermediate certificates, with their serial numbers only
 }
 
 // Check returns an error unless the peer has this role and this name. An empty name means any.
@@ -55,20 +55,20 @@ func (p *Peer) Check(role Role, name string) error {
 type Conn struct {
 	*tls.Conn
 	store  *Store
-	set    *set // has the certificate that this side has shown
+	set    *set // set has the certificate that this side has shown
 	usage  x509.ExtKeyUsage
 	remote string
 
-	chain []*x509.Certificate // of the peer; empty for an HTTP client without a certificate
-	peer  *Peer               // nil if the certificate has no identity of this cluster
+	chain []*x509.Certificate // the peer has shown this chain, which is empty for an HTTP client without a certificate
+	peer  *Peer               // peer is nil if the certificate has no identity of this cluster
 
-	mu        sync.Mutex // guards the fields below
-	verified  *set       // that has verified the chain last
-	ends      time.Time  // of the chain
-	invalid   error      // why the chain is not valid
-	untrusted time.Time  // when its authority was first missing
-	renewAt   time.Time  // zero: not necessary
-	renew     func()     // may be nil
+	mu        sync.Mutex // mu guards the fields below
+	verified  *set       // this set has verified the chain last
+	ends      time.Time  // the chain ends at this time
+	invalid   error      // invalid says why the chain is not valid
+	untrusted time.Time  // the chain's authority was first missing at this time
+	renewAt   time.Time  // renewAt is zero if the connection needs no renewal
+	renew     func()     // renew may be nil
 	end       func(error)
 }
 
@@ -78,7 +78,7 @@ func (s *Store) Server(ctx context.Context, raw net.Conn) (*Conn, error) {
 	c := s.newConn(raw, x509.ExtKeyUsageClientAuth)
 	return c.handshake(ctx, tls.Server(raw, &tls.Config{
 		MinVersion: tls.VersionTLS13, SessionTicketsDisabled: true, Certificates: []tls.Certificate{*c.set.own},
-		ClientAuth: tls.RequestClientCert, VerifyConnection: c.verifyProcess, // which refuses a client without a certificate
+		ClientAuth: tls.RequestClientCert, VerifyConnection: c.verifyProcess, // verifyProcess refuses a client without a certificate
 	}))
 }
 
@@ -104,7 +104,7 @@ func (c *Conn) handshake(ctx context.Context, secured *tls.Conn) (*Conn, error) 
 	return c, nil
 }
 
-// verifyProcess checks the certificate of another process. tls calls it before the handshake ends.
+// verifyProcess checks the certificate of another process. Package tls calls the method before the handshake ends.
 func (c *Conn) verifyProcess(state tls.ConnectionState) error {
 	err := c.verifyChain(state.PeerCertificates)
 	if err == nil {
@@ -141,7 +141,7 @@ func (c *Conn) identify() error {
 
 func serialOf(c *x509.Certificate) string { return fmt.Sprintf("%x", c.SerialNumber) }
 
-// logRefusal logs why a peer's certificate is refused. The peer learns only that it is.
+// logRefusal logs why a peer's certificate is refused. The peer learns only that the certificate is refused.
 func (c *Conn) logRefusal(err error) error {
 	if err == nil {
 		return nil
@@ -196,8 +196,8 @@ func (c *Conn) check(now time.Time) error {
 }
 
 // Watch checks the certificates of both sides every second until stop is called. It calls end when
-// the connection must end, and renew when another one should replace it. renew may be nil. It is
-// called again every few seconds. Both must not block.
+// the connection must end, and renew when another connection should replace this one. renew may be nil,
+// and is called again every few seconds. Both functions must not block.
 func (c *Conn) Watch(renew func(), end func(reason error)) (stop func()) {
 	c.mu.Lock()
 	c.renew, c.end = renew, end
@@ -248,7 +248,7 @@ func (c *Conn) recheck(now time.Time) {
 	if c.renewAt.IsZero() || now.Before(c.renewAt) {
 		renew = nil
 	} else {
-		c.renewAt = now.Add(c.renewWithin(now)) // in case it fails
+		c.renewAt = now.Add(c.renewWithin(now)) // the renewal may fail
 	}
 	c.mu.Unlock()
 	switch {

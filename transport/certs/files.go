@@ -37,8 +37,8 @@ type files struct {
 	authorities, certificate, key []byte // certificate and key are nil for a client without them
 }
 
-// readFiles reads a directory. A new version may replace the files at any moment, so they may
-// not fit together: newSet checks that.
+// readFiles reads a directory. A new version may replace the files at any moment, so the files may not fit
+// together: newSet checks whether they fit.
 func readFiles(dir string, role Role) (f files, err error) {
 	if path := filepath.Join(dir, AuthorityKeyFile); role != Client {
 		if _, err := os.Lstat(path); err == nil {
@@ -86,7 +86,7 @@ var (
 	endMark   = []byte("-----END ")
 )
 
-// parseCertificates returns the certificates of a PEM file. Unlike crypto/x509, it skips nothing:
+// parseCertificates returns the certificates of a PEM file. Unlike crypto/x509, the function skips nothing:
 // a damaged certificate is an error. Between certificates there may be blank lines, and comments
 // that begin with #.
 func parseCertificates(text []byte) (all []*x509.Certificate, err error) {

@@ -14,14 +14,14 @@ import (
 )
 
 // ServerHTTP runs the TLS handshake with a client of the HTTP interface. The client may have a
-// certificate. Then it must be valid, but need not name an identity: see Conn.Peer. There are no
+// certificate. That certificate must be valid, but need not name an identity: see Conn.Peer. There are no
 // session tickets, because a resumed session skips these checks.
 func (s *Store) ServerHTTP(ctx context.Context, raw net.Conn) (*Conn, error) {
 	c := s.newConn(raw, x509.ExtKeyUsageClientAuth)
 	return c.handshake(ctx, tls.Server(raw, &tls.Config{
 		MinVersion: tls.VersionTLS12, SessionTicketsDisabled: true, Certificates: []tls.Certificate{*c.set.own},
 		NextProtos: []string{"h2", "http/1.1"},
-		ClientAuth: tls.RequestClientCert, ClientCAs: c.set.pool, VerifyConnection: c.verifyHTTPClient, // which also checks the chain
+		ClientAuth: tls.RequestClientCert, ClientCAs: c.set.pool, VerifyConnection: c.verifyHTTPClient, // VerifyConnection also checks the chain
 	}))
 }
 
@@ -70,7 +70,7 @@ func checkServerRole(ctx context.Context, c *tls.Conn) error {
 	}
 	identity, err := IdentityOf(c.ConnectionState().PeerCertificates[0])
 	if err != nil {
-		return nil //nolint:nilerr // it has no identity
+		return nil //nolint:nilerr // the server's certificate has no identity
 	}
 	if err := (&Peer{Identity: identity}).Check(role, ""); err != nil {
 		return fmt.Errorf("%w: %w", ErrWrongServer, err)
@@ -92,7 +92,7 @@ func (s *Store) ClientHTTP(ctx context.Context, raw net.Conn, addr string) (net.
 		}
 	}
 	_ = raw.Close()
-	return nil, err // as it is: net/http recognizes the errors of tls by their types
+	return nil, err // the error stays unwrapped: net/http recognizes the errors of tls by their types
 }
 
 // clientHTTP returns the configuration for one connection to an HTTP server.
@@ -108,8 +108,8 @@ func (s *Store) clientHTTP(host string) *tls.Config {
 // ErrRefused means that the other side refused this process's certificate. It has read nothing else.
 var ErrRefused = errors.New("the other side refused this process's certificate, and its log says why")
 
-// Explain adds ErrRefused to an alert about this process's certificate. In TLS 1.3, a client may get it
-// only after its handshake, when it has already sent something.
+// Explain adds ErrRefused to an alert about this process's certificate. In TLS 1.3, a client may get the
+// alert only after the handshake, when the client has already sent something.
 func Explain(err error) error {
 	var alert *net.OpError
 	if errors.As(err, &alert) && alert.Op == "remote error" && strings.Contains(alert.Error(), "certificate") {

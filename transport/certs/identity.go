@@ -11,19 +11,19 @@ import (
 // Role is what the owner of a certificate is.
 type Role string
 
-// The roles. A certificate is good for one of them.
+// A certificate is good for one of these roles.
 const (
-	Node        Role = "node"        // a data node, or a server that joins with the cluster library
-	Coordinator Role = "coordinator" // a coordinator
-	Client      Role = "client"      // a client of the HTTP interface
-	Follower    Role = "follower"    // a program that only follows the partition map
+	Node        Role = "node" // a node is a data node, or a server that joins with the cluster library
+	Coordinator Role = "coordinator"
+	Client      Role = "client"   // a client uses the HTTP interface
+	Follower    Role = "follower" // a follower only follows the partition map
 )
 
 // Identity says whom a certificate belongs to.
 type Identity struct {
-	Cluster string // name of the cluster
+	Cluster string // Cluster is the cluster's name
 	Role    Role
-	Name    string // ID of the node or the coordinator, or a name that the operator has chosen
+	Name    string // Name is the ID of the node or the coordinator, or a name that the operator has chosen
 }
 
 // String returns the URI that the certificate of this identity has, such as
@@ -37,7 +37,7 @@ func (i Identity) Subject() string { return string(i.Role) + "/" + i.Name }
 
 const (
 	uriPrefix   = "holdfast://"
-	maxNameSize = 255 // of a name in a URI, in bytes
+	maxNameSize = 255 // a name in a URI has at most this many bytes
 )
 
 // ParseIdentity returns the identity of a URI. The URI must be exactly the one that
@@ -93,7 +93,7 @@ func isName(s string) bool {
 var errNoIdentity = errors.New("the certificate has no URI; want exactly one, such as holdfast://CLUSTER/node/n1")
 
 // IdentityOf returns the identity of a certificate: its only URI. It reads the bytes of the
-// certificate, because a parsed URI may differ from them.
+// certificate, because a parsed URI may differ from these bytes.
 func IdentityOf(certificate *x509.Certificate) (Identity, error) {
 	var uris []string
 	for _, e := range certificate.Extensions {

@@ -11,15 +11,15 @@ import (
 // Certificate describes a certificate in a directory.
 type Certificate struct {
 	File   string    `json:"file"`
-	Owner  string    `json:"owner"` // the identity; for an authority, its subject
+	Owner  string    `json:"owner"` // Owner is the identity, or an authority's subject
 	Serial string    `json:"serial"`
 	Begins time.Time `json:"begins"`
 	Ends   time.Time `json:"ends"`
-	Hosts  []string  `json:"hosts"` // host names and IP addresses
+	Hosts  []string  `json:"hosts"` // Hosts are host names and IP addresses
 }
 
 // List returns the certificates in a directory, without intermediate ones. It does not check
-// whether they are valid.
+// whether the certificates are valid.
 func List(dir string) ([]Certificate, error) {
 	all := []Certificate{}
 	for _, name := range []string{AuthoritiesFile, NodeFile, ClientFile} {

@@ -12,12 +12,12 @@ import (
 // set is the content of the files, after all checks. It is immutable.
 type set struct {
 	files       files
-	pool        *x509.CertPool // of ca.crt
+	pool        *x509.CertPool // pool has the authorities of ca.crt
 	authorities []*x509.Certificate
-	own         *tls.Certificate // nil for a client without a certificate
-	identity    Identity         // of own
-	serial      string           // of own
-	ends        time.Time        // of own, or of the authority that ends earlier
+	own         *tls.Certificate // own is nil for a client without a certificate
+	identity    Identity         // own has this identity
+	serial      string           // own has this serial number
+	ends        time.Time        // own ends at this time, or its authority ends earlier at this time
 }
 
 // newSet checks the contents of the files, as at a start. It reports all faults at once.
@@ -33,8 +33,8 @@ func newSet(c *Config, f files, now time.Time) (*set, error) {
 	return s, nil
 }
 
-// addAuthorities takes over ca.crt. While a certificate authority is being replaced, the file has
-// both. One that has ended does no harm, but one of them must be valid.
+// addAuthorities takes over ca.crt. While a certificate authority is being replaced, the file has the old
+// and the new authority. An authority that has ended does no harm, but one authority must be valid.
 func (s *set) addAuthorities(now time.Time) (err error) {
 	if s.authorities, err = parseCertificates(s.files.authorities); err != nil {
 		return fmt.Errorf("%s: %w", AuthoritiesFile, err)
@@ -123,7 +123,7 @@ func usages(role Role) []x509.ExtKeyUsage {
 var usageNames = map[x509.ExtKeyUsage]string{x509.ExtKeyUsageServerAuth: "serverAuth", x509.ExtKeyUsageClientAuth: "clientAuth"}
 
 // verifyChain checks a certificate, the first of chain, with the authorities of this set. ends is
-// when it or an authority above it ends.
+// when the certificate or one of its authorities ends.
 func (s *set) verifyChain(chain []*x509.Certificate, usage x509.ExtKeyUsage, now time.Time) (ends time.Time, err error) {
 	options := x509.VerifyOptions{Roots: s.pool, Intermediates: x509.NewCertPool(), CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{usage}}
 	for _, c := range chain[1:] {

@@ -2,12 +2,12 @@ package certs
 
 import "time"
 
-// Stats are the figures of a Store at one moment. Package certmetrics has them for Prometheus.
+// Stats are the figures of a Store at one moment. Package certmetrics exports the figures to Prometheus.
 type Stats struct {
 	ReloadFailed bool                     // the files are not valid, so older certificates are in use
-	Refused      uint64                   // handshakes, because of the other side's certificate
-	Ends         map[FileSerial]time.Time // of all certificates in use
-	Connections  map[string]int           // open ones, by the serial number of this process's certificate
+	Refused      uint64                   // this many handshakes failed because of the other side's certificate
+	Ends         map[FileSerial]time.Time // Ends has the end of each certificate in use
+	Connections  map[string]int           // Connections counts the open connections by the serial number of this process's certificate
 }
 
 // FileSerial names a certificate in the directory of a Store.

@@ -1,7 +1,7 @@
 // Package certs secures connections with TLS, and identifies the processes at both ends. A Store
-// has the certificates of one process, and reads them again when their files change. Package
-// transport uses it between processes, package httpguard for HTTP. The package creates no
-// certificates: see package authority.
+// has the certificates of one process, and reads them again when their files change. Package transport
+// uses a Store between processes, package httpguard for HTTP. The package creates no certificates: see
+// package authority.
 package certs
 
 import (
@@ -27,17 +27,17 @@ const (
 // Config says whose certificates a Store has. Dir and Role are required. Servers also need
 // Cluster and Name.
 type Config struct {
-	Dir     string // has the files that Files and AuthoritiesFile name
-	Cluster string // name of the cluster in all certificates; "" for a client: that of its certificate
+	Dir     string // Dir has the files that Files and AuthoritiesFile name
+	Cluster string // all certificates name this cluster; a client may leave the field empty, and then uses the name in its certificate
 	Role    Role
-	Name    string // of this process in its certificate; "": any
+	Name    string // the certificate must give this process this name, unless Name is ""
 	// Hosts are the host names and IP addresses by which HTTP clients call this process. The
-	// certificate must have them.
+	// certificate must have all hosts.
 	Hosts  []string
-	Logger *slog.Logger // default: nothing is logged
+	Logger *slog.Logger // without a Logger, nothing is logged
 }
 
-// Revocations says which certificates are revoked. Its method must not block: it is called at each
+// Revocations says which certificates are revoked. Its method must not block: the Store calls the method at each
 // handshake and HTTP request, and every second for each connection.
 type Revocations interface {
 	// Revoked reports whether a peer's certificate is revoked, by its subject or its serial number.
@@ -55,15 +55,15 @@ type Store struct {
 	onRefusal   atomic.Pointer[func(Refusal) bool]
 
 	reloadFailed atomic.Bool
-	refused      atomic.Uint64 // handshakes
+	refused      atomic.Uint64 // refused counts refused handshakes
 
 	reload struct {
 		sync.Mutex
-		failure string // of the last attempt; "" if the files are in use
+		failure string // failure is the error of the last attempt, or "" if the files are in use
 	}
-	mu       sync.Mutex // guards the fields below
+	mu       sync.Mutex // mu guards the fields below
 	conns    map[*Conn]struct{}
-	replaced map[string]time.Time // when certificates were replaced that conns may still use, by serial number
+	replaced map[string]time.Time // replaced says by serial number when each certificate was replaced that conns may still use
 
 	cancel context.CancelFunc
 	ended  sync.WaitGroup
@@ -115,15 +115,15 @@ func (s *Store) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-poll.C:
-			_ = s.Reload() // it logs the error
+			_ = s.Reload() // Reload logs the error
 		case now := <-check.C:
 			s.checkConns(now)
 		}
 	}
 }
 
-// Reload reads the files now. If their contents have changed and pass all checks, new connections
-// use them. Otherwise the Store keeps the certificates that it has, and logs and returns the error.
+// Reload reads the files now. If their contents have changed and pass all checks, new connections use the
+// new contents. Otherwise the Store keeps the certificates that it has, and logs and returns the error.
 func (s *Store) Reload() error {
 	s.reload.Lock()
 	defer s.reload.Unlock()
@@ -174,8 +174,8 @@ func (s *Store) SetRevocations(r Revocations) { s.revocations.Store(&r) }
 
 // Refusal is a TLS handshake that was refused because of the other side's certificate.
 type Refusal struct {
-	Addr             string // of the other side
-	Identity, Serial string // as the certificate says; "" if there is none
+	Addr             string // the other side has this address
+	Identity, Serial string // the certificate says these; both are "" if there is no certificate
 	Err              error
 }
 
@@ -185,7 +185,7 @@ func (s *Store) OnRefusal(report func(Refusal) (mayLog bool)) { s.onRefusal.Stor
 
 var errRevoked = errors.New("the certificate is revoked")
 
-// checkRevoked returns errRevoked if a peer's certificate, or one of those that the peer has sent with it, is
+// checkRevoked returns errRevoked if a peer's certificate, or another certificate that the peer has sent, is
 // revoked.
 func (s *Store) checkRevoked(p *Peer) error {
 	if r := s.revocations.Load(); r != nil && ((*r).Revoked(p) || slices.ContainsFunc(p.issuers, (*r).Revoked)) {

@@ -1,6 +1,6 @@
 // Package httpprofile serves the profiles of Go's runtime: what a process uses memory and processors for, and
-// where it waits. Data nodes and coordinators add its Handler to their routes, with the right to call it. The
-// package judges no credentials.
+// where it waits. Data nodes and coordinators add its Handler to their routes, and decide who may call the
+// handler. The package judges no credentials.
 package httpprofile
 
 import (
@@ -59,7 +59,7 @@ func begin(ctx context.Context) bool {
 func Handler(isOpen bool, refuse func(http.ResponseWriter, *httpguard.Refusal)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		serve := handlerOf(chi.URLParam(r, "profile"))
-		_ = r.ParseForm() // so that the handler takes no parameters from a body
+		_ = r.ParseForm() // after this call, the handler takes no parameters from a body
 		switch {
 		case isOpen && !httpguard.IsLocal(r):
 			refuse(w, &notLocal)
@@ -105,8 +105,8 @@ func handlerOf(profile string) http.HandlerFunc {
 	return nil
 }
 
-// recordWaits makes the runtime record where goroutines wait, until the caller calls stop. That costs too much
-// to be always on.
+// recordWaits makes the runtime record where goroutines wait, until the caller calls stop. The recording
+// costs too much to be always on.
 func recordWaits() (stop func()) {
 	runtime.SetBlockProfileRate(int(10 * time.Microsecond))
 	fraction := runtime.SetMutexProfileFraction(10)

@@ -14,21 +14,21 @@ import (
 // writes block.
 const Window = 256 << 10
 
-// flow is one direction of a connection. Network.mu guards it.
+// flow is one direction of a connection. Network.mu guards the fields.
 type flow struct {
 	network       *Network
 	route         route
 	cond          sync.Cond
 	segments      []segment
 	size          int
-	lastArrival   time.Time // arrival time of the last segment
+	lastArrival   time.Time // the last segment arrives at this time
 	writeClosed   bool      // the writer has ended the stream
 	readerClosed  bool      // the reader has closed the connection
 	dropNext      bool      // the next write is lost
-	err           error     // set if the connection is broken
+	err           error     // err is set if the connection is broken
 	readDeadline  deadline
 	writeDeadline deadline
-	arrivalTimer  *time.Timer // wakes the reader when the first segment arrives
+	arrivalTimer  *time.Timer // the timer wakes the reader when the first segment arrives
 }
 
 // segment is the data of one write, or the end of the stream.
@@ -253,7 +253,7 @@ func (c *conn) SetWriteDeadline(t time.Time) error {
 	return nil
 }
 
-// set changes the deadline. When it passes, it wakes the blocked reads and writes. The
+// set changes the deadline. When the deadline passes, a timer wakes the blocked reads and writes. The
 // caller holds mu.
 func (d *deadline) set(t time.Time, f *flow) {
 	if d.timer != nil {

@@ -20,8 +20,8 @@ type Network struct {
 	lastPort  int
 	listeners map[string]*listener
 	faults    map[route]fault
-	paused    map[string]struct{} // by host
-	flows     map[*flow]struct{}  // of all open connections
+	paused    map[string]struct{} // paused has the paused hosts
+	flows     map[*flow]struct{}  // flows has the flows of all open connections
 }
 
 // route is one direction between two hosts.
@@ -31,7 +31,7 @@ type route struct{ from, to string }
 type fault struct {
 	cut   bool
 	delay time.Duration
-	rate  int // bytes per second; 0 means no limit
+	rate  int // rate is in bytes per second; 0 means no limit
 }
 
 // New returns an empty network without faults.
@@ -152,7 +152,7 @@ func (l *listener) Close() error {
 	l.queue = nil
 	l.network.mu.Unlock()
 	for _, c := range queue {
-		_ = c.Close() // fails only if it is closed already
+		_ = c.Close() // Close fails only if the connection is closed already
 	}
 	return nil
 }

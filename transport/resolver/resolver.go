@@ -1,6 +1,6 @@
 // Package resolver dials host names, and remembers their last addresses. So processes that have reached
 // each other once do so again while the name server is silent. Coordinators, data nodes and the Go client
-// dial with it. Addresses are remembered in memory only.
+// dial with this package. Addresses are remembered in memory only.
 package resolver
 
 import (
@@ -18,7 +18,7 @@ const (
 	patience = 100 * time.Millisecond
 	// lookupTimeout limits a lookup. It goes on after the dial, so that a slow name server is heard too.
 	lookupTimeout = 10 * time.Second
-	// maxNames limits the remembered names. Beyond it, a random one is forgotten.
+	// maxNames limits the remembered names. Beyond the limit, a random name is forgotten.
 	maxNames = 4096
 )
 
@@ -30,12 +30,12 @@ type resolver struct {
 	names map[string]*name
 }
 
-// name is what is known of a host name. resolver.mu guards it.
+// name is what is known of a host name. resolver.mu guards the fields.
 type name struct {
-	addrs     []netip.Addr  // of the last successful lookup
-	err       error         // of the last lookup
-	done      chan struct{} // closed when the lookup under way ends; nil: there is none
-	startedAt time.Time     // of the lookup under way
+	addrs     []netip.Addr  // the last successful lookup found these addresses
+	err       error         // the last lookup returned this error
+	done      chan struct{} // the running lookup closes done when it ends; the field is nil while none runs
+	startedAt time.Time     // the running lookup began at this time
 }
 
 // system is shared by the whole process: one connection to a host teaches all others its address.

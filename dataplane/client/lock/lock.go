@@ -1,7 +1,7 @@
 // Package lock has locks and leader elections on a Holdfast cluster.
 //
-// A lock has at most one owner. The owner renews it in the background, and its context ends before another
-// program can get the lock. This holds while clock rates differ by less than 10 %.
+// A lock has at most one owner. The owner renews the lock in the background, and the lock's context ends
+// before another program can get the lock. This holds while clock rates differ by less than 10 %.
 //
 // A lock alone does not protect data: an owner may be paused between its last look at the context and its
 // write. So what the lock protects must check the writer, by Lock.Check or by the fencing token (Kleppmann,
@@ -66,7 +66,7 @@ type Lock struct {
 	client *client.Client
 	keys   keys
 	ttl    time.Duration
-	value  []byte // of the key: a random ID, a space, and Options.Value
+	value  []byte // the lock's key has this value: a random ID, a space, and Options.Value
 	token  int64
 
 	// sentAt is when the last successful request was first sent. Its answer proves no later time: the answer
@@ -74,7 +74,7 @@ type Lock struct {
 	sentAt  atomic.Pointer[time.Time]
 	ctx     context.Context
 	end     context.CancelCauseFunc
-	stopped chan struct{} // closed when the renewals have ended
+	stopped chan struct{} // renew closes stopped when it ends
 }
 
 // Acquire waits until it has the lock, or until ctx ends. ctx limits only the wait. Acquire hides failures
@@ -87,7 +87,7 @@ func Acquire(ctx context.Context, c *client.Client, name string, o Options) (*Lo
 	for {
 		l, err := TryAcquire(ctx, c, name, o)
 		if errors.Is(err, ErrLocked) {
-			_, err = c.Wait(ctx, k.lock, "*") // it ends when the key has no value
+			_, err = c.Wait(ctx, k.lock, "*") // the wait ends when the key has no value
 		}
 		switch {
 		case l != nil:
@@ -131,13 +131,13 @@ func TryAcquire(ctx context.Context, c *client.Client, name string, o Options) (
 		return l, nil
 	}
 	if errors.Is(err, ErrLost) || errors.Is(err, client.ErrOutcomeUnknown) {
-		_ = l.delete(ctx) // if it fails, the key expires
+		_ = l.delete(ctx) // if the deletion fails, the key expires
 	}
 	return nil, fmt.Errorf("acquire lock %q: %w", name, err)
 }
 
-// Token returns the fencing token. It is higher than that of every earlier owner, unless an operator has
-// recovered the partition with a loss, or restored it.
+// Token returns the fencing token. The token is higher than that of every earlier owner, unless an operator has
+// recovered the partition with a loss, or restored the partition.
 func (l *Lock) Token() int64 { return l.token }
 
 // Check returns a check for a transaction on keys with the lock's hash tag. It holds only for this owner.
@@ -146,8 +146,9 @@ func (l *Lock) Check() client.Check { return client.Equals(l.keys.lock, l.value)
 // Context returns a context that ends when the lock is lost or released. Its cause is the error of Err.
 func (l *Lock) Context() context.Context { return l.ctx }
 
-// Err returns nil while the program has the lock, and then an error that wraps ErrLost or ErrReleased. It reads
-// the clock, so it is right at once after a pause of the process, when the context has not ended yet.
+// Err returns nil while the program has the lock, and then an error that wraps ErrLost or ErrReleased. Err
+// reads the clock, so the result is right at once after a pause of the process, when the context has not
+// ended yet.
 func (l *Lock) Err() error {
 	if l.timeLeft() <= 0 {
 		l.end(fmt.Errorf("lock %q: %w: it was not renewed in time", l.keys.name, ErrLost))
@@ -155,7 +156,7 @@ func (l *Lock) Err() error {
 	return context.Cause(l.ctx)
 }
 
-// Release ends the context, and then frees the lock if it still has this owner. After an error, the lock
+// Release ends the context, and then frees the lock if the lock still has this owner. After an error, the lock
 // expires by itself.
 func (l *Lock) Release(ctx context.Context) error {
 	l.end(fmt.Errorf("lock %q: %w", l.keys.name, ErrReleased))
@@ -178,7 +179,7 @@ func (l *Lock) timeLeft() time.Duration {
 	return l.ttl*4/5 - max(now.Sub(sentAt), now.Round(0).Sub(sentAt.Round(0)))
 }
 
-// renew renews the lock after each quarter of its TTL, until it is lost or released.
+// renew renews the lock after each quarter of its TTL, until the lock is lost or released.
 func (l *Lock) renew() {
 	defer close(l.stopped)
 	for {

@@ -13,8 +13,8 @@ import (
 
 // Owner is the owner of a lock, or the leader of an election. The zero value means that there is none.
 type Owner struct {
-	Value string // its Options.Value
-	Token int64  // its fencing token, or term; above 0
+	Value string // Value is the owner's Options.Value
+	Token int64  // Token is the owner's fencing token, or term, and is above 0
 }
 
 // GetOwner returns the present owner of a lock.

@@ -1,6 +1,6 @@
-// Package authority creates certificates for package certs: those of a certificate authority, and
-// those that it signs. The command holdfast cert, holdfast dev and tests use it. Servers never do,
-// because whoever has the authority's key can add nodes to the cluster.
+// Package authority creates certificates for package certs: those of a certificate authority, and those
+// that the authority signs. The command holdfast cert, holdfast dev and tests use the package. Servers
+// never do, because whoever has the authority's key can add nodes to the cluster.
 package authority
 
 import (
@@ -28,7 +28,7 @@ const (
 	DefaultLifetime = 10 * 365 * 24 * time.Hour
 	// DefaultLeafLifetime is how long other certificates are valid by default.
 	DefaultLeafLifetime = 5 * 365 * 24 * time.Hour
-	// backdate is how long before its creation a certificate begins. So it is valid at once on
+	// backdate is how long before its creation a certificate begins. So the certificate is valid at once on
 	// machines whose clocks are late.
 	backdate = time.Hour
 	// organization is in the subject of all certificates.
@@ -61,7 +61,7 @@ func New(cluster string, lifetime time.Duration) (*Authority, error) {
 }
 
 // Cluster returns the name of the cluster that the authority was created for, or "" if another
-// program has created it.
+// program has created the authority.
 func (a *Authority) Cluster() string {
 	if slices.Equal(a.certificate.Subject.Organization, []string{organization}) {
 		return a.certificate.Subject.CommonName
@@ -119,7 +119,7 @@ func newTemplate(subject pkix.Name, lifetime time.Duration) *x509.Certificate {
 // newSerial returns a random positive number of up to 127 bits.
 func newSerial() *big.Int {
 	var b [16]byte
-	_, _ = rand.Read(b[:]) // never fails
+	_, _ = rand.Read(b[:]) // Read never fails
 	b[0] = b[0]&0x7f | 1
 	return new(big.Int).SetBytes(b[:])
 }

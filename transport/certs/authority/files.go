@@ -85,9 +85,9 @@ func findKey(text, public []byte) *x509.Certificate {
 	return nil
 }
 
-// Write issues a certificate and writes it to a directory, with its key. It also writes ca.crt
-// unless there is one. An existing one must have this authority, because it may have others too.
-// Without replace, it replaces no file.
+// Write issues a certificate and writes it to a directory, with its key. Write also writes ca.crt unless
+// the file exists. An existing ca.crt is kept, because it may have other authorities too, and must have
+// this one. Without replace, Write replaces no file.
 func (a *Authority) Write(dir string, identity certs.Identity, hosts []string, lifetime time.Duration, replace bool) (path string, err error) {
 	certificateName, keyName := certs.Files(identity.Role)
 	path = filepath.Join(dir, certificateName)
@@ -121,7 +121,7 @@ func writeFile(path string, content []byte) error {
 	if err != nil {
 		return err
 	}
-	defer func() { _ = os.Remove(f.Name()) }() // only after an error is there still a file
+	defer func() { _ = os.Remove(f.Name()) }() // the file is left only after an error
 	_, err = f.Write(content)
 	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return err

@@ -1,5 +1,5 @@
 // Package certmetrics has the Prometheus metrics of a process's certificates. It is not part of package
-// certs, because programs with the Go client import that one, and should not get Prometheus with it.
+// certs, because programs with the Go client import certs, and should not get Prometheus too.
 package certmetrics
 
 import (

@@ -1,7 +1,7 @@
-// Package memhttp has HTTP servers and clients in memory, for tests. They work in a testing/synctest
+// Package memhttp has HTTP servers and clients in memory, for tests. Both work in a testing/synctest
 // bubble, where a socket would stop the virtual time.
 //
-// Addresses look like those of the loopback interface, but only Dial reaches them. No port is given out
+// Addresses look like those of the loopback interface, but only Dial reaches these addresses. No port is given out
 // twice in a process, so parallel tests never meet. A port belongs to the bubble that has opened it.
 package memhttp
 
@@ -24,7 +24,7 @@ const host = "127.0.0.1"
 
 var (
 	lastPort atomic.Int64
-	hosts    sync.Map // *memnet.Host by address. Each has its own network, because bubbles must not share one
+	hosts    sync.Map // hosts has a *memnet.Host for each address. Each host has its own network, because bubbles must not share one
 )
 
 // FreeAddr returns an address on which nothing listens.
@@ -37,14 +37,14 @@ func Listen(addr string) (net.Listener, error) {
 		addr = FreeAddr()
 	}
 	h, _ := hosts.LoadOrStore(addr, memnet.New().Host(host))
-	return h.(*memnet.Host).Listen(addr) //nolint:forcetypeassert // see hosts
+	return h.(*memnet.Host).Listen(addr) //nolint:forcetypeassert // hosts has only this type
 }
 
 // Dial connects to a listener, like net.Dialer.DialContext. Its errors are *net.OpError.
 func Dial(ctx context.Context, network, addr string) (c net.Conn, err error) {
 	err = syscall.ECONNREFUSED
 	if h, ok := hosts.Load(addr); ok {
-		c, err = h.(*memnet.Host).Dial(ctx, addr) //nolint:forcetypeassert // see hosts
+		c, err = h.(*memnet.Host).Dial(ctx, addr) //nolint:forcetypeassert // hosts has only this type
 	}
 	if err != nil {
 		return nil, &net.OpError{Op: "dial", Net: network, Err: fmt.Errorf("%s: %w", addr, err)}
@@ -52,10 +52,10 @@ func Dial(ctx context.Context, network, addr string) (c net.Conn, err error) {
 	return c, nil
 }
 
-// NewServer starts a server at a free address. The caller closes it.
+// NewServer starts a server at a free address. The caller closes the server.
 func NewServer(handler http.Handler) *httptest.Server { return NewServerAt("", handler) }
 
-// NewServerAt is NewServer with an address, as for Listen. Like httptest, it panics if it cannot listen.
+// NewServerAt is NewServer with an address, as for Listen. Like httptest, NewServerAt panics if it cannot listen.
 func NewServerAt(addr string, handler http.Handler) *httptest.Server {
 	l, err := Listen(addr)
 	if err != nil {
