@@ -28,7 +28,7 @@ var (
 // callbacks are the functions of the program that run now on goroutines of the client.
 type callbacks struct {
 	mu      sync.Mutex
-	running map[string]int // by name
+	running map[string]int // running counts the calls by name
 }
 
 // call runs a function of the program. name is for operators.
@@ -87,7 +87,7 @@ type hookCall struct {
 	limit   time.Duration
 }
 
-// progressed restarts the timeout. It does nothing once the timeout has ended the context.
+// progressed restarts the timeout. The call does nothing once the timeout has ended the context.
 func (call *hookCall) progressed() {
 	if call.timeout.Stop() {
 		call.timeout.Reset(call.limit)
@@ -95,7 +95,7 @@ func (call *hookCall) progressed() {
 }
 
 // callHook calls a hook and returns its error, its panic, or that it ended its goroutine.
-// After Config.HookTimeout without progress it ends the hook's context and calls onTimeout,
+// After Config.HookTimeout without progress, callHook ends the hook's context and calls onTimeout,
 // but still waits for the hook, because a hook never runs twice at a time.
 func (c *Client) callHook(ctx context.Context, name string, onTimeout func(), hook func(ctx context.Context, call *hookCall) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -135,7 +135,7 @@ func newHookRetry() *backoff.ExponentialBackOff {
 // repeats a failed call with a growing delay; later events wait.
 type subscription[E any] struct {
 	c    *Client
-	name string // for the log
+	name string // the log has this name
 	hook func(ctx context.Context, e E) error
 
 	mu      sync.Mutex
@@ -143,7 +143,7 @@ type subscription[E any] struct {
 	running bool
 }
 
-// add queues events. Only the goroutine of deliverMaps calls it. That goroutine ends before
+// add queues events. Only the goroutine of deliverMaps calls add. That goroutine ends before
 // Close waits for the hooks.
 func (s *subscription[E]) add(events ...E) {
 	s.mu.Lock()

@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Client follows a cluster's partition map. If [Join] returned it, the program is also a
+// Client follows a cluster's partition map. If [Join] returned the Client, the program is also a
 // node of the cluster. All methods are safe for concurrent use. While no coordinator can be
 // reached, the Client keeps the last map.
 //
@@ -23,9 +23,9 @@ import (
 // A server that stores its own partitions loses no acknowledged write while one in-sync
 // replica survives, if it keeps these rules:
 //
-//  1. The primary makes every write through [Client.Write]. The function that it passes
-//     sends the write to all of [Write.Targets]. It calls [Write.MarkFailed] for each
-//     target that is unreachable or cannot store the write. It stores the write locally
+//  1. The primary makes every write through [Client.Write]. The function passed to Write
+//     sends the write to all of [Write.Targets]. The function calls [Write.MarkFailed] for each
+//     target that is unreachable or cannot store the write. The function stores the write locally
 //     last. Write may call the function again, which then makes the same write. The server
 //     acknowledges a write only if Write returned nil.
 //  2. The server stores each value with the Sequence of its write. A value never replaces
@@ -34,17 +34,17 @@ import (
 //  3. A receiver calls [Client.Accept] under the lock that protects its data, and stores
 //     nothing that Accept rejects. The sender returns such a rejection as the error of its
 //     function and does not call MarkFailed.
-//  4. The hook of [Client.OnPartitionEvent] copies the partition from the primary. It
+//  4. The hook of [Client.OnPartitionEvent] copies the partition from the primary. The hook
 //     replaces all values below the event's Sequence, keeps the others, and returns nil
 //     once everything is stored.
 //  5. The hook of [Client.OnTakeover] brings the in-sync replicas to the state of a new
 //     primary in the same way.
-//  6. A server that sets [Config.Store] syncs a write to disk before it confirms it. A
+//  6. A server that sets [Config.Store] syncs a write to disk before it confirms the write. A
 //     server without a Store starts empty and copies its partitions again. If all replicas
 //     restart empty at once, no copy is left. The operator then lets the partitions start
 //     empty: holdfast unsafe-recover --all-lost --node ID.
 //  7. Every message between servers names its receiver with [Receiver]. The receiving process
-//     passes the name to [Client.CheckReceiver], and repeats it in the answer. So no process
+//     passes the name to [Client.CheckReceiver], and repeats the name in the answer. So no process
 //     answers for another one that had its address before.
 //
 // # Reads
@@ -53,11 +53,10 @@ import (
 //
 //  1. It reads the local value.
 //  2. It sends the write's Epoch to each node of [Client.GetReplicas], and each node passes
-//     it to [Client.Accept]. An unreachable node is marked as failed, as for a write.
+//     the epoch to [Client.Accept]. An unreachable node is marked as failed, as for a write.
 //
-// If all accept the epoch, no later primary has started. [Client.IsPrimary] does not prove
-// that: for a moment, it may be true at two nodes. A read that may return an older value
-// needs none of this.
+// If all accept the epoch, no later primary has started. [Client.IsPrimary] does not prove this: for a
+// moment, IsPrimary may be true at two nodes. A read that may return an older value needs none of this.
 type Client struct {
 	config Config
 	log    *slog.Logger
@@ -164,16 +163,16 @@ func (c *Client) start() {
 	}
 }
 
-// Map returns the newest known map. It is never nil, and it must not be modified. Before the
-// first map it is empty.
+// Map returns the newest known map. The map is never nil, and must not be modified. Before the first map
+// arrives, Map returns an empty one.
 func (c *Client) Map() *partition.Map { return c.current.Load().m }
 
 // WaitMap waits for a map with a version above after. It returns an error if ctx ends or the
 // Client is closed first.
 func (c *Client) WaitMap(ctx context.Context, after uint64) error { return c.maps.WaitMap(ctx, after) }
 
-// ClusterID returns the random ID that the cluster got when it was created. Before the first
-// map, it returns Config.ClusterID.
+// ClusterID returns the random ID that the cluster got when it was created. Before the first map,
+// ClusterID returns Config.ClusterID.
 func (c *Client) ClusterID() string {
 	if id := c.Map().ClusterID; id != "" {
 		return id
@@ -181,7 +180,7 @@ func (c *Client) ClusterID() string {
 	return c.config.ClusterID
 }
 
-// Store returns the store ID that this node joined with. It is random if Config has none.
+// Store returns the store ID that this node joined with. The ID is random if Config has none.
 func (c *Client) Store() partition.StoreID { return c.config.Store }
 
 // Self returns this node as the newest map describes it. It returns false if the map does
@@ -198,15 +197,15 @@ func (c *Client) namesSelf(m *partition.Map) bool {
 }
 
 // Propose proposes a change to the coordinators, for a program with Config.ManagesReplication. It returns at
-// once. The proposal may be lost, so the caller repeats it until the map shows a higher epoch. The coordinators
-// take this node as the Proposer, whatever the change says. Only the primary of a partition can add a learner
-// to the in-sync replicas.
+// once. The proposal may be lost, so the caller repeats the proposal until the map shows a higher epoch.
+// The coordinators take this node as the Proposer, whatever the change says. Only the primary of a
+// partition can add a learner to the in-sync replicas.
 func (c *Client) Propose(change partition.Change) { c.maps.Propose(mapclient.Proposal{Change: change}) }
 
-// Close disconnects from the coordinators. The map keeps the node, and the coordinators soon
-// treat it as failed. Close ends the contexts of the running hooks and waits until all hooks and
-// other callbacks have returned. If ctx ends first, the error names those that still run. Inside
-// a callback, Close does not wait. It may be called more than once.
+// Close disconnects from the coordinators. The map keeps the node, and the coordinators soon treat the
+// node as failed. Close ends the contexts of the running hooks and waits until all hooks and other
+// callbacks have returned. If ctx ends first, the error names the callbacks that still run. Inside a callback,
+// Close does not wait. It may be called more than once.
 //
 // Close also ends the contexts of all ownerships. It waits for up to 3 seconds until the program has
 // released them, so that the next owners can begin at once.

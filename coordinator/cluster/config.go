@@ -21,13 +21,13 @@ type Report = mapclient.Report
 // CorruptReplica is a replica that a heartbeat reports as corrupt.
 type CorruptReplica = mapclient.CorruptReplica
 
-// StoredReplica is a replica on a node's disk, as the node reports it when it registers.
+// StoredReplica is a replica on a node's disk, as the node's registration reports the replica.
 type StoredReplica = partition.StoredReplica
 
 // Config is the configuration with which a program joins a cluster. NodeID and Coordinators
 // are required. A server without a disk usually adds Application, Services and a Logger.
 //
-// The functions in it run on goroutines of the client. They may call all its methods, Close
+// The functions in a Config run on goroutines of the client. They may call all methods of the client, Close
 // too, but must not block. The client does not recover their panics, so a panic ends the program.
 type Config struct {
 	// NodeID is the name of this node in the cluster. Required.
@@ -42,15 +42,15 @@ type Config struct {
 	// Zone names nodes that may fail together. The coordinators keep a partition's replicas
 	// in different zones if there are enough.
 	Zone string
-	// HTTPAddr and PeerAddr are this node's advertised addresses. Other programs find them
-	// in the map. Both are optional.
+	// HTTPAddr and PeerAddr are this node's advertised addresses. Other programs find the addresses in the
+	// map. Both are optional.
 	HTTPAddr string
 	PeerAddr string
-	// Services are the addresses of the program's own services, by name. Other programs find
-	// them in Node.Services.
+	// Services are the addresses of the program's own services, by name. Other programs find the addresses in
+	// Node.Services.
 	Services map[string]string
 	// Metadata describes this node to other programs and to operators, for example its version
-	// and role. They find it in Client.Nodes and in holdfast nodes. It may have 4 KiB, and may
+	// and role. Client.Nodes and holdfast nodes show the metadata, which may have 4 KiB, and may
 	// change: see Client.SetMetadata.
 	Metadata map[string]string
 	// Weight is this node's share of the replicas relative to other nodes. Zero keeps the
@@ -65,28 +65,28 @@ type Config struct {
 	// for each start. If Store is zero, Join sets Incarnation.
 	Incarnation partition.Incarnation
 	// AcceptedIncarnation is the last incarnation on the store that the coordinators
-	// accepted, or zero. LaterIncarnations are those between it and this one, oldest first.
+	// accepted, or zero. LaterIncarnations are the incarnations between that one and Incarnation, oldest first.
 	// With them, the coordinators detect an outdated copy of the store.
 	AcceptedIncarnation partition.Incarnation
 	LaterIncarnations   []partition.Incarnation
-	// AcceptedMapVersion is the version of a map that named AcceptedIncarnation; zero if it
-	// is unknown.
+	// AcceptedMapVersion is the version of a map that named AcceptedIncarnation; zero if the program knows no
+	// such map.
 	AcceptedMapVersion uint64
 	// OnAccepted, if set, is called once the coordinators have accepted this incarnation,
-	// before Join returns. It must store Incarnation durably as the next
-	// AcceptedIncarnation, and mapVersion as the next AcceptedMapVersion. If it fails, Join
+	// before Join returns. OnAccepted must store Incarnation durably as the next
+	// AcceptedIncarnation, and mapVersion as the next AcceptedMapVersion. If OnAccepted fails, Join
 	// fails with its error.
 	OnAccepted func(mapVersion uint64) error
 	// ClusterID is the cluster that the store belongs to, or "" for a new store. Settings
 	// are the settings of that cluster, as Map returned them, or zero. The coordinators
-	// need them only if they have lost all their data directories.
+	// need the settings only if they have lost all their data directories.
 	ClusterID string
 	Settings  partition.Settings
-	// StoredReplicas are the replicas on the store when the program starts. They include those of
-	// partitions that may have moved away: the hook of Client.OnDrop then deletes them.
+	// StoredReplicas are the replicas on the store when the program starts. The list includes partitions that
+	// may have moved away: the hook of Client.OnDrop then deletes their data.
 	StoredReplicas []StoredReplica
 	// CurrentReplicas, if set, returns the node's replicas when the client registers again.
-	// It does that if the coordinators have lost the node, for example after a restore from
+	// The client registers again if the coordinators have lost the node, for example after a restore from
 	// a backup.
 	//
 	// If frozenUpTo is not 0, the coordinators went back to an old map. From then on, the
@@ -96,9 +96,9 @@ type Config struct {
 	// Report returns the content of each heartbeat, which is sent every 250 ms. Default:
 	// empty reports. The client fills in MapVersion and Learners if they are zero.
 	Report func() Report
-	// OnMap is called with new maps, in order and on one goroutine. If several maps arrive while
-	// it runs, it is called only with the newest. While it runs, no hook is called for a new map.
-	// With ManagesReplication, the coordinators suspect the node if that takes longer than a second.
+	// OnMap is called with new maps, in order and on one goroutine. If several maps arrive during a call, only
+	// the newest one follows. During a call, no hook is called for a new map. With ManagesReplication, the
+	// coordinators suspect the node if a call takes longer than a second.
 	OnMap func(m *partition.Map)
 	// ManagesReplication says that the program replicates its partitions itself: it
 	// proposes changes of the in-sync replicas with Propose, and does not call Write.
@@ -106,7 +106,7 @@ type Config struct {
 	// hooks have returned nil.
 	ManagesReplication bool
 	// HookTimeout limits how long a hook, other than that of OnTakeover, runs without
-	// progress. Then its context ends, and the client calls it again once it has returned. The
+	// progress. Then its context ends, and the client calls the hook again after the last call has returned. The
 	// hook of OnPartitionEvent reports progress with PartitionEvent.ReportProgress. Default 10
 	// minutes.
 	HookTimeout time.Duration
@@ -123,21 +123,21 @@ type Config struct {
 	OnCoordinatorStatus func([]CoordinatorStatus)
 
 	// OnFenced, if set, is called when the program must stop acting as its node at once:
-	// the map names another incarnation, or the coordinators refuse this one for good. It
-	// returns before lookups and OnMap show that map. The error wraps ErrFenced. OnRefused
-	// follows when the coordinators have confirmed it.
+	// the map names another incarnation, or the coordinators refuse this one for good. OnFenced returns before
+	// lookups and OnMap show that map. The error wraps ErrFenced. OnRefused follows when the coordinators have
+	// confirmed the refusal.
 	OnFenced func(error)
 	// OnRefused, if set, is called each time the coordinators refuse the program. If the
 	// error's Temporary is false, the client does not register again.
 	OnRefused func(*RefusedError)
 
 	// Certificates secure the connections to the coordinators with TLS. They belong to the node
-	// NodeID: see certs.Open. The program closes them after the Client. Without them, HTTPAddr,
+	// NodeID: see certs.Open. The program closes the certificates after the Client. Without certificates, HTTPAddr,
 	// PeerAddr and the coordinators must have loopback addresses, unless Insecure is set.
 	Certificates *certs.Store
 	Insecure     bool
-	Network      transport.Network // default transport.TCP()
-	Logger       *slog.Logger      // default: nothing is logged
+	Network      transport.Network // the default is transport.TCP()
+	Logger       *slog.Logger      // without a Logger, nothing is logged
 	// Clock reads the steady clock of leases. It never goes back, and never returns 0. Default: one that
 	// also runs while the machine sleeps. Only tests set another one.
 	Clock func() time.Duration
@@ -149,10 +149,10 @@ type Config struct {
 // FollowConfig is the configuration with which a program follows a cluster's map.
 // Coordinators is required.
 type FollowConfig struct {
-	Coordinators []string               // as in Config
-	Application  string                 // Follow fails if the cluster serves another one; "" accepts all
-	OnMap        func(m *partition.Map) // as in Config
-	Certificates *certs.Store           // as in Config, but of a follower
+	Coordinators []string // Config explains this field, and the following ones
+	Application  string   // Follow fails if the cluster serves another application; "" accepts all
+	OnMap        func(m *partition.Map)
+	Certificates *certs.Store // the certificates belong to a follower
 	Insecure     bool
 	Network      transport.Network
 	Logger       *slog.Logger
@@ -211,7 +211,7 @@ func (c Config) withDefaults() Config {
 func randomStore() partition.StoreID {
 	for {
 		var b [8]byte
-		_, _ = rand.Read(b[:]) // never returns an error
+		_, _ = rand.Read(b[:]) // Read never returns an error
 		if v := binary.LittleEndian.Uint64(b[:]); v != 0 {
 			return partition.StoreID(v)
 		}

@@ -24,8 +24,8 @@ type copyRequests struct {
 	c    *Client
 	wake chan struct{}
 	// The fields below belong to the goroutine of run.
-	turn         int       // selects the coordinator that forwards the next hints
-	noHooksSince time.Time // when this node became a learner without hooks
+	turn         int       // turn selects the coordinator that forwards the next hints
+	noHooksSince time.Time // this node became a learner without hooks at this time
 	warned       bool
 }
 
@@ -111,7 +111,7 @@ func (h *partitionHooks) hints() (out map[protocol.NodeIncarnation][]protocol.Co
 			return nil, true
 		}
 		hint := protocol.CopyHint{Kind: protocol.CopyRequested, Partition: id, Epoch: task.event.Epoch, Sequence: task.event.Sequence}
-		if task.event.Sequence > 0 && task.hooksDone >= len(h.mu.hooks) {
+		if task.event.Sequence != noSequence && task.hooksDone >= len(h.mu.hooks) {
 			hint.Kind = protocol.CopyFinished
 		}
 		to := protocol.IncarnationOf(task.event.CopyFrom)

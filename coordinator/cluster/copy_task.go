@@ -9,32 +9,32 @@ import (
 )
 
 // copyTask is the copy of one partition that this node makes as a learner.
-// partitionHooks.mu guards it.
+// partitionHooks.mu guards the fields.
 type copyTask struct {
 	// event is the argument of the hooks. Its Sequence identifies the copy that the primary
-	// has opened; it is 0 before that.
+	// has opened; until then, Sequence is noSequence.
 	event     PartitionEvent
 	needed    bool // the map still names this node as a learner
-	attempt   int  // rises when the copied data may be incomplete
-	hooksDone int  // number of hooks that have returned nil in this attempt
+	attempt   int  // attempt rises when the copied data may be incomplete
+	hooksDone int  // this many hooks have returned nil in this attempt
 	copied    byteProgress
 	running   bool // a goroutine runs the hooks
 	cancel    context.CancelFunc
-	restarted chan struct{} // closed when the attempt of the running goroutine ends
+	restarted chan struct{} // restart closes the channel when the running goroutine's attempt ends
 }
 
 // remainsValid reports whether the copy stays valid in a new epoch. The primary decides
 // this: it identifies the copy by its sequence, and opens another one if this copy is
 // invalid. A new primary, or a new incarnation of the same one, does not know this copy.
-// With Config.ManagesReplication, no primary tracks the copy. Then it stays valid only in
+// With Config.ManagesReplication, no primary tracks the copy. Then the copy stays valid only in
 // the next epoch, because this node may have been in sync in an epoch that it missed.
 func (task *copyTask) remainsValid(cur *partition.Configuration, from *Node, managesReplication bool) bool {
 	return task.needed && cur.Lineage == task.event.New.Lineage && sameIncarnation(from, task.event.CopyFrom) &&
 		(!managesReplication || cur.Epoch == task.event.Epoch+1)
 }
 
-// restart invalidates everything that was copied. sequence identifies the next copy; it is
-// 0 if the primary has not opened one.
+// restart invalidates everything that was copied. sequence identifies the next copy; it is noSequence if
+// the primary has not opened one.
 func (task *copyTask) restart(sequence uint64) {
 	task.event.Sequence = sequence
 	task.attempt++
@@ -51,7 +51,7 @@ func (task *copyTask) restart(sequence uint64) {
 
 func (task *copyTask) cancelCopy() {
 	task.needed = false
-	task.restart(0)
+	task.restart(noSequence)
 }
 
 // runHooks calls the hooks of a partition one after the other. Each partition has at most

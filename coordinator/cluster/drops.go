@@ -18,26 +18,26 @@ var errDropping = errors.New("its old data is still being deleted")
 // OnDrop registers the hook that deletes this node's data of a partition that has moved to other
 // nodes. There is one such hook: a second call replaces the first.
 //
-// The client calls the hook for each partition in which this process has had a role, and for
-// those in Config.StoredReplicas, as soon as
+// The client calls the hook for each partition in which this process has had a role, and for the
+// partitions in Config.StoredReplicas, as soon as
 //
 //   - the map gives this node no role in the partition,
 //   - as many other replicas are in sync as the replication factor says, and
 //   - no function of Write and no other hook uses the data.
 //
-// It does not call the hook if the partition has another lineage now. Then the cluster has lost
-// data, and this copy may still have it.
+// The client does not call the hook if the partition has another lineage now. Then the cluster has lost
+// data, and this copy may still have that data.
 //
-// While the hook runs, Accept and Write fail for the partition. If the node gets a new replica of
-// it, the copy begins after the hook has returned. If the hook returns an error or panics, it is
-// called again after a delay of 100 ms to 10 s, unless the node has a role in the partition by
-// then. At most 8 partitions are copied or deleted concurrently.
+// While the hook runs, Accept and Write fail for the partition. If the node gets a new replica of the
+// partition, the copy begins after the hook has returned. If the hook returns an error or panics, the hook
+// is called again after a delay of 100 ms to 10 s, unless the node has a role in the partition by then. At
+// most 8 partitions are copied or deleted concurrently.
 //
-// A program with a Config.Store first marks its copy as incomplete on disk, and then deletes it. At
+// A program with a Config.Store first marks its copy as incomplete on disk, and then deletes the copy. At
 // the next start, StoredReplicas names an incomplete copy with Epoch and Lineage 0.
 //
 // A read outside Write may run at the same time and find nothing. After such a read, look the
-// partition up again, and repeat the read if its epoch has changed.
+// partition up again, and repeat the read if the partition's epoch has changed.
 func (c *Client) OnDrop(hook DropHook) {
 	c.hooks.mu.Lock()
 	c.hooks.mu.dropHook = hook
@@ -48,7 +48,7 @@ func (c *Client) OnDrop(hook DropHook) {
 // isUnneeded reports whether the newest map proves that the cluster does not need this node's copy of a
 // partition. The caller holds copies.mu.
 func (c *Client) isUnneeded(id partition.ID, own *localCopy) bool {
-	m := c.Map() // load the map first: fenced is set before the map that causes it
+	m := c.Map() // the map is loaded first, because the client is fenced before it shows the map that causes the fence
 	cur, placed := m.Partition(id)
 	switch {
 	case !placed, !c.namesSelf(m), c.maps.Fenced() != nil:
@@ -57,10 +57,10 @@ func (c *Client) isUnneeded(id partition.ID, own *localCopy) bool {
 		return false
 	case cur.Contains(c.config.NodeID), len(cur.Replicas) < m.Settings.ReplicationFactor:
 		return false
-	case own.lineage != 0 && own.lineage != cur.Lineage: // the partition was recovered without this copy
+	case own.lineage != noLineage && own.lineage != cur.Lineage: // the partition was recovered without this copy
 		return false
 	}
-	return cur.Epoch >= own.epoch // else a later primary has sent data already
+	return cur.Epoch >= own.epoch // otherwise a later primary has sent data already
 }
 
 // unneededCopies returns the partitions whose data must be deleted.
@@ -76,7 +76,7 @@ func (c *Client) unneededCopies() (out []partition.ID) {
 }
 
 // startDrop marks a copy as being deleted. It returns false if the copy is needed or in use.
-// Accept, Write and the copy hooks check the mark under the same lock. Those that loaded their
+// Accept, Write and the copy hooks check the mark under the same lock. Callers that loaded their
 // map before have either recorded their epoch or use, or they see the mark.
 func (c *Client) startDrop(id partition.ID) bool {
 	c.copies.mu.Lock()

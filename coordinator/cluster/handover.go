@@ -13,9 +13,9 @@ import (
 const maxHandoverPause = time.Second
 
 // moveProposals returns the changes that moves require from a primary: it hands over to the
-// successor, and removes outgoing replicas. It hands over while no write is open, if that
-// is possible within maxHandoverPause, because a write that is open then has an unknown
-// outcome. waits reports whether a handover is not ready yet.
+// successor, and removes outgoing replicas. The primary hands over while no write is open, if the open
+// writes end within maxHandoverPause, because a write that is open then has an unknown outcome. waits
+// reports whether a handover is not ready yet.
 func (c *Client) moveProposals() (proposals []mapclient.Proposal, waits bool) {
 	m := c.Map()
 	for i := range m.Moves {
@@ -38,9 +38,8 @@ func (c *Client) readyToHandOver(m *partition.Map, v *partition.Move) bool {
 
 // ChangeForMove returns the change that this node should propose as the partition's primary
 // to advance a rebalancing move: a handover to the successor, or the removal of the
-// outgoing replica. It returns false if there is none. It is for programs with
-// Config.ManagesReplication. They decide when their replication allows the change, and
-// propose it then.
+// outgoing replica. It returns false if there is none. ChangeForMove is for programs with
+// Config.ManagesReplication. Such a program proposes the change when its replication allows.
 func (c *Client) ChangeForMove(p *Partition) (partition.Change, bool) {
 	m := c.Map()
 	v, moving := m.Move(p.Number)
@@ -78,7 +77,7 @@ func (l *leaderships) readyToHandOver(now time.Time, id partition.ID) bool {
 func (l *leadership) readyToHandOver(now time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.mu.pausedEpoch != l.mu.p.Epoch { // only one pause in an epoch
+	if l.mu.pausedEpoch != l.mu.p.Epoch { // an epoch has only one pause
 		l.mu.pausedEpoch, l.mu.pauseEnds = l.mu.p.Epoch, now.Add(maxHandoverPause)
 	}
 	return len(l.mu.open) == 0 || !now.Before(l.mu.pauseEnds)

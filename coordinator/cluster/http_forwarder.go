@@ -25,7 +25,7 @@ const (
 	// DefaultRetryTimeout is the default of HTTPForwarder.RetryTimeout. It is longer than a
 	// failover.
 	DefaultRetryTimeout = 5 * time.Second
-	// maxRepeatedBody is the size in bytes of the largest body that is kept to forward it again.
+	// maxRepeatedBody is the size in bytes of the largest body that is kept for another attempt.
 	maxRepeatedBody = 64 << 10
 	// forwardRetryInterval is the time after which a request is repeated without a new map. An ephemeral
 	// cluster needs none when a lease begins again.
@@ -56,9 +56,9 @@ type HTTPForwarder struct {
 	// like "https://10.0.0.7:10080".
 	Service string
 	Key     func(*http.Request) string
-	// Handler serves the requests of this node's partitions; a follower needs none. It returns an
-	// error only if it has not answered: usually the error of [Client.Write]. Then HTTPForwarder
-	// repeats the request at the next primary, or answers itself.
+	// Handler serves the requests of this node's partitions; a follower needs none. Handler returns an error
+	// only if Handler has not answered: usually the error of [Client.Write]. Then HTTPForwarder repeats the
+	// request at the next primary, or answers itself.
 	Handler func(w http.ResponseWriter, r *http.Request, p *Partition) error
 	// Transport sends the forwarded requests. The default uses no proxy, and dials with resolver.Dial, so
 	// forwarding goes on while the name server is silent.
@@ -123,7 +123,7 @@ func (f HTTPForwarder) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		if tried {
-			r.Body, _ = r.GetBody() // never fails
+			r.Body, _ = r.GetBody() // GetBody never fails
 		}
 	}
 }
@@ -159,7 +159,7 @@ func answerError(w http.ResponseWriter, err error) {
 	http.Error(w, err.Error(), status)
 }
 
-// serveForwarded serves a request that another server has forwarded, or refuses it.
+// serveForwarded serves a request that another server has forwarded, or refuses the request.
 func (f HTTPForwarder) serveForwarded(w http.ResponseWriter, r *http.Request, forwarded string) {
 	route, err := f.Client.Route(r.Context(), f.Key(r), forwarded)
 	if err == nil {
@@ -170,13 +170,13 @@ func (f HTTPForwarder) serveForwarded(w http.ResponseWriter, r *http.Request, fo
 			return
 		}
 	}
-	if err != nil { // the sender repeats it
+	if err != nil { // the sender repeats the request
 		w.Header().Del(ReceiverHeader)
 		http.Error(w, err.Error(), http.StatusMisdirectedRequest)
 	}
 }
 
-// keepBody returns the request with its body in memory, so that it can be sent again. A large body
+// keepBody returns the request with its body in memory, so that the request can be sent again. A large body
 // stays as it is, and GetBody is nil.
 func keepBody(r *http.Request) (*http.Request, error) {
 	if r.Body == nil || r.Body == http.NoBody {
@@ -191,13 +191,13 @@ func keepBody(r *http.Request) (*http.Request, error) {
 	if err != nil {
 		return nil, fmt.Errorf("read the body: %w", err)
 	}
-	r = r.WithContext(r.Context()) // a copy, because a handler must not change its request
+	r = r.WithContext(r.Context()) // WithContext makes a copy, because a handler must not change its request
 	r.GetBody = func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(content)), nil }
 	r.Body, err = r.GetBody()
 	return r, err
 }
 
-// forward forwards a request to another node. If that did not serve it, forward returns an error
+// forward forwards a request to another node. If the node did not serve the request, forward returns an error
 // and has not answered.
 func (f HTTPForwarder) forward(w http.ResponseWriter, r *http.Request, route Route) (failed error) {
 	target, err := serviceURL(route.Node, f.Service)
@@ -243,14 +243,14 @@ func (f HTTPForwarder) forward(w http.ResponseWriter, r *http.Request, route Rou
 }
 
 // forwardedRequest is a request on its way to another node. If a machine loses its power or its network,
-// connections to it do not break for minutes, and requests would wait as long.
+// connections to the machine do not break for minutes, and requests would wait as long.
 type forwardedRequest struct {
 	client                      *Client
 	to                          *Node
 	dialed, connected, answered atomic.Bool
 }
 
-// watch returns the context of the request. It ends when the node fails before it has answered.
+// watch returns the context of the request. The context ends when the node fails before its answer.
 func (q *forwardedRequest) watch(ctx context.Context) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
 		GetConn: func(string) { q.dialed.Store(true) },

@@ -14,25 +14,28 @@ import (
 // sequenceBits is the number of bits of a sequence below the epoch.
 const sequenceBits = 32
 
+// noSequence stands for a write or a copy that has no sequence yet. Issued sequences are higher.
+const noSequence = 0
+
 // leadership is a continuous period in which this incarnation is a partition's primary. It
 // spans consecutive epochs that all name this incarnation as the primary.
 type leadership struct {
 	c         *Client
 	id        partition.ID
-	since     partition.Epoch // first epoch
-	minInSync int             // min-in-sync of the cluster
+	since     partition.Epoch // the leadership began in this epoch
+	minInSync int             // minInSync is the cluster's setting
 	// takeoverLock holds one element while a Write runs the takeover.
 	takeoverLock chan struct{}
 
 	mu struct {
 		sync.Mutex
-		p       *Partition // in the newest epoch
+		p       *Partition // p is the partition in its newest epoch
 		ended   bool
-		changed chan struct{} // closed when a field changes that a write may wait for
+		changed chan struct{} // notify closes the channel when a field changes that a write may wait for
 		// takenOver is true once the in-sync replicas have the state of this primary.
 		takenOver    bool
-		lastSequence uint64                        // last issued sequence
-		open         map[*Write]context.CancelFunc // open writes, with the cancel functions of their contexts
+		lastSequence uint64                        // this sequence was issued last
+		open         map[*Write]context.CancelFunc // open has the open writes, with the cancel functions of their contexts
 		learners     map[partition.NodeID]*learner
 		// failedNodes did not store a write, and are or may be in sync. No write is
 		// acknowledged before an epoch without them.
@@ -117,12 +120,12 @@ func (l *leadership) notify() {
 	l.mu.changed = make(chan struct{})
 }
 
-// nextSequence issues the next sequence of the epoch, or returns 0 if none is left. The
+// nextSequence issues the next sequence of the epoch, or returns noSequence if none is left. The
 // caller holds mu.
 func (l *leadership) nextSequence() uint64 {
 	l.mu.lastSequence = max(l.mu.lastSequence, uint64(l.mu.p.Epoch)<<sequenceBits)
 	if l.exhausted() {
-		return 0
+		return noSequence
 	}
 	l.mu.lastSequence++
 	return l.mu.lastSequence
@@ -147,7 +150,7 @@ func (l *leadership) wantedChange() (partition.Change, bool) {
 		Partition: l.id, Epoch: conf.Epoch, Primary: conf.Primary, Replicas: conf.Replicas, Proposer: l.c.config.NodeID,
 	}
 	switch {
-	case len(l.mu.failedNodes) > 0: // a learner that was only proposed is not in Replicas: then this only raises the epoch
+	case len(l.mu.failedNodes) > 0: // a learner that was only proposed is not in Replicas, so its failure only raises the epoch
 		out.Replicas = slices.DeleteFunc(slices.Clone(conf.Replicas), func(r partition.Replica) bool { return l.mu.failedNodes[r.Node] })
 		out.Reason = fmt.Sprintf("%s did not store a write", joined(l.mu.failedNodes))
 		return out, true

@@ -27,7 +27,7 @@ type leaderships struct {
 	mu   struct {
 		sync.Mutex
 		active         map[partition.ID]*leadership
-		lastSequences  map[partition.ID]uint64 // last issued sequences of ended leaderships
+		lastSequences  map[partition.ID]uint64 // ended leaderships have issued these sequences last
 		takeover       TakeoverHook
 		warnNoTakeover bool // a missing takeover hook must still be logged
 	}
@@ -65,7 +65,7 @@ func (l *leaderships) remove(id partition.ID, lead *leadership) {
 func (l *leaderships) leadership(id partition.ID) (*leadership, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	v := l.c.current.Load() // load the map first: fenced is set before the map that causes it
+	v := l.c.current.Load() // the map is loaded first, because the client is fenced before it shows the map that causes the fence
 	if err := l.c.Fenced(); err != nil {
 		return nil, fmt.Errorf("%v: %w", id, err)
 	}
@@ -89,11 +89,11 @@ func (l *leaderships) leadership(id partition.ID) (*leadership, error) {
 }
 
 // handleRequest handles a learner's request for a copy. If the copy is open and the learner
-// does not know it yet, handleRequest returns its sequence and true.
+// does not know this yet, handleRequest returns its sequence and true.
 func (l *leaderships) handleRequest(from protocol.NodeIncarnation, hint protocol.CopyHint) (sequence uint64, open bool) {
 	lead, err := l.leadership(hint.Partition)
 	if err != nil {
-		return 0, false
+		return noSequence, false
 	}
 	sequence, open, ready := lead.handleRequest(time.Now(), from, hint)
 	if ready {
@@ -154,24 +154,24 @@ func (l *leaderships) endAll() {
 type TakeoverHook func(ctx context.Context, w *Write) error
 
 // OnTakeover registers the hook that runs after this node has become a partition's primary,
-// before its first Write. Write waits for it. There is one such hook: a second call
+// before its first Write. Write waits for the hook. There is one such hook: a second call
 // replaces the first.
 //
 // The hook brings every target of w to this node's state: it replaces all data of the
-// target below w.Sequence. The target rejects this if Accept rejects w.Epoch. The hook
+// target below w.Sequence. The target rejects the data if Accept rejects w.Epoch. The hook
 // calls w.MarkFailed for each target that fails, and returns nil when all others are done.
-// If it returns an error, that Write fails, and the next Write calls the hook again.
+// If the hook returns an error, that Write fails, and the next Write calls the hook again.
 //
 // Without the hook, a read after a failover may return an older value than an earlier read.
 // The old primary may have sent its last, unacknowledged writes to some replicas only. So
-// one primary returns them and the next one does not.
+// one primary returns these writes and the next primary does not.
 func (c *Client) OnTakeover(hook TakeoverHook) {
 	c.leaderships.mu.Lock()
 	defer c.leaderships.mu.Unlock()
 	c.leaderships.mu.takeover = hook
 }
 
-// takeoverHook returns the hook, or nil. It logs a missing hook once.
+// takeoverHook returns the hook, or nil. takeoverHook logs a missing hook once.
 func (l *leaderships) takeoverHook() TakeoverHook {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -198,7 +198,7 @@ func (l *leadership) ensureTakenOver(ctx context.Context) error {
 	}
 	if hook := l.c.leaderships.takeoverHook(); hook != nil {
 		err := errNotStored
-		for errors.Is(err, errNotStored) { // again if a learner was promoted meanwhile
+		for errors.Is(err, errNotStored) { // the hook runs again if a learner was promoted meanwhile
 			_, err = l.write(ctx, true, hook)
 		}
 		if err != nil {

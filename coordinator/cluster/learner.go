@@ -8,10 +8,10 @@ import (
 )
 
 // learnerRetryMin and learnerRetryMax limit how long a learner that failed a write gets no
-// further writes, because it could delay each of them.
+// further writes, because the learner could delay each write.
 const learnerRetryMin, learnerRetryMax = 250 * time.Millisecond, 10 * time.Second
 
-// learner is a learner as the partition's primary sees it. leadership.mu guards it.
+// learner is a learner as the partition's primary sees the learner. leadership.mu guards the fields.
 //
 // A learner gets no writes before it requests a copy, because it may be down or not know
 // its role yet. From the request on, it gets every new write. The copy opens once all
@@ -20,45 +20,44 @@ const learnerRetryMin, learnerRetryMax = 250 * time.Millisecond, 10 * time.Secon
 type learner struct {
 	node *Node
 	// copySequence identifies the copy. The learner gets all writes with this sequence or a
-	// higher one. Zero means that there is no copy, and that the learner gets no writes.
+	// higher one. noSequence means that there is no copy, and that the learner gets no writes.
 	copySequence uint64
 	copyOpened   bool // all writes below copySequence have ended
 	copyReady    bool // the learner has finished the copy
-	maybeInSync  bool // this epoch has a proposal that adds the learner, so it may be in sync
+	maybeInSync  bool // this epoch has a proposal that adds the learner, so the learner may be in sync
 
 	failures int
-	retry    time.Time // requests are ignored before
+	retry    time.Time // the primary ignores requests before this time
 }
 
 // reset invalidates the copy. The learner starts another one with its next request.
 func (l *learner) reset(now time.Time) {
 	l.retry = now.Add(min(learnerRetryMin<<min(l.failures, 16), learnerRetryMax))
 	l.failures++
-	l.copySequence, l.copyOpened, l.copyReady = 0, false, false
+	l.copySequence, l.copyOpened, l.copyReady = noSequence, false, false
 }
 
-// handleRequest handles a learner's request. If the copy is open and the learner does not
-// know it yet, it returns the copy's sequence and open. ready is true if the learner can be
-// promoted.
+// handleRequest handles a learner's request. If the copy is open and the learner does not know this yet,
+// handleRequest returns the copy's sequence and open. ready is true if the learner can be promoted.
 func (l *leadership) handleRequest(now time.Time, from protocol.NodeIncarnation, hint protocol.CopyHint) (sequence uint64, open, ready bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	lr := l.mu.learners[from.Node]
 	if l.mu.ended || lr == nil || protocol.IncarnationOf(lr.node) != from || hint.Epoch != l.mu.p.Epoch || now.Before(lr.retry) {
-		return 0, false, false
+		return noSequence, false, false
 	}
-	if lr.copySequence == 0 {
-		if lr.copySequence = l.nextSequence(); lr.copySequence == 0 {
-			return 0, false, false // the next epoch has new sequences
+	if lr.copySequence == noSequence {
+		if lr.copySequence = l.nextSequence(); lr.copySequence == noSequence {
+			return noSequence, false, false // the next epoch has new sequences
 		}
 		lr.copyOpened = l.endedBefore(lr.copySequence)
 	}
 	if !lr.copyOpened {
-		return 0, false, false
+		return noSequence, false, false
 	}
 	if hint.Sequence == lr.copySequence {
 		lr.copyReady = lr.copyReady || hint.Kind == protocol.CopyFinished
-		return 0, false, lr.copyReady
+		return noSequence, false, lr.copyReady
 	}
 	return lr.copySequence, true, false
 }
@@ -77,7 +76,7 @@ func (l *leadership) endedBefore(sequence uint64) bool {
 // to the learners. The caller holds mu.
 func (l *leadership) openCopies() (out map[protocol.NodeIncarnation][]protocol.CopyHint) {
 	for _, lr := range l.mu.learners {
-		if lr.copySequence == 0 || lr.copyOpened || !l.endedBefore(lr.copySequence) {
+		if lr.copySequence == noSequence || lr.copyOpened || !l.endedBefore(lr.copySequence) {
 			continue
 		}
 		lr.copyOpened = true
@@ -91,7 +90,7 @@ func (l *leadership) openCopies() (out map[protocol.NodeIncarnation][]protocol.C
 	return out
 }
 
-// proposalDropped is called for a proposal that was never sent. If that is true for all
+// proposalDropped is called for a proposal that was never sent. If this is true for all
 // proposals of the epoch that add learners, no learner can be in sync. Writes then do not
 // wait for learners that failed.
 func (l *leadership) proposalDropped(change *partition.Change) {

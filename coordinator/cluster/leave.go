@@ -10,7 +10,7 @@ import (
 )
 
 // WaitReady waits until every replica that the map gives this node is in sync. In a rolling
-// restart, wait for it before you stop the next node. The error wraps ctx's error, or
+// restart, call WaitReady before you stop the next node. The error wraps ctx's error, or
 // ErrFenced.
 //
 // The map of an ephemeral cluster does not have the replicas of a node that has ended. There,
@@ -44,15 +44,15 @@ func (c *Client) isReady(m *partition.Map) bool {
 	return true
 }
 
-// maxLeavePause limits how long Leave pauses new writes. It leaves time for a heartbeat, and for the
+// maxLeavePause limits how long Leave pauses new writes. The limit leaves time for a heartbeat, and for the
 // coordinators to name other primaries.
 const maxLeavePause = 5 * time.Second
 
-// Leave hands this node's partitions over to other nodes, and then closes the client. Call it
-// before a planned stop, while the server still answers requests. Clients then need not wait
-// until the coordinators notice that the node is gone.
+// Leave hands this node's partitions over to other nodes, and then closes the client. Call Leave before a
+// planned stop, while the server still answers requests. Clients then need not wait until the coordinators
+// notice that the node is gone.
 //
-// First it runs the hooks of OnRelease. Then new writes wait. Once other nodes are the primaries,
+// First Leave runs the hooks of OnRelease. Then new writes wait. Once other nodes are the primaries,
 // Write returns ErrNotPrimary, and the server forwards the request. Open writes have a second to
 // end. The node stays in the map and may join again. Leave returns an error if ctx ends first, for
 // example because too few other replicas are in sync. In an ephemeral cluster, a partition whose
@@ -90,7 +90,7 @@ func (c *Client) handOver(ctx context.Context) error {
 			return err
 		}
 		if released && (c.config.ManagesReplication || c.leaderships.pauseWrites(m, began.Add(maxLeavePause)) || time.Since(began) > maxHandoverPause) {
-			c.leaving.Store(true) // the next heartbeat says so
+			c.leaving.Store(true) // the next heartbeat says that the node leaves
 		}
 		select {
 		case <-ctx.Done():
@@ -124,12 +124,12 @@ func (l *leadership) pauseWrites(until time.Time) (idle bool) {
 }
 
 // hasHandedOver reports whether this node is primary of no partition, and in no in-sync set that
-// can do without it.
+// can do without this node.
 func (c *Client) hasHandedOver(m *partition.Map) bool {
 	for i := range m.Partitions {
 		p := &m.Partitions[i]
 		if m.Settings.Ephemeral && len(p.Replicas) == 1 {
-			continue // it starts empty elsewhere when this node has left
+			continue // the partition starts empty elsewhere when this node has left
 		}
 		if p.Primary == c.config.NodeID || p.InSync(c.config.NodeID) && len(p.Replicas) > max(1, m.Settings.MinInSync) {
 			return false

@@ -24,16 +24,16 @@ const (
 // NodeEvent describes a change of the cluster's nodes.
 type NodeEvent struct {
 	Kind     NodeEventKind
-	Node     *Node  // the node as it is now; for NodeLeft as it was
-	Previous *Node  // the node before the change; nil for NodeJoined
-	Version  uint64 // version of the map with the change
+	Node     *Node  // Node is the node after the change, or for NodeLeft before the change
+	Previous *Node  // Previous is the node before the change, or nil for NodeJoined
+	Version  uint64 // the map with this version has the change
 }
 
 // RebalanceEvent describes the start or the end of rebalancing.
 type RebalanceEvent struct {
-	Started bool             // true if moves started; false if no move is left
-	Moves   []partition.Move // the moves in progress; must not be modified
-	Version uint64           // version of the map with the change
+	Started bool             // Started is true if moves started, and false if no move is left
+	Moves   []partition.Move // these moves are in progress; the list must not be modified
+	Version uint64           // the map with this version has the change
 }
 
 // lifecycle has the observers of the lifecycle hooks.
@@ -46,8 +46,8 @@ type lifecycle struct {
 // health.
 type lifecycleObserver func(m *partition.Map, h Health)
 
-// observe adds an observer. It sees the current map at once, so a hook is also called for
-// the state before it was registered.
+// observe adds an observer. The observer sees the current map at once, so a hook is also called for the
+// state before its registration.
 func (c *Client) observe(o lifecycleObserver) {
 	c.lifecycle.mu.Lock()
 	c.lifecycle.list = append(c.lifecycle.list, o)
@@ -69,15 +69,15 @@ func (l *lifecycle) handleMap(m *partition.Map, h Health) {
 // called with NodeJoined for each node that the map has already.
 //
 // The hook runs on its own goroutine, with one event at a time, in the order of the maps.
-// If it returns an error or panics, it is called again with the same event after a delay of
-// 100 ms to 10 s. So it may see an event more than once. Its context ends when the Client
+// If the hook returns an error or panics, the hook is called again with the same event after a delay of
+// 100 ms to 10 s. So the hook may see an event more than once. Its context ends when the Client
 // is closed, and after Config.HookTimeout.
 func (c *Client) OnNodeEvent(hook func(ctx context.Context, e NodeEvent) error) {
 	s := &subscription[NodeEvent]{c: c, name: "node", hook: hook}
 	last := &partition.Map{}
 	c.observe(func(m *partition.Map, _ Health) {
 		for _, d := range partition.Diff(&partition.Map{Nodes: last.Nodes}, &partition.Map{Nodes: m.Nodes}).Nodes {
-			e := NodeEvent{Node: d.New.Clone(), Previous: d.Old.Clone(), Version: m.Version} // clones, because the event may wait for long
+			e := NodeEvent{Node: d.New.Clone(), Previous: d.Old.Clone(), Version: m.Version} // the event has clones, because it may wait for long
 			switch {
 			case d.Old == nil:
 				e.Kind = NodeJoined
@@ -86,7 +86,7 @@ func (c *Client) OnNodeEvent(hook func(ctx context.Context, e NodeEvent) error) 
 			case d.Old.Store != d.New.Store || d.Old.Incarnation() != d.New.Incarnation():
 				e.Kind = NodeRejoined
 			default:
-				continue // only its weight, membership, addresses or metadata changed
+				continue // only the node's weight, membership, addresses or metadata changed
 			}
 			s.add(e)
 		}
@@ -149,7 +149,7 @@ func (c *Client) OnRebalanceComplete(hook func()) {
 }
 
 // OnHealthEvent registers a hook that is called with the cluster's current health, and
-// again whenever it changes. It is called like the hook of OnNodeEvent.
+// again whenever the health changes. It is called like the hook of OnNodeEvent.
 func (c *Client) OnHealthEvent(hook func(ctx context.Context, h Health) error) {
 	s := &subscription[Health]{c: c, name: "health", hook: hook}
 	notified, last := false, Health{}

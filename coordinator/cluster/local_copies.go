@@ -11,7 +11,7 @@ import (
 )
 
 // localCopies knows the partitions that this process may have data for, and whether the program
-// uses or deletes it now.
+// uses or deletes that data now.
 type localCopies struct {
 	mu struct {
 		sync.Mutex
@@ -25,21 +25,24 @@ type localCopies struct {
 // localCopy is the program's data of one partition.
 type localCopy struct {
 	state copyState
-	// epoch is the highest one that this process has accepted, or has stored a copy of. It need
-	// not be durable, because the map that names the next incarnation has higher epochs.
+	// epoch is the highest one that this process has accepted, or has stored a copy of. The epoch need not be
+	// durable, because the map that names the next incarnation has higher epochs.
 	epoch   partition.Epoch
-	lineage uint32 // 0 if the copy is corrupt
-	copied  uint32 // lineage of the data that came from a primary or from the store; 0: none
-	users   int    // functions of Write, takeover hooks and copy hooks that run now
+	lineage uint32 // lineage is noLineage if the copy is corrupt
+	copied  uint32 // the data that came from a primary or from the store has this lineage, or copied is noLineage
+	users   int    // this many functions of Write, takeover hooks and copy hooks run now
 	waits   bool   // the drop hook waits for the users
 }
+
+// noLineage is the lineage of data that does not exist, or that is corrupt.
+const noLineage = 0
 
 // copyState says what the program has of a partition.
 type copyState uint8
 
 const (
 	copyUnknown    copyState = iota
-	copyHeld                 // it may have data
+	copyHeld                 // the program may have data
 	copyIncomplete           // the drop hook was called, and there may be data left or new data
 	copyDropping             // the drop hook runs
 	copyDropped              // the drop hook has deleted everything
@@ -69,7 +72,7 @@ func (l *localCopies) get(id partition.ID) *localCopy {
 }
 
 // addRoles records the partitions in which the map gives this node a role. From now on, the
-// program may have data of them.
+// program may have data of these partitions.
 func (l *localCopies) addRoles(m *partition.Map, self partition.NodeID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -114,7 +117,7 @@ func (l *localCopies) useForCopy(id partition.ID, lineage uint32) bool {
 	return true
 }
 
-// copiedLineage returns the lineage of the data that came from a primary or from the store, or 0.
+// copiedLineage returns the lineage of the data that came from a primary or from the store, or noLineage.
 func (l *localCopies) copiedLineage(id partition.ID) uint32 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -130,7 +133,7 @@ func (c *Client) releaseCopy(id partition.ID) {
 	own.waits = own.waits && !proceed
 	c.copies.mu.Unlock()
 	if proceed {
-		c.redeliver() // to call the drop hook
+		c.redeliver() // the delivery calls the drop hook
 	}
 }
 
@@ -174,21 +177,21 @@ var (
 )
 
 // Accept reports whether this node may store data that a primary sent in the given epoch.
-// It returns nil if it may, and remembers the epoch.
+// If the node may, Accept returns nil, and remembers the epoch.
 //
 // A receiver calls Accept for writes, copies and takeovers while it holds the lock that
 // protects its data. So no data of an old epoch is stored after a later primary has read
 // the data. The primary calls Accept too before it stores a write locally.
 //
-// The error wraps ErrStaleEpoch if this node knows a later epoch, ErrNotReplica if it has
-// no replica of the partition or its hook of OnDrop still runs, ErrFenced if it was fenced, and
+// The error wraps ErrStaleEpoch if this node knows a later epoch, ErrNotReplica if the node has
+// no replica of the partition or its hook of OnDrop still runs, ErrFenced if the node was fenced, and
 // ErrNotPlaced if its map has no placement yet. In an ephemeral cluster, a node whose
 // lease has run out has no replica.
 func (c *Client) Accept(p *Partition, epoch partition.Epoch) error {
 	if p == nil {
 		return fmt.Errorf("accept: %w", ErrNotPlaced)
 	}
-	m := c.Map() // load the map first: fenced is set before the map that causes it
+	m := c.Map() // the map is loaded first, because the client is fenced before it shows the map that causes the fence
 	if err := c.Fenced(); err != nil {
 		return fmt.Errorf("accept for %s: %w", p.ID, err)
 	}

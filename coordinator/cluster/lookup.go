@@ -17,7 +17,7 @@ type Node = partition.Node
 // and does not contact the coordinators. The error wraps ErrNotPlaced before the first
 // placement, and ErrFenced if this node was fenced.
 func (c *Client) GetPartition(key string) (*Partition, error) {
-	v := c.current.Load() // load the map first: fenced is set before the map that causes it
+	v := c.current.Load() // the map is loaded first, because the client is fenced before it shows the map that causes the fence
 	m := v.m
 	if reason := c.maps.Fenced(); reason != nil {
 		return nil, fmt.Errorf("find the partition of %q: %w", key, reason)
@@ -58,11 +58,10 @@ func (c *Client) GetPartitionsForNode(node partition.NodeID) []*Partition {
 	return out
 }
 
-// IsPrimary reports whether this node was the partition's primary when p was looked up. It
-// is only a hint: for a moment, it may be true at two nodes. Use Write, or send p.Epoch
-// along and have the receivers call Accept. IsPrimary is false if the map named another
-// incarnation of this node, and always once this node was fenced. In an ephemeral cluster it is false
-// while the lease of this node has run out.
+// IsPrimary reports whether this node was the partition's primary when p was looked up. The result is only
+// a hint: for a moment, IsPrimary may be true at two nodes. Use Write, or send p.Epoch along and have the
+// receivers call Accept. IsPrimary is false if the map named another incarnation of this node, and always
+// once this node was fenced. In an ephemeral cluster, IsPrimary is false while the lease of this node has run out.
 func (c *Client) IsPrimary(p *Partition) bool {
 	return p != nil && c.isSelf(p.primary) && c.maps.Fenced() == nil && !c.lease.lapsed.Load()
 }
@@ -100,7 +99,7 @@ func (c *Client) GetReplicas(p *Partition) []*Node {
 	return p.replicas
 }
 
-// GetLearners returns the partition's learners when p was looked up. They are being brought
+// GetLearners returns the partition's learners when p was looked up. Learners are being brought
 // up to date and are not in sync. The list must not be modified.
 func (c *Client) GetLearners(p *Partition) []*Node {
 	if p == nil {

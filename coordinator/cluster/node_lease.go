@@ -11,12 +11,12 @@ import (
 )
 
 // nodeLease is the lease under which this program acts as a node of an ephemeral cluster. Other
-// clusters need none. It may begin again after it has run out, as long as the map names the node.
+// clusters need none. A lease that has run out may begin again, as long as the map names the node.
 type nodeLease struct {
 	c        *Client
 	required atomic.Bool // the cluster is ephemeral
 	ownership.NodeLease
-	lapsed atomic.Bool // it is required, and had run out at the last check
+	lapsed atomic.Bool // the lease is required, and had run out at the last check
 }
 
 // isValid reports whether the program may act as its node now. It reads the clock.
@@ -42,7 +42,7 @@ func (l *nodeLease) update() {
 }
 
 // handleMap is called with each map before it becomes current. An ephemeral cluster removes a node
-// whose lease has run out. Its data is lost then, so the program must not continue.
+// whose lease has run out. The node's data is lost then, so the program must not continue.
 func (l *nodeLease) handleMap(next *partition.Map) {
 	if !next.Settings.Ephemeral {
 		return
@@ -58,8 +58,8 @@ func (l *nodeLease) handleMap(next *partition.Map) {
 	}
 }
 
-// resign tells the coordinators of an ephemeral cluster that this node has stopped. They need not
-// wait for its lease.
+// resign tells the coordinators of an ephemeral cluster that this node has stopped. The coordinators need
+// not wait for the lease.
 func (l *nodeLease) resign(ctx context.Context) {
 	if !l.required.Load() || !l.isValid() {
 		return

@@ -12,17 +12,17 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// NodeState is a node of the map, with what the coordinators last said about it.
+// NodeState is a node of the map, with what the coordinators last said about the node.
 type NodeState struct {
 	Node
-	// Live is false while the coordinators suspect that the node has failed. It is true until
+	// Live is false while the coordinators suspect that the node has failed. Live is true until
 	// this client has heard from a coordinator.
 	Live bool
 }
 
 // nodeList is the result of Nodes for one list of nodes in the map.
 type nodeList struct {
-	generation uint64 // see view
+	generation uint64 // the list comes from a view of this generation
 	suspected  []partition.NodeID
 	nodes      []NodeState
 }
@@ -49,7 +49,7 @@ func (c *Client) Nodes() []NodeState {
 // metadata is what this program last said about its node.
 type metadata struct {
 	values   map[string]string
-	revision uint64 // number of calls of SetMetadata
+	revision uint64 // SetMetadata was called this many times
 }
 
 // metadataRetry is the time between two attempts to change the metadata. The map usually shows

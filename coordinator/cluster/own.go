@@ -34,13 +34,13 @@ func (o *Ownership) Partition() partition.ID { return o.held.Partition }
 // Context returns a context that ends with the ownership. context.Cause says why: ErrLeaseExpired,
 // ErrNotPrimary, ErrFenced, or the cause of the context that Own got.
 //
-// Err of this context reads the clock. It is not nil once another node can own the partition, even
+// Err of this context reads the clock. The result is not nil once another node can own the partition, even
 // after the process or the machine was suspended. Done, and contexts derived from this one, may
 // end a little later. If the host of a virtual machine has paused it, Err may be late too: see Token.
 func (o *Ownership) Context() context.Context { return o.ctx }
 
-// Release gives the partition back and ends the context. Call it when all work of the ownership has
-// stopped: another node may own the partition at once. It does not block, and may be called more
+// Release gives the partition back and ends the context. Call Release when all work of the ownership has
+// stopped: another node may own the partition at once. Release does not block, and may be called more
 // than once.
 func (o *Ownership) Release() { o.owners.release(o) }
 
@@ -73,14 +73,14 @@ func (c ownerContext) Err() error {
 //   - with ctx,
 //   - when another node becomes the primary,
 //   - when the coordinators do not renew the lease for 3 seconds. This happens if this node is cut off
-//     from them, or if they have no leader.
+//     from the coordinators, or if the coordinators have no leader.
 //
-// Then the work must stop, and the program calls [Ownership.Release]. If it does not, another node
+// Then the work must stop, and the program calls [Ownership.Release]. Without Release, another node
 // owns the partition some 4 seconds later.
 //
 // [Client.IsPrimary] can be true at two nodes for a moment. The context of an Ownership cannot be
 // valid at two nodes. But a message or a write to a disk may still be on its way when the context
-// ends. If that matters, send [Ownership.Token] along, and let the receiver reject lower tokens than
+// ends. If such late effects matter, send [Ownership.Token] along, and let the receiver reject lower tokens than
 // the highest one it has seen.
 //
 // Within a program, a partition has one owner too: a second call of Own waits for Release.

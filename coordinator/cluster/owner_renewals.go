@@ -15,15 +15,15 @@ const (
 	// repeatInterval is the time after which a renewal without an answer is repeated.
 	repeatInterval = 250 * time.Millisecond
 	// minOwnerPause and maxOwnerPause limit the pause between two requests for a partition that
-	// still has an owner. It doubles each time.
+	// still has an owner. The pause doubles each time.
 	minOwnerPause = 10 * time.Millisecond
 	maxOwnerPause = 250 * time.Millisecond
 )
 
 // renewals says when the next renewal is due. All times are readings of Config.Clock.
 type renewals struct {
-	sentAt     time.Duration // of the last one
-	requestAt  time.Duration // when requests for changes may be sent again
+	sentAt     time.Duration // the last renewal was sent at this time
+	requestAt  time.Duration // requests for changes may be sent again from this time on
 	pause      time.Duration
 	unanswered int
 }
@@ -46,14 +46,14 @@ func (r *renewals) dueAt(hasRequests bool) time.Duration {
 	return at
 }
 
-// run renews the lease while the program owns partitions, until the client is closed. While it owns
+// run renews the lease while the program owns partitions, until the client is closed. While the program owns
 // and wants none, nothing is sent.
 func (o *owners) run() {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	defer o.endAll(func(partition.ID) error { return errClosed })
 	var last *partition.Map
-	isWoken := false // by an event, not by the timer
+	isWoken := false // an event has woken the loop, not the timer
 	for {
 		newMap := o.c.maps.Changed()
 		if m := o.c.Map(); m != last {
@@ -92,7 +92,7 @@ func (o *owners) endMoved(m *partition.Map) {
 }
 
 // renewIfDue sends a renewal if one is due. It returns how long the next step can wait, and whether
-// a new map may require one earlier.
+// a new map may require an earlier step.
 func (o *owners) renewIfDue() (wait time.Duration, watchesMap bool) {
 	o.mu.Lock()
 	now := o.c.config.Clock()
@@ -123,7 +123,7 @@ func (o *owners) renewIfDue() (wait time.Duration, watchesMap bool) {
 }
 
 // updateWanted asks for each partition that a call of Own waits for, if this node is the primary
-// and does not work on it yet. The caller holds mu.
+// and does not work on the partition yet. The caller holds mu.
 func (o *owners) updateWanted() {
 	m := o.c.Map()
 	o.mu.holder.Want(func(yield func(partition.ID) bool) {
@@ -196,7 +196,7 @@ func (o *owners) endLost(lost []*ownership.Ownership) {
 	}
 	o.mu.Unlock()
 	for _, own := range ended {
-		cause := ErrNotPrimary // the coordinators knew it first
+		cause := ErrNotPrimary // the coordinators knew of the new primary before this node
 		if own.held.HasExpired(o.c.config.Clock()) {
 			cause = ErrLeaseExpired
 		}

@@ -14,15 +14,15 @@ import (
 // owners are the ownerships of this program, and the calls of Own that wait for one.
 type owners struct {
 	c       *Client
-	wake    chan struct{} // has an element when a call of Own or Release wants a renewal
+	wake    chan struct{} // Own and Release signal when they want a renewal
 	closing context.Context
 	close   context.CancelFunc
 	mu      struct {
 		sync.Mutex
 		holder  *ownership.Holder
-		waiting map[partition.ID][]*ownerCall // oldest first
-		working map[partition.ID]*Ownership   // not released yet
-		changed chan struct{}                 // closed and replaced when working or holder changes
+		waiting map[partition.ID][]*ownerCall // the oldest call comes first
+		working map[partition.ID]*Ownership   // the program has not released these ownerships yet
+		changed chan struct{}                 // notifyChanged closes the channel when working or holder changes
 		renewals
 	}
 }
@@ -30,8 +30,8 @@ type owners struct {
 // ownerCall is a call of Own.
 type ownerCall struct {
 	ctx     context.Context
-	granted chan *Ownership // has room for one; closed if the program was fenced
-	fenced  error           // valid once granted is closed
+	granted chan *Ownership // the channel has room for one ownership; fence closes the channel
+	fenced  error           // fenced is valid once granted is closed
 }
 
 func (o *owners) init(c *Client) {
@@ -67,8 +67,8 @@ func (o *owners) acquire(ctx context.Context, id partition.ID) (*Ownership, erro
 	return nil, fmt.Errorf("%w: %w", reason, context.Cause(ctx))
 }
 
-// stopWaiting withdraws a call of Own, and returns what it was waiting for. If its ownership has
-// just begun, it is released.
+// stopWaiting withdraws a call of Own, and returns what the call was waiting for. An ownership that has
+// just begun is released.
 func (o *owners) stopWaiting(id partition.ID, call *ownerCall) error {
 	o.mu.Lock()
 	if o.mu.waiting[id] = slices.DeleteFunc(o.mu.waiting[id], func(other *ownerCall) bool { return other == call }); len(o.mu.waiting[id]) == 0 {
@@ -179,8 +179,8 @@ func (o *owners) fence(reason error) {
 	o.endAll(func(partition.ID) error { return reason })
 }
 
-// closeAll ends all ownerships. If wait is set, it returns when their work has released them and the
-// coordinators know it, when their lease has run out, or when ctx ends.
+// closeAll ends all ownerships. If wait is set, closeAll returns when the coordinators know that the
+// program has released the ownerships, when the lease has run out, or when ctx ends.
 func (o *owners) closeAll(ctx context.Context, wait bool) {
 	o.close()
 	o.endAll(func(partition.ID) error { return errClosed })

@@ -12,22 +12,22 @@ import (
 // that take a Partition answer from the same map, so their results describe one epoch. Send
 // the Epoch along with every message that relies on it, as a fencing token.
 type Partition struct {
-	ID     string       // "partition-5"
-	Number partition.ID // 5
+	ID     string       // ID is a name such as "partition-5"
+	Number partition.ID // Number is the number in ID
 	Epoch  partition.Epoch
 	// Configuration is the partition's full configuration. It must not be modified.
 	Configuration *partition.Configuration
 
-	primary  *Node   // nil if there is none
-	replicas []*Node // in sync, without the primary
+	primary  *Node   // primary is nil if the partition has none
+	replicas []*Node // these replicas are in sync; the list lacks the primary
 	learners []*Node
 }
 
 // view is a map with the Partitions that lookups have found in it.
 type view struct {
 	m          *partition.Map
-	generation uint64                         // rises when the nodes of the map change
-	found      atomic.Pointer[partitionTable] // nil before the first lookup
+	generation uint64                         // generation rises when the nodes of the map change
+	found      atomic.Pointer[partitionTable] // found is nil before the first lookup
 }
 
 // partitionTable has a Partition for each partition of a map; nil if no lookup has asked for it.
@@ -49,7 +49,7 @@ func (v *view) table() partitionTable {
 type partitionCache struct {
 	mu struct {
 		sync.Mutex
-		nodes map[partition.NodeID]*Node // newest copy of each node that a Partition names
+		nodes map[partition.NodeID]*Node // nodes has the newest copy of each node that a Partition names
 	}
 }
 

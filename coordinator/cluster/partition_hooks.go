@@ -22,10 +22,10 @@ const (
 type PartitionEvent struct {
 	Partition partition.ID
 	Epoch     partition.Epoch
-	Reason    string                   // for operators
-	CopyFrom  *Node                    // the partition's primary
-	CopyTo    *Node                    // this node
-	Old, New  *partition.Configuration // Old is nil if it is unknown
+	Reason    string                   // Reason is a text for operators
+	CopyFrom  *Node                    // CopyFrom is the partition's primary
+	CopyTo    *Node                    // CopyTo is this node
+	Old, New  *partition.Configuration // Old is nil if the client does not know the earlier configuration
 	// Sequence separates the data to copy from new writes. The primary sends every write
 	// with this sequence or a higher one to this node. Every acknowledged write below it is
 	// in the primary's data. So the hook replaces all local data below Sequence by the
@@ -54,13 +54,13 @@ func (e PartitionEvent) ReportProgress(copied, total int64) {
 type PartitionHook func(ctx context.Context, e PartitionEvent) error
 
 // OnPartitionEvent registers a hook that copies a partition from its primary to this node.
-// The client calls it when this node is a learner of the partition and the primary has
+// The client calls the hook when this node is a learner of the partition and the primary has
 // opened a copy. Once all registered hooks have returned nil, the primary proposes this
 // node as an in-sync replica.
 //
 // Each partition has its own goroutine, and at most 8 partitions are copied concurrently.
-// If the hook returns an error or panics, it is called again after a delay of 100 ms to 10
-// s. It is also called again, with a higher Sequence, if the copy may have become
+// If the hook returns an error or panics, the hook is called again after a delay of 100 ms to 10
+// s. The hook is also called again, with a higher Sequence, if the copy may have become
 // incomplete. A hook that is registered late is called for the current copies too.
 //
 // With Config.ManagesReplication, the hook is called as soon as the map names this node as
@@ -76,7 +76,7 @@ func (c *Client) OnPartitionEvent(hook PartitionHook) {
 // partitionHooks runs the hooks that copy partitions.
 type partitionHooks struct {
 	c     *Client
-	slots chan struct{} // one element for each running hook
+	slots chan struct{} // each running hook has an element in slots
 	wg    sync.WaitGroup
 	mu    struct {
 		sync.Mutex
@@ -150,12 +150,12 @@ func (h *partitionHooks) startCopy(task *copyTask, m *partition.Map, cur, before
 	}
 	if cur.Epoch != task.event.Epoch || !task.needed {
 		if !task.remainsValid(cur, from, h.c.config.ManagesReplication) {
-			task.restart(0)
+			task.restart(noSequence)
 		}
 		task.needed = true
 		task.event = PartitionEvent{
 			Partition: cur.ID, Epoch: cur.Epoch, Reason: "this node is a learner of the partition",
-			CopyFrom: from.Clone(), CopyTo: to.Clone(), Old: before.Clone(), New: cur.Clone(), // clones, because a hook may run for long
+			CopyFrom: from.Clone(), CopyTo: to.Clone(), Old: before.Clone(), New: cur.Clone(), // the event has clones, because a hook may run for long
 			Sequence: task.event.Sequence,
 		}
 		h.c.copyRequests.wakeUp()
@@ -174,7 +174,7 @@ func (h *partitionHooks) startWorker(task *copyTask) {
 
 // hasWork reports whether hooks of a partition must be called. The caller holds mu.
 func (h *partitionHooks) hasWork(task *copyTask) bool {
-	return task.needed && task.hooksDone < len(h.mu.hooks) && (task.event.Sequence > 0 || h.c.config.ManagesReplication)
+	return task.needed && task.hooksDone < len(h.mu.hooks) && (task.event.Sequence != noSequence || h.c.config.ManagesReplication)
 }
 
 // copyOpened handles the primary's hint that a copy is open. It ends an earlier copy of the
@@ -209,8 +209,8 @@ func (h *partitionHooks) progress() (out []liveness.Learner) {
 func (h *partitionHooks) waitDone() { h.wg.Wait() }
 
 // OnPartitionChange registers a hook that is called when this node gets a partition. copyTo is this
-// node. If copyFrom is not nil, the hook copies the partition from there, as that of OnPartitionEvent
-// does, and is called again until it has returned. If copyFrom is nil, there is nothing to copy: the
+// node. If copyFrom is not nil, the hook copies the partition from there, as the hook of OnPartitionEvent
+// does, and is called again until a call has returned. If copyFrom is nil, there is nothing to copy: the
 // partition was placed for the first time, or starts empty because all its replicas are lost. If an
 // operator recovers a partition from data that this node has, the hook is not called.
 func (c *Client) OnPartitionChange(hook func(partitionID string, copyFrom, copyTo *Node)) {
@@ -241,7 +241,8 @@ func (c *Client) OnPartitionChange(hook func(partitionID string, copyFrom, copyT
 	})
 }
 
-// placement is what a hook of OnPartitionChange knows about a partition. It is zero at first.
+// placement is what a hook of OnPartitionChange knows about a partition. The zero value means that the
+// hook has not seen the partition.
 type placement struct {
 	lineage uint32
 	held    bool // this node was in sync
@@ -254,5 +255,5 @@ func (c *Client) startsEmpty(m *partition.Map, p *partition.Configuration, last 
 	if m.Settings.Ephemeral { // a new lineage has no old data
 		return copied != p.Lineage
 	}
-	return p.Epoch == 1 || copied == 0 && !last.held
+	return p.Epoch == 1 || copied == noLineage && !last.held
 }

@@ -14,7 +14,7 @@ const DefaultReleaseTimeout = 30 * time.Second
 // ReleaseEvent says that this node is about to hand a partition over to another primary.
 type ReleaseEvent struct {
 	Partition partition.ID
-	Epoch     partition.Epoch // of the newest map
+	Epoch     partition.Epoch // the newest map has this epoch
 }
 
 // OnReleaseEvent registers a hook for partitions that this node will hand over: a rebalancing move
@@ -50,7 +50,7 @@ type releases struct {
 
 // releaseCall is what the hooks do before one handover.
 type releaseCall struct {
-	reason   uint64 // StartVersion of the move, or forLeave
+	reason   uint64 // reason is the move's StartVersion, or forLeave
 	done     bool   // the handover need not wait
 	returned bool   // all hooks have returned
 }

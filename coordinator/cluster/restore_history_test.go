@@ -25,10 +25,10 @@ func TestOtherHistoryIsDetectedAtHigherVersion(t *testing.T) {
 				g.Settings = partition.Settings{Partitions: 1, ReplicationFactor: 1}
 				g.Start()
 				first := config(g, 1)
-				var sealed atomic.Int32
+				var frozenReports atomic.Int32
 				first.CurrentReplicas = func(seal uint64) []cluster.StoredReplica {
 					if seal != 0 {
-						sealed.Add(1)
+						frozenReports.Add(1)
 					}
 					return nil
 				}
@@ -58,7 +58,7 @@ func TestOtherHistoryIsDetectedAtHigherVersion(t *testing.T) {
 				g.Heal()
 				coordinatortest.Eventually(t, "the report of n1", func() bool {
 					r, _ := recoverMap(t, g, "{}")
-					return sealed.Load() > 0 && r.Behind && slices.Contains(r.Reported, partition.NodeID("n1"))
+					return frozenReports.Load() > 0 && r.Behind && slices.Contains(r.Reported, partition.NodeID("n1"))
 				})
 				if n.Map().Stamp() != has.Stamp() {
 					t.Errorf("got map %+v, want the node to keep %+v", n.Map().Stamp(), has.Stamp())

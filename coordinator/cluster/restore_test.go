@@ -70,10 +70,10 @@ func TestRestoreFromBackup(t *testing.T) {
 		g.Settings = partition.Settings{Partitions: 1, ReplicationFactor: 1}
 		g.Start()
 		first := config(g, 1)
-		var asked, sealed atomic.Int32
+		var asked, frozenReports atomic.Int32
 		first.CurrentReplicas = func(seal uint64) []cluster.StoredReplica {
 			if asked.Add(1); seal != 0 {
-				sealed.Add(1)
+				frozenReports.Add(1)
 			}
 			return []cluster.StoredReplica{{Partition: 0, Epoch: 7, Lineage: 5, Configuration: &partition.Configuration{
 				Epoch: 7, Lineage: 5, Primary: "n1", Replicas: []partition.Replica{{Node: "n1", Store: first.Store}},
@@ -90,7 +90,7 @@ func TestRestoreFromBackup(t *testing.T) {
 		version := n.Map().Version
 
 		restore()
-		coordinatortest.Eventually(t, "the report of n1", func() bool { return sealed.Load() > 0 })
+		coordinatortest.Eventually(t, "the report of n1", func() bool { return frozenReports.Load() > 0 })
 		coordinatortest.Eventually(t, "both reports", func() bool {
 			r, _ := recoverMap(t, g, "{}")
 			return r.Behind && slices.Equal(r.Reported, []partition.NodeID{"n1", "n2"}) && slices.Equal(r.Waiting, []partition.NodeID{"n2"})

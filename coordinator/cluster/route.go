@@ -18,7 +18,7 @@ const routeTimeout = time.Second
 // Route says which node serves a request for a key.
 type Route struct {
 	Partition *Partition
-	Node      *Node // the partition's primary
+	Node      *Node // Node is the partition's primary
 	// Local means that this process is the primary and serves the request itself. Otherwise
 	// forward the request to Node, together with String.
 	Local bool
@@ -36,9 +36,9 @@ func (r Route) String() string {
 // A request is forwarded only once: for a forwarded one, Route returns a Local route or an error.
 // Route then waits for up to a second if the sender knows a later epoch.
 //
-// If Route returns an error, do not serve the request. It may be repeated. The error wraps
-// ErrNotPrimary if the partition has no primary or this process is not the one that the sender took
-// for it, or ErrMisdirected, ErrNotPlaced or ErrFenced.
+// If Route returns an error, do not serve the request. The request may be repeated. The error wraps
+// ErrNotPrimary if the partition has no primary or this process is not the one that the sender took for
+// the primary, or ErrMisdirected, ErrNotPlaced or ErrFenced.
 //
 // [HTTPForwarder] does all of this for an HTTP server.
 func (c *Client) Route(ctx context.Context, key, forwarded string) (Route, error) {
@@ -55,7 +55,7 @@ func (c *Client) Route(ctx context.Context, key, forwarded string) (Route, error
 	return Route{Partition: p, Node: p.primary, Local: c.IsPrimary(p)}, nil
 }
 
-// acceptForwarded checks that a forwarded request is for this process, and that it is the primary.
+// acceptForwarded checks that a forwarded request is for this process, and that this process is the primary.
 func (c *Client) acceptForwarded(ctx context.Context, key, forwarded string) (Route, error) {
 	i := max(0, strings.LastIndexByte(forwarded, '/'))
 	if err := c.CheckReceiver(forwarded[:i]); err != nil {
@@ -82,15 +82,15 @@ func (c *Client) acceptForwarded(ctx context.Context, key, forwarded string) (Ro
 }
 
 // ReceiverHeader is the HTTP header that names the process that a request is for, with the text of
-// Receiver or of Route.String. The receiver repeats it in the response.
+// Receiver or of Route.String. The receiver repeats the header in the response.
 const ReceiverHeader = "Holdfast-Receiver"
 
 // ErrMisdirected means that a message is for another process. A process may get the address of one
-// that has ended, even if it belongs to another cluster. The message had no effect here.
+// that has ended, even if the new process belongs to another cluster. The message had no effect here.
 var ErrMisdirected = errors.New("the message is for another process")
 
-// Receiver names the process of a node, in characters that an HTTP header may have. A server sends
-// it along with each message to the node. The process there passes it to CheckReceiver.
+// Receiver names the process of a node, in characters that an HTTP header may have. A server sends the
+// name along with each message to the node. The process there passes the name to CheckReceiver.
 func Receiver(n *Node) string { return receiver(n.ID, n.Store, n.Incarnation()) }
 
 func receiver(id partition.NodeID, store partition.StoreID, incarnation partition.Incarnation) string {

@@ -21,14 +21,14 @@ var (
 	errNotStored = errors.New("its current incarnation did not store the write")
 )
 
-// Write is one write of a partition's primary. It is valid until the function that received
-// it returns, and safe for concurrent use.
+// Write is one write of a partition's primary. A Write is valid until the function that received the Write
+// returns, and safe for concurrent use.
 type Write struct {
 	// Partition is the partition in Epoch.
 	Partition *Partition
 	// Epoch is the fencing token. Targets reject the write if Accept rejects the epoch.
 	Epoch partition.Epoch
-	// Sequence orders the writes of a partition. It rises with every write, across all
+	// Sequence orders the writes of a partition. The sequence rises with every write, across all
 	// primaries, and is never issued twice; there are gaps. Store each value with its
 	// Sequence, and never replace a value that has a higher one.
 	Sequence uint64
@@ -46,7 +46,7 @@ func (w *Write) Targets() []*Node { return w.targets }
 // instead.
 //
 // A failed learner starts its copy again. A failed in-sync replica is removed from the
-// partition, and no Write of the partition returns nil before the map shows that.
+// partition, and no Write of the partition returns nil before the map shows the removal.
 func (w *Write) MarkFailed(node *Node) {
 	l := w.l
 	l.mu.Lock()
@@ -59,17 +59,17 @@ func (w *Write) MarkFailed(node *Node) {
 		l.mu.failedNodes[node.ID] = true
 		l.notify()
 		l.c.leaderships.wakeUp()
-	case lr != nil && sameIncarnation(lr.node, node) && lr.copySequence > 0 && w.Sequence >= lr.copySequence:
+	case lr != nil && sameIncarnation(lr.node, node) && lr.copySequence != noSequence && w.Sequence >= lr.copySequence:
 		lr.reset(time.Now())
 	}
 }
 
 // Write replicates one write of a partition. This node must be the primary. Write calls
-// function, which sends the write to all of w.Targets and then stores it locally. If Write
-// returns nil, the write can be acknowledged: every in-sync replica has it, and so will
+// function, which sends the write to all of w.Targets and then stores the write locally. If Write
+// returns nil, the write can be acknowledged: every in-sync replica has the write, and so will
 // every later primary.
 //
-// If Write returns an error, check errors.Is(err, ErrOutcomeUnknown) first. If it is true,
+// If Write returns an error, check errors.Is(err, ErrOutcomeUnknown) first. If the result is true,
 // the write may have happened. The error also wraps the cause, for example:
 //
 //   - the error of function
@@ -77,7 +77,7 @@ func (w *Write) MarkFailed(node *Node) {
 //   - ErrNotPrimary: another node became primary
 //   - ErrTooFewInSync, or an error that names an in-sync replica without the write
 //
-// If it is false, function was not called and the write did not happen. The error wraps
+// If the result is false, function was not called and the write did not happen. The error wraps
 // ctx's error, the error of the takeover hook, or one of these:
 //
 //   - ErrNotPrimary: this node is not the primary
@@ -90,7 +90,7 @@ func (w *Write) MarkFailed(node *Node) {
 // context of function ends with ctx, and when this node is not the primary any more.
 //
 // Write calls function again, with another Sequence, if function returns ErrStaleEpoch or
-// ErrNotReplica from a target and this node is still the primary. That happens for a moment after
+// ErrNotReplica from a target and this node is still the primary. Targets reject writes for a moment after
 // each change of the partition. Every call must make the same write: a function must not, for
 // example, read a request's body that the first call has read already.
 func (c *Client) Write(ctx context.Context, p *Partition, function func(ctx context.Context, w *Write) error) error {
@@ -164,7 +164,7 @@ func (l *leadership) write(ctx context.Context, takeover bool, function func(ctx
 		if beginErr != nil {
 			return true, errors.Join(err, beginErr)
 		}
-		l.finish(w) // only now, because a handover waits until no write is open
+		l.finish(w) // the old attempt ends only now, because a handover waits until no write is open
 		w = next
 	}
 }
@@ -187,7 +187,7 @@ func (l *leadership) waitAfterRejection(ctx context.Context, epoch partition.Epo
 
 // begin opens a write. It waits while a failed replica is being removed, while a handover
 // pauses new writes, and while the epoch has no sequences left. The pause does not apply to a
-// repeated write, because the handover waits for it.
+// repeated write, because the handover waits for that write.
 func (l *leadership) begin(ctx context.Context, cancel context.CancelFunc, takeover, repeated bool) (*Write, error) {
 	for {
 		w, changed, pause, err := l.tryBegin(ctx, cancel, takeover, repeated)
@@ -208,7 +208,7 @@ func (l *leadership) begin(ctx context.Context, cancel context.CancelFunc, takeo
 	}
 }
 
-// tryBegin opens a write if that is possible now. If it returns neither a write nor an
+// tryBegin opens a write if that is possible now. If tryBegin returns neither a write nor an
 // error, the caller tries again when changed is closed or the pause is over.
 func (l *leadership) tryBegin(ctx context.Context, cancel context.CancelFunc, takeover, repeated bool) (w *Write, changed <-chan struct{}, pause time.Duration, err error) {
 	l.mu.Lock()
@@ -230,8 +230,8 @@ func (l *leadership) tryBegin(ctx context.Context, cancel context.CancelFunc, ta
 		return nil, nil, 0, l.tooFewInSync()
 	}
 	sequence := l.nextSequence()
-	if sequence == 0 {
-		l.c.leaderships.wakeUp() // to propose the next epoch
+	if sequence == noSequence {
+		l.c.leaderships.wakeUp() // the loop proposes the next epoch
 		return nil, l.mu.changed, 0, nil
 	}
 	w = &Write{Partition: p, Epoch: p.Epoch, Sequence: sequence, l: l, targets: p.replicas}
@@ -251,7 +251,7 @@ func (l *leadership) tooFewInSync() error {
 func (l *leadership) targets(p *Partition) []*Node {
 	targets := slices.Clip(p.replicas)
 	for _, n := range p.learners {
-		if lr := l.mu.learners[n.ID]; lr != nil && lr.copySequence > 0 {
+		if lr := l.mu.learners[n.ID]; lr != nil && lr.copySequence != noSequence {
 			targets = append(targets, n)
 		}
 	}
@@ -302,7 +302,7 @@ func (l *leadership) failure(w *Write) error {
 	return nil
 }
 
-// finish closes a write and opens the copies that waited for it.
+// finish closes a write and opens the copies that waited for the write.
 func (l *leadership) finish(w *Write) {
 	l.mu.Lock()
 	delete(l.mu.open, w)

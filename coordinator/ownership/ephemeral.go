@@ -12,6 +12,9 @@ import (
 // data. Otherwise the first node would get all partitions.
 const gatherTime = 5 * time.Second
 
+// notLost means that a live node has a partition, or that no node is live.
+const notLost = 0
+
 // process is one incarnation of a node.
 type process struct {
 	node        partition.NodeID
@@ -21,16 +24,16 @@ type process struct {
 // nodeLeases is what the leader of an ephemeral cluster remembers about the leases of nodes.
 type nodeLeases struct {
 	// renewed has the time of the last answer to each incarnation that renewed its lease. For an incarnation
-	// without an answer it has the time when the leader saw it in the map.
+	// without an answer, renewed has the time when the leader first saw the incarnation in the map.
 	renewed map[process]time.Duration
 	// ended has the incarnations that the leader has proposed to remove. The leader renews their leases no
 	// more.
 	ended  map[process]struct{}
-	lostAt time.Duration // since when live nodes have no partition; 0: they have one, or there are none
+	lostAt time.Duration // live nodes have had no partition since this time, or lostAt is notLost
 }
 
 // Registered reports whether a node that has just registered may act in the cluster. Like the answer to a
-// renewal, it begins a lease. Other clusters have no such leases.
+// renewal, the registration begins a lease. Other clusters have no such leases.
 func (l *Lessor) Registered(now time.Duration, m *partition.Map, n *partition.Node) bool {
 	session := partition.OwnerSession{Node: n.ID, Incarnation: n.Incarnation()}
 	return !m.Settings.Ephemeral || l.renewNode(now, m, &Renewal{Session: session})
@@ -77,7 +80,7 @@ func (l *Lessor) ExpiredNodes(now time.Duration, m *partition.Map, live []partit
 // partition starts empty on the live node with the fewest primaries for its weight.
 func (l *Lessor) LostPartitions(now time.Duration, m *partition.Map, live []partition.NodeID, newLineage func() uint32) (commands []state.Command) {
 	if !m.Settings.Ephemeral || !m.Placed() || len(live) == 0 {
-		l.nodes.lostAt = 0
+		l.nodes.lostAt = notLost
 		return nil
 	}
 	isLive := func(r partition.Replica) bool { return slices.Contains(live, r.Node) }
@@ -90,16 +93,16 @@ func (l *Lessor) LostPartitions(now time.Duration, m *partition.Map, live []part
 		}
 	}
 	if anyLeft {
-		l.nodes.lostAt = 0
-	} else if l.nodes.lostAt == 0 {
+		l.nodes.lostAt = notLost
+	} else if l.nodes.lostAt == notLost {
 		l.nodes.lostAt = now
 	}
-	if l.nodes.lostAt != 0 && len(live) < m.Settings.ExpectNodes && now-l.nodes.lostAt < gatherTime {
+	if l.nodes.lostAt != notLost && len(live) < m.Settings.ExpectNodes && now-l.nodes.lostAt < gatherTime {
 		return nil
 	}
 	candidates := newCandidates(m, live)
 	if len(candidates.nodes) == 0 {
-		return nil // they were removed since the caller asked which nodes are live
+		return nil // the live nodes were removed since the caller listed them
 	}
 	var empty state.PlaceEmpty
 	for _, c := range lost {
@@ -107,7 +110,7 @@ func (l *Lessor) LostPartitions(now time.Duration, m *partition.Map, live []part
 			commands = append(commands, state.RecoverPartition{Partition: c.ID, Node: id, Epoch: c.Epoch})
 			continue
 		}
-		if len(c.Eligible) > 0 { // its node may return; if not, its lease runs out
+		if len(c.Eligible) > 0 { // the replica's node may return; otherwise the node's lease runs out
 			continue
 		}
 		n := candidates.next()
@@ -161,7 +164,7 @@ func newCandidates(m *partition.Map, live []partition.NodeID) *candidates {
 	return c
 }
 
-// next returns the node with the fewest primaries for its weight, and counts another one for it.
+// next returns the node with the fewest primaries for its weight, and counts another primary for that node.
 func (c *candidates) next() *partition.Node {
 	best := c.nodes[0]
 	for _, n := range c.nodes[1:] {

@@ -10,21 +10,21 @@ import (
 )
 
 // Holder is what one incarnation of a node knows about its ownerships. It is not safe for
-// concurrent use, but any goroutine may ask an Ownership whether it is valid. All times are
+// concurrent use, but any goroutine may ask whether an Ownership is valid. All times are
 // readings of the node's clock, which also runs while the machine is suspended (package bootclock).
 type Holder struct {
 	session partition.OwnerSession
 	random  func() uint64
-	lease   *lease // nil until the session's first renewal is answered
+	lease   *lease // lease is nil until the session's first renewal is answered
 	wanted  map[partition.ID]struct{}
 	owned   map[partition.ID]*Ownership
-	highest map[partition.ID]uint64 // the last token of each partition
+	highest map[partition.ID]uint64 // highest has the last token of each partition
 	// releases and revocations wait until the leader has applied them.
 	releases    tokenSet
 	revocations tokenSet
-	sent        uint64 // number of the last renewal
-	answered    uint64 // number of the last renewal whose answer counted
-	gained      uint64 // number of ownerships that have begun
+	sent        uint64 // the last renewal had this number
+	answered    uint64 // the last renewal whose answer counted had this number
+	gained      uint64 // this many ownerships have begun
 }
 
 // Ownership is a partition that the node owns, or has owned.
@@ -47,14 +47,14 @@ func (o *Ownership) Remaining(now time.Duration) time.Duration {
 }
 
 // HasExpired reports whether the lease has run out. If an ownership ended before, the leader or the node
-// has ended it.
+// has ended the ownership.
 func (o *Ownership) HasExpired(now time.Duration) bool { return !o.lease.isValid(now) }
 
 // SentRenewal is a renewal with what the holder needs to take its answer.
 type SentRenewal struct {
 	Renewal
 	number uint64
-	gained uint64 // of the holder, when it sent the renewal
+	gained uint64 // Holder.gained had this value when the renewal was sent
 	SentAt time.Duration
 }
 
@@ -131,8 +131,8 @@ func (h *Holder) Renew(now time.Duration) SentRenewal {
 	return r
 }
 
-// Expire ends the session if its lease has run out. It returns the ownerships that ended. Call it
-// when the lease may have run out, and before each renewal.
+// Expire ends the session if its lease has run out. It returns the ownerships that ended. Call Expire when
+// the lease may have run out, and before each renewal.
 func (h *Holder) Expire(now time.Duration) (lost []*Ownership) {
 	if h.lease == nil || h.lease.isValid(now) {
 		return nil
@@ -150,7 +150,7 @@ func (h *Holder) Expire(now time.Duration) (lost []*Ownership) {
 func (h *Holder) Take(now time.Duration, r *SentRenewal, a *Answer) (gained, lost []*Ownership) {
 	lost = h.Expire(now)
 	if r.Session != h.session || r.number <= h.answered || a.Matches && r.gained != h.gained {
-		return nil, lost // the last condition: the leader has not confirmed the newest ownerships
+		return nil, lost // in the last case, the leader has not confirmed the newest ownerships
 	}
 	end := r.SentAt + Lease
 	if h.lease == nil {

@@ -5,13 +5,16 @@ import (
 	"time"
 )
 
-// lease is the time until which a session may act, by the clock of its node. Once it has run
-// out, it never begins again. Any goroutine may use it.
-type lease struct{ end atomic.Int64 } // in ns; 0: it has run out
+// lease is the time until which a session may act, by the clock of its node. A lease that has run out
+// never begins again. Any goroutine may use a lease.
+type lease struct{ end atomic.Int64 } // end is in ns, or runOut
+
+// runOut is the end of a lease that never begins again.
+const runOut = 0
 
 func newLease(end time.Duration) *lease {
 	l := &lease{}
-	l.end.Store(max(0, int64(end)))
+	l.end.Store(max(runOut, int64(end)))
 	return l
 }
 
@@ -22,7 +25,7 @@ func (l *lease) isValid(now time.Duration) bool {
 		if int64(now) < end {
 			return true
 		}
-		if end == 0 || l.end.CompareAndSwap(end, 0) {
+		if end == runOut || l.end.CompareAndSwap(end, runOut) {
 			return false
 		}
 	}
@@ -32,7 +35,7 @@ func (l *lease) isValid(now time.Duration) bool {
 func (l *lease) extend(now, end time.Duration) {
 	for l.isValid(now) {
 		old := l.end.Load()
-		if old == 0 || int64(end) <= old || l.end.CompareAndSwap(old, int64(end)) {
+		if old == runOut || int64(end) <= old || l.end.CompareAndSwap(old, int64(end)) {
 			return
 		}
 	}

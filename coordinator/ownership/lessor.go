@@ -8,6 +8,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// noOwner is the token of a partition without an owner.
+const noOwner = 0
+
 // Lessor is what the leading coordinator remembers about leases. It is not safe for concurrent
 // use. All times are readings of the coordinator's clock.
 type Lessor struct {
@@ -21,22 +24,22 @@ type Lessor struct {
 	renewed map[uint64]time.Duration
 	// revoked has the time since which no answer has listed a revoked token.
 	revoked map[uint64]time.Duration
-	// ended has the tokens that the leader has proposed to end. It lists them no more.
+	// ended has the tokens that the leader has proposed to end. Answers list these tokens no more.
 	ended map[uint64]struct{}
 	nodes nodeLeases
 }
 
 // NewLessor returns the Lessor of a coordinator's process. No node acquires a partition before
-// grantsFrom. Set it to Expiry after the start of the process, unless the process has created the
-// cluster: if the coordinators were restored from a backup, it may lack owners whose leases still
+// grantsFrom. Set grantsFrom to Expiry after the start of the process, unless the process has created the
+// cluster: if the coordinators were restored from a backup, the backup may lack owners whose leases still
 // last.
 func NewLessor(grantsFrom time.Duration) *Lessor { return &Lessor{grantsFrom: grantsFrom} }
 
-// BecameLeader begins a term. It forgets all earlier ones: other leaders may have renewed
-// leases since. Call it when the coordinator has applied everything that was committed before
+// BecameLeader begins a term. The Lessor forgets all earlier terms: other leaders may have renewed
+// leases since. Call BecameLeader when the coordinator has applied everything that was committed before
 // its election.
 //
-// A leader whose disk had stalled may call it again in the same term. Then nothing is forgotten:
+// A leader whose disk had stalled may call BecameLeader again in the same term. Then nothing is forgotten:
 // commands of this term may still be on their way into the log.
 func (l *Lessor) BecameLeader(now time.Duration, term uint64, owners []state.Owner) {
 	if term == l.term {
@@ -55,7 +58,7 @@ func (l *Lessor) Term() uint64 { return l.term }
 // Changes returns the command for the changes that a renewal asks for, when the renewal arrives.
 // wallClock is the time in microseconds since 1970.
 func (l *Lessor) Changes(now time.Duration, r *Renewal, wallClock uint64) state.ChangeOwners {
-	l.renewed[r.Session.ID] = now // so the leader does not end what it grants before the answer
+	l.renewed[r.Session.ID] = now // the leader must not end a grant before the answer
 	c := state.ChangeOwners{Session: r.Session, Acquire: r.Acquire, Release: r.Release, Revoke: r.Revoke, Time: wallClock}
 	if now < l.grantsFrom {
 		c.Acquire = nil
@@ -63,7 +66,7 @@ func (l *Lessor) Changes(now time.Duration, r *Renewal, wallClock uint64) state.
 	return c
 }
 
-// Answer answers a renewal. Call it only after a majority of the coordinators has confirmed the
+// Answer answers a renewal. Call Answer only after a majority of the coordinators has confirmed the
 // leader's term since the renewal arrived: otherwise another leader may have ended the session.
 func (l *Lessor) Answer(now time.Duration, m *partition.Map, owners []state.Owner, r *Renewal) Answer {
 	l.observeRevoked(now, owners)
@@ -72,7 +75,7 @@ func (l *Lessor) Answer(now time.Duration, m *partition.Map, owners []state.Owne
 	var digest uint64
 	for id := range owners {
 		o := &owners[id]
-		if o.Token == 0 || o.Revoked || o.Session != r.Session {
+		if o.Token == noOwner || o.Revoked || o.Session != r.Session {
 			continue
 		}
 		if _, ended := l.ended[o.Token]; ended {
@@ -96,7 +99,7 @@ func (l *Lessor) Expired(now time.Duration, owners []state.Owner) (state.EndOwne
 	sessions, tokens := map[uint64]struct{}{}, map[uint64]struct{}{}
 	for id := range owners {
 		o := &owners[id]
-		if o.Token == 0 {
+		if o.Token == noOwner {
 			continue
 		}
 		sessions[o.Session.ID], tokens[o.Token] = struct{}{}, struct{}{}

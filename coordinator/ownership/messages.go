@@ -11,7 +11,7 @@ const (
 	// answered.
 	Lease = 3 * time.Second
 	// Expiry is how long the leader waits after its last answer before it ends an ownership.
-	// The rates of two clocks may differ by 10 % from true time, so it must be at least 1.223
+	// The rates of two clocks may differ by 10 % from true time, so Expiry must be at least 1.223
 	// leases.
 	Expiry = Lease + Lease/4
 )
@@ -19,11 +19,11 @@ const (
 // Renewal is a node's request to renew its lease, and to own other partitions.
 type Renewal struct {
 	Session partition.OwnerSession
-	Digest  uint64 // of the tokens that the node owns: see Digest
+	Digest  uint64 // Digest stands for the tokens that the node owns
 	Acquire []partition.ID
-	Release []partition.OwnerToken // their work has stopped
-	Revoke  []partition.OwnerToken // their work may go on until the lease runs out
-	// Resign means that the node leaves an ephemeral cluster, and acts in it no more.
+	Release []partition.OwnerToken // the work of these ownerships has stopped
+	Revoke  []partition.OwnerToken // the work of these ownerships may go on until the lease runs out
+	// Resign means that the node leaves an ephemeral cluster, and acts in the cluster no more.
 	Resign bool
 }
 
@@ -33,19 +33,20 @@ type Answer struct {
 	// Changed means that Release and Revoke are applied, and Acquire as far as possible.
 	Changed bool
 	Matches bool                   // the session owns what the node's digest says
-	Owned   []partition.OwnerToken // all that the session owns, unless Matches is set
+	Owned   []partition.OwnerToken // Owned has all that the session owns, unless Matches is set
 	// NodeRenewed means that the node may act in an ephemeral cluster until the lease runs
 	// out.
 	NodeRenewed bool
 	// FirstToken is the lowest token of Owned with which an ownership may begin. Earlier leaders have granted
-	// the lower ones. If the coordinators were restored from a backup, other owners may have followed those.
+	// the lower ones. If the coordinators were restored from a backup, other owners may have followed these
+	// lower tokens.
 	FirstToken uint64
 }
 
 // Digest returns a number that almost certainly differs for two different sets of tokens. The
 // order of the tokens does not matter.
 func Digest(tokens ...uint64) (sum uint64) {
-	for _, t := range tokens { // the mixing function of splitmix64
+	for _, t := range tokens { // the loop has the mixing function of splitmix64
 		t += 0x9e3779b97f4a7c15
 		t = (t ^ t>>30) * 0xbf58476d1ce4e5b9
 		t = (t ^ t>>27) * 0x94d049bb133111eb

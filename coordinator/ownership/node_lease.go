@@ -6,9 +6,9 @@ import (
 )
 
 // NodeLease is the lease under which one incarnation acts as a node of an ephemeral cluster. Unlike
-// the lease of a session, it begins again after it has run out, if the leader still renews
-// it. Any goroutine may use it. The zero value has run out.
-type NodeLease struct{ end atomic.Int64 } // in ns; resigned: it never begins again
+// the lease of a session, a NodeLease that has run out begins again if the leader still renews it. Any
+// goroutine may use a NodeLease. The zero value has run out.
+type NodeLease struct{ end atomic.Int64 } // end is in ns, or resigned
 
 // resigned is the end of a lease that the node has given up.
 const resigned = -1
@@ -30,6 +30,6 @@ func (l *NodeLease) Extend(sentAt time.Duration) {
 	}
 }
 
-// Resign ends the lease for good. The leader removes the node at once when it knows, so an answer to
+// Resign ends the lease for good. The leader removes the node as soon as the node says so, so an answer to
 // an earlier renewal must not extend the lease.
 func (l *NodeLease) Resign() { l.end.Store(resigned) }

@@ -26,8 +26,8 @@ type coordinators struct {
 	machine      *state.Machine
 	index        uint64
 	term         uint64
-	leader       *coordinator // the only one that can commit; nil during an election
-	stalledUntil time.Time    // nothing is committed before
+	leader       *coordinator // only this coordinator can commit; leader is nil during an election
+	stalledUntil time.Time    // nothing is committed before this time
 	links        []*link
 	backups      []backup
 	// mapsAfter delays the maps after a recovery, because a coordinator sends none until its own
@@ -77,7 +77,7 @@ func (c *coordinators) applyLocked(command state.Command) state.Result {
 	c.catchUp()
 	d := c.seed.dice("maps", c.index)
 	for _, l := range c.links {
-		if !d.oneIn(10) { // else the client skips this map
+		if !d.oneIn(10) { // otherwise the client skips this map
 			c.sendMap(l)
 		}
 	}

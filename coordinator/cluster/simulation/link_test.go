@@ -71,7 +71,7 @@ type link struct {
 
 	// coordinators.mu guards the fields below.
 	follows bool
-	stamp   partition.Stamp // of the client's map
+	stamp   partition.Stamp // the client has the map with this stamp
 }
 
 // fault is the end of a link's fault, in ns.
@@ -135,7 +135,7 @@ func (l *link) isClosed() bool {
 func (l *link) deliver(body []byte) {
 	select {
 	case l.toClient <- body:
-	default: // lost, as on a connection whose buffer is full
+	default: // the message is lost, as on a connection whose buffer is full
 	}
 }
 

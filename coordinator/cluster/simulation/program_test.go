@@ -20,7 +20,7 @@ var errUnreachable = errors.New("unreachable")
 type disk struct {
 	store                 partition.StoreID
 	incarnation, accepted partition.Incarnation
-	later                 []partition.Incarnation // after accepted
+	later                 []partition.Incarnation // these incarnations have started after accepted
 
 	mu       sync.Mutex
 	replicas map[partition.ID]*replica
@@ -29,12 +29,12 @@ type disk struct {
 // replica is the data of one partition. For each key, it has the sequence of the last write.
 type replica struct {
 	values   map[int]uint64
-	snapshot uint64 // sequence of the last snapshot
+	snapshot uint64 // the last snapshot had this sequence
 	// configuration is the last one that gave the node a role. It is nil while the data is being
 	// deleted, and afterwards.
 	configuration *partition.Configuration
 	incomplete    bool   // the data is being deleted
-	lineage       uint32 // of the last configuration with a role
+	lineage       uint32 // the last configuration with a role had this lineage
 }
 
 func (d *disk) replica(id partition.ID) *replica {
@@ -68,18 +68,18 @@ type process struct {
 	id     partition.NodeID
 	disk   *disk
 	client *cluster.Client
-	name   string // of the node, with the number of the start
+	name   string // name has the node's ID and the number of the start
 
 	// world.mu guards the fields below.
 	links          []*link
 	hasLostAddress bool      // another process runs at the address of this one
-	replaced       time.Time // when that process had joined
+	replaced       time.Time // the other process had joined at this time
 
 	// disk.mu guards the fields below.
-	sealed   uint64 // as in Config.CurrentReplicas
-	ended    bool
-	users    [partitions]int  // functions of Write and hooks that use the data now
-	dropping [partitions]bool // the drop hook runs
+	frozenUpTo uint64 // frozenUpTo is the highest argument of Config.CurrentReplicas
+	ended      bool
+	users      [partitions]int  // this many functions of Write and hooks use the data now
+	dropping   [partitions]bool // the drop hook runs
 }
 
 func (p *process) hasEnded() bool {
@@ -92,7 +92,7 @@ func (p *process) hasEnded() bool {
 func (p *process) handleMap(m *partition.Map) {
 	p.disk.mu.Lock()
 	defer p.disk.mu.Unlock()
-	if n, known := m.Node(p.id); !known || n.Incarnation() != p.disk.incarnation || m.Version <= p.sealed || p.ended {
+	if n, known := m.Node(p.id); !known || n.Incarnation() != p.disk.incarnation || m.Version <= p.frozenUpTo || p.ended {
 		return
 	}
 	for i := range m.Partitions {
@@ -106,9 +106,9 @@ func (p *process) handleMap(m *partition.Map) {
 }
 
 // currentReplicas is Config.CurrentReplicas.
-func (p *process) currentReplicas(sealed uint64) []cluster.StoredReplica {
+func (p *process) currentReplicas(frozenUpTo uint64) []cluster.StoredReplica {
 	p.disk.mu.Lock()
-	p.sealed = max(p.sealed, sealed)
+	p.frozenUpTo = max(p.frozenUpTo, frozenUpTo)
 	p.disk.mu.Unlock()
 	d := p.w.seed.dice("replicas", p.name)
 	pause(d.upTo(20 * time.Millisecond))
@@ -193,8 +193,8 @@ type attempt struct {
 	began         time.Time
 	key           int
 	sequence      uint64
-	lineage       uint32 // in the primary's map
-	newestLineage uint32 // in the coordinators' map
+	lineage       uint32 // the primary's map has this lineage
+	newestLineage uint32 // the coordinators' map has this lineage
 }
 
 // write writes a key as the primary.

@@ -183,7 +183,7 @@ func (w *world) begin() (end func()) {
 			w.stop(p)
 		}
 		w.wg.Wait()
-		pause(time.Minute) // until the last messages have timed out
+		pause(time.Minute) // the last messages time out meanwhile
 	}
 }
 

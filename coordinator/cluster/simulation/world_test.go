@@ -40,19 +40,19 @@ type world struct {
 	trace    *trace
 	settings partition.Settings
 	c        *coordinators
-	ctx      context.Context // ends with the schedule
+	ctx      context.Context // the context ends with the schedule
 	wg       sync.WaitGroup
 
-	calm       atomic.Bool // no faults any more
+	calm       atomic.Bool // the faults have ended
 	noOperator atomic.Bool // the operator does not recover the map
 
 	mu         sync.Mutex
 	disks      map[partition.NodeID]*disk
 	running    map[partition.NodeID]*process
-	joined     []*process // all that have not ended, also those whose places other processes have taken
+	joined     []*process // these processes have not ended, although other processes may have taken their places
 	acked      map[partition.ID][]ack
-	owners     map[partition.ID][]owner // all so far, oldest first
-	givenUp    [partitions]time.Time    // when each partition was last recovered with loss
+	owners     map[partition.ID][]owner // owners has all owners so far, the oldest first
+	givenUp    [partitions]time.Time    // each partition was last recovered with loss at this time
 	openWrites int
 	starts     uint64
 	violations []string

@@ -15,15 +15,15 @@ import (
 // cluster.Client.
 type cache struct {
 	client *cluster.Client
-	peers  *http.Client // for messages to other servers
-	shards []shard      // by partition
+	peers  *http.Client // peers sends the messages to other servers
+	shards []shard      // each partition has a shard
 }
 
 // shard is this server's copy of a partition.
 type shard struct {
 	mu       sync.Mutex
-	lineage  uint32 // changes when the partition starts empty, because all its replicas were lost
-	snapshot uint64 // sequence of the last snapshot
+	lineage  uint32 // lineage changes when the partition starts empty, because all its replicas were lost
+	snapshot uint64 // the last snapshot had this sequence
 	entries  map[string]entry
 }
 
@@ -33,14 +33,14 @@ type entry struct {
 	Value    []byte
 }
 
-// update is a message to a server that has a copy of a partition. Without entries, it only confirms
+// update is a message to a server that has a copy of a partition. Without entries, the update only confirms
 // that the sender is still the primary.
 type update struct {
 	Partition  partition.ID
 	Epoch      partition.Epoch
 	Lineage    uint32
 	Sequence   uint64
-	IsSnapshot bool // it has all entries below Sequence
+	IsSnapshot bool // the update has all entries below Sequence
 	Entries    map[string]entry
 }
 
@@ -94,8 +94,8 @@ func (c *cache) copyPartition(ctx context.Context, e cluster.PartitionEvent) err
 	return c.apply(update{Partition: e.Partition, Epoch: e.Epoch, Lineage: e.New.Lineage, Sequence: e.Sequence, IsSnapshot: true, Entries: answer.Entries})
 }
 
-// replicate sends an update to all servers that need it. It applies the update here last, so every
-// value that can be read is on all of them.
+// replicate sends an update to all servers that need the update. This server applies the update last, so
+// every value that can be read is on all these servers.
 func (c *cache) replicate(ctx context.Context, w *cluster.Write, u update) error {
 	u.Partition, u.Epoch, u.Lineage, u.Sequence = w.Partition.Number, w.Epoch, w.Partition.Configuration.Lineage, w.Sequence
 	rejections := make([]error, len(w.Targets()))

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	service      = "cache" // the name under which the servers register their addresses
+	service      = "cache" // the servers register their addresses under this name
 	peerTimeout  = 2 * time.Second
 	syncTimeout  = 100 * time.Millisecond
 	maxValueSize = 8 << 20

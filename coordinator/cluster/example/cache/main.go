@@ -1,5 +1,5 @@
 // Command cache is a cache in memory, sharded over several servers with the cluster library. Each
-// value is on as many servers as the replication factor says. It is lost only if all of them end at
+// value is on as many servers as the replication factor says. A value is lost only if all these servers end at
 // once. Every server accepts every request, and a read never returns an older value than the last
 // one that was acknowledged.
 //
@@ -48,12 +48,12 @@ func main() {
 	if err != nil {
 		logger.Error("server failed", "err", err)
 		stop()
-		os.Exit(1) //nolint:forbidigo // the command's own exit code
+		os.Exit(1) //nolint:forbidigo // the command sets its own exit code
 	}
 }
 
-// run serves until ctx ends, or until the coordinators have removed this server because it was cut off
-// from them. Then it returns an error, and must be started again.
+// run serves until ctx ends, or until the coordinators have removed this server because the server was cut
+// off. Then run returns an error, and the server must be started again.
 func run(ctx context.Context, config cluster.Config, listener net.Listener, peers http.RoundTripper) error {
 	defer listener.Close()
 	ctx, stop := context.WithCancelCause(ctx)

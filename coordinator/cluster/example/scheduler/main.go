@@ -49,6 +49,6 @@ func main() {
 	if err != nil {
 		logger.Error("scheduler failed", "err", err)
 		stop()
-		os.Exit(1) //nolint:forbidigo // the command's own exit code
+		os.Exit(1) //nolint:forbidigo // the command sets its own exit code
 	}
 }

@@ -15,8 +15,8 @@ import (
 //	UPDATE jobs SET token = $1, ... WHERE name = $2 AND token <= $1
 type receiver struct {
 	log     *slog.Logger
-	mu      sync.Mutex        // held while a job works
-	highest map[string]uint64 // token by job
+	mu      sync.Mutex        // a job holds mu while it works
+	highest map[string]uint64 // highest has the highest token of each job
 }
 
 func (c *receiver) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -36,5 +36,5 @@ func (c *receiver) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		c.highest = map[string]uint64{}
 	}
 	c.highest[r.URL.Path] = token
-	c.log.Info("job done", "job", r.URL.Path, "token", token) // the work
+	c.log.Info("job done", "job", r.URL.Path, "token", token) // this line stands for the job's work
 }

@@ -30,7 +30,7 @@ type job struct {
 	name      string
 	every     time.Duration
 	url       string
-	partition *cluster.Partition // its owner runs the job
+	partition *cluster.Partition // the partition's owner runs the job
 	next      time.Time
 	transport http.RoundTripper
 }
@@ -62,7 +62,7 @@ func readJobs(path string) ([]*job, error) {
 }
 
 // run runs this server's share of the jobs until ctx ends, or until the coordinators have removed this
-// server because it was cut off from them. Then it returns an error, and must be started again.
+// server because the server was cut off. Then run returns an error, and the server must be started again.
 func run(ctx context.Context, config cluster.Config, path string, transport http.RoundTripper) error {
 	jobs, err := readJobs(path)
 	if err != nil {
@@ -97,7 +97,7 @@ func run(ctx context.Context, config cluster.Config, path string, transport http
 	return errors.Join(client.Fenced(), client.Close(stopping))
 }
 
-// runPartition runs the jobs of one partition whenever this server owns it.
+// runPartition runs the jobs of one partition whenever this server owns the partition.
 func runPartition(ctx context.Context, client *cluster.Client, jobs []*job, log *slog.Logger) {
 	for {
 		owned, err := client.Own(ctx, jobs[0].partition)
@@ -135,8 +135,8 @@ func runJobs(owned *cluster.Ownership, jobs []*job, log *slog.Logger) {
 	}
 }
 
-// run sends the job's request. The request ends with ctx, but it may already be on its way. So it has the
-// token, and the receiver refuses it if a later owner has sent one.
+// run sends the job's request. The request ends with ctx, but may already be on its way. So the request
+// has the token, and the receiver refuses the request if a later owner has sent a higher token.
 func (j *job) run(ctx context.Context, token uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, jobTimeout)
 	defer cancel()
