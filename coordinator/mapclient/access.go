@@ -71,9 +71,7 @@ func (c *Client) storeAccessTables() {
 		case <-c.access.wake:
 		}
 		t := c.access.newest.Load()
-		var err error
-		err = c.config.OnAccessTable(t)
-		if err != nil {
+		if err := c.config.OnAccessTable(t); err != nil {
 			c.log.Error("access table not stored; retrying", "version", t.Version, "err", err)
 			c.pause(storeAccessRetry)
 			signal(c.access.wake)

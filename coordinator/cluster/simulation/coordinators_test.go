@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/holdfast-io/holdfast/coordinator/liveness"
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/state"
 	"github.com/holdfast-io/holdfast/partition"
@@ -144,7 +143,7 @@ func (c *coordinators) message(from *link, body []byte) {
 		c.sendMap(from)
 	case protocol.Heartbeat:
 		if c.w.kind.ephemeral {
-			from.to.detector.Heartbeat(from.to.now(), liveness.NodeIncarnation(from.client), m.Report)
+			from.to.detector.Heartbeat(from.to.now(), from.client, m.Report)
 		}
 	case protocol.CopyHints:
 		first := slices.MinFunc(m.List, func(a, b protocol.CopyHint) int { return cmp.Compare(a.Partition, b.Partition) })

@@ -62,7 +62,7 @@ func run(ctx context.Context, config cluster.Config, dir string, listener net.Li
 		if d, err = openDisk(dir, fail); err != nil {
 			return err
 		}
-		defer d.db.Close()
+		defer func() { _ = d.db.Close() }() // every transaction is synced already
 		if err := openIdentity(d, &config); err != nil {
 			return err
 		}
