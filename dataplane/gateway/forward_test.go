@@ -166,6 +166,26 @@ func TestSilentPrimaryIsReplaced(t *testing.T) {
 	})
 }
 
+// The old primary may answer while the attempt at the new one is in flight. That attempt may still apply the write,
+// so the old answer must not become the response.
+func TestLateAnswerOfOldPrimaryIsIgnored(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeBackend("n4")
+		var answerLate func(replica.Answer, routing.Delivery)
+		f.send = func(to partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
+			if to == "n2" {
+				answerLate = done
+				f.setMap(newFakeMap(2, 2, "n3"))
+				return
+			}
+			answerLate(replica.Answer{Outcome: replica.PreconditionFailed, Epoch: 1}, routing.Replied)
+			time.AfterFunc(time.Millisecond, func() { done(f.apply(&op), routing.Replied) })
+		}
+		serve(t, f, Limits{}).do("PUT", "/v1/kv/a", "v", "If-None-Match", "*").want(t, 201, "")
+	})
+}
+
 // When the client disconnects, the gateway stops waiting, but the attempt goes on.
 func TestClientDisconnect(t *testing.T) {
 	t.Parallel()

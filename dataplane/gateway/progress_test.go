@@ -288,3 +288,20 @@ func TestBodyTimeLimitsDoNotDependOnSize(t *testing.T) {
 		}
 	}
 }
+
+// The server's ReadTimeout would end a stalled body too, but later.
+func TestSmallBodyMustNotStall(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		_, c := servePipes(t, newFakeBackend("n4"), Limits{BodyStallTimeout: time.Second})
+		began := time.Now()
+		fmt.Fprint(c, "PUT /v1/kv/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\n\r\nv")
+		r, err := http.ReadResponse(bufio.NewReader(c), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if r.Body.Close(); r.StatusCode != 408 || time.Since(began) != time.Second {
+			t.Errorf("got %d after %v, want 408 after 1s", r.StatusCode, time.Since(began))
+		}
+	})
+}

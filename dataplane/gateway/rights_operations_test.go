@@ -2,15 +2,18 @@ package gateway
 
 import (
 	"bytes"
+	"context"
 	"io"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/dataplane/routing"
 	"github.com/holdfast-io/holdfast/dataplane/transaction"
+	"github.com/holdfast-io/holdfast/dataplane/watch"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/access"
 	"github.com/holdfast-io/holdfast/transport/waittest"
@@ -180,21 +183,36 @@ func TestWaitForFirstMapEndsWithRight(t *testing.T) {
 	}
 }
 
-// A client that takes a large message steadily gets no more time for it than a client that takes nothing.
+// largeMessageBackend sends each watch one message with a value of 8 MiB.
+type largeMessageBackend struct{ *fakeBackend }
+
+func (largeMessageBackend) Watch(ctx context.Context, _ watch.Request, send func(*watch.Content) error) error {
+	write := &entry.Entry{Kind: entry.Put, Key: []byte("a/x"), Value: bytes.Repeat([]byte("v"), 8<<20)}
+	if err := send(&watch.Content{Events: []watch.Event{{Kind: watch.Changed, Write: write}}}); err != nil {
+		return err
+	}
+	<-ctx.Done()
+	return ctx.Err()
+}
+
+// A client that takes a large message steadily gets no more time for the message than a client that takes nothing.
 func TestWatchEndsWithRightDuringLargeMessage(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		n := protect(t, access.Read|access.List|access.Watch)
-		n.values["a/x"] = fakeValue{value: bytes.Repeat([]byte("v"), 8<<20), sequence: 1}
-		s := n.watch(t, "GET", "/v1/watch?key=a/x&initial=true&values=true", "", "Authorization", "Bearer "+n.tokens["read-list-watch"])
+		f := newFakeBackend("n4")
+		node := serve(t, f, Limits{}, withAuthorization, func(o *Options) { o.Backend = largeMessageBackend{f} })
+		n := addTokens(node, []access.Verbs{access.Read | access.Watch})
+		s := n.watch(t, "GET", "/v1/watch?key=a/x&values=true", "", "Authorization", "Bearer "+n.tokens["read-watch"])
 		synctest.Wait()
-		n.change(access.SetRole{Role: access.Role{Name: "read-list-watch"}})
-		for range 20 { // 2 MiB in each second
+		n.change(access.SetRole{Role: access.Role{Name: "read-watch"}})
+		var taken int64
+		for range 20 { // the client takes 2 MiB in each second
 			advance(100 * time.Millisecond)
-			io.CopyN(io.Discard, s.in, 200<<10)
+			part, _ := io.CopyN(io.Discard, s.in, 200<<10)
+			taken += part
 		}
-		if open := n.gateway.openWatches(); open != 0 {
-			t.Errorf("got %d open watches 2s after the revocation, want 0", open)
+		if open := n.gateway.openWatches(); open != 0 || taken < 1<<20 {
+			t.Errorf("2s after the revocation: got %d open watches and %d bytes, want none and a part of the message", open, taken)
 		}
 	})
 }
