@@ -42,7 +42,7 @@ func TestPrimaryBackpressure(t *testing.T) {
 				if op.Attempt < 2 {
 					t.Errorf("got attempt %d after one without an answer, want its number", op.Attempt)
 				}
-				done(replica.Answer{Outcome: c.outcome, Partition: op.Partition}, routing.Replied) // not from the replica
+				done(replica.Answer{Outcome: c.outcome, Partition: op.Partition}, routing.Replied) // this answer does not come from the replica
 			}
 			f.mu.Unlock()
 			n.do("PUT", "/v1/kv/a?timeout=50ms", "v").want(t, 504, "outcome-unknown")

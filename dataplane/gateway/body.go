@@ -151,7 +151,7 @@ func (b bodyReader) readGrowing(t *transfer, conn *http.ResponseController) erro
 			if int64(len(b.body.bytes)) == limit {
 				return expectEOF(b.r.Body)
 			}
-			t.ifNotStopped(func() { _ = conn.SetReadDeadline(noDeadline) }) // see pauseBody
+			t.ifNotStopped(func() { _ = conn.SetReadDeadline(noDeadline) }) // the deadline must not pass while the body waits for memory
 			hasRoom = b.grow(t, limit)
 		}
 		t.ifNotStopped(func() {

@@ -115,7 +115,7 @@ func TestOnlySlowTransfersAreStopped(t *testing.T) {
 			}
 		}
 		request(part, "slower")
-		request(part, "slower") // its memory will be enough
+		request(part, "slower") // the stopped transfer's memory will be enough
 		request(100*part, "slow slower")
 		if !b.remove(slower) {
 			t.Error("remove returned false for a stopped transfer")

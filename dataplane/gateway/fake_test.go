@@ -42,7 +42,7 @@ const lineage = 0x0badcafe
 // fakeBackend is a node of a cluster in which n2 is the primary of all partitions. It has the
 // data of the whole cluster.
 type fakeBackend struct {
-	overTCP bool // its gateway listens on a socket, so the test runs in real time
+	overTCP bool // the gateway listens on a socket, so the test runs in real time
 	started time.Time
 
 	self         partition.NodeID
@@ -62,7 +62,7 @@ type fakeBackend struct {
 	lists      int            // pages so far
 	beforeList func(page int) // called before each page; may be nil
 	fenced     atomic.Pointer[error]
-	log        *slog.Logger // for the gateway; may be nil
+	log        *slog.Logger // gets the lines of the gateway, and may be nil
 	watches    *fakeWatches
 }
 

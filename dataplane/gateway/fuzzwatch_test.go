@@ -67,7 +67,7 @@ func FuzzWatchBody(f *testing.F) {
 		if _, ok := b.serveWatch(t, g, r); !ok {
 			return
 		}
-		var want struct { // as another JSON library reads it
+		var want struct { // another JSON library reads the body into this type
 			Prefix, Key     string
 			PrefixBase64    []byte `json:"prefix_base64"`
 			KeyBase64       []byte `json:"key_base64"`

@@ -159,7 +159,7 @@ type operationResult struct {
 	ContentType     string           `json:"content_type,omitempty"`
 	ContentEncoding string           `json:"content_encoding,omitempty"`
 	ExpiresIn       *mapjson.Seconds `json:"expires_in,omitempty"`
-	Value           *string          `json:"value,omitempty"` // see jsonValueOf
+	Value           *string          `json:"value,omitempty"` // jsonValueOf chooses between this field and the next
 	ValueBase64     []byte           `json:"value_base64,omitempty"`
 }
 

@@ -68,7 +68,7 @@ type gatewayMetrics struct {
 	served            [routeCount]prometheus.Counter
 	retries           prometheus.Counter
 	disconnects       prometheus.Counter
-	refused           *prometheus.CounterVec // its label is the code
+	refused           *prometheus.CounterVec // has the code as its label
 	auditErrors       prometheus.Counter
 	requestMemory     prometheus.Gauge
 	bodiesRejected    prometheus.Counter

@@ -34,7 +34,7 @@ func TestPanicIsLoggedAndReleasesMemory(t *testing.T) {
 			}
 		}
 		waittest.Within(t, soon, "the memory is released", n.isMemoryFree)
-		if err := n.gateway.Close(); err != nil { // so that the log is complete
+		if err := n.gateway.Close(); err != nil { // the log is complete after Close
 			t.Error(err)
 		}
 		f.mu.Lock()

@@ -28,7 +28,7 @@ import (
 type protectedNode struct {
 	*testNode
 	table  *access.Table
-	tokens map[string]string // by role
+	tokens map[string]string // has a token for each role
 }
 
 // protect starts a node with a role and a token for each grant, named after its verbs. The grants are for
@@ -109,7 +109,7 @@ func TestRightsOfRoutes(t *testing.T) {
 				if role == "" {
 					refusal = 401
 				}
-				isRefused := got.StatusCode == refusal || strings.Contains(string(got.body), `{"status":403,"code":"permission-denied"`) // of an operation in a batch
+				isRefused := got.StatusCode == refusal || strings.Contains(string(got.body), `{"status":403,"code":"permission-denied"`) // a batch refuses single operations
 				if mayCall := slices.Contains(roles[right], role); isRefused == mayCall {
 					t.Errorf("%s %s needs %s: got %d %s for role %q", method, path, right, got.StatusCode, got.body, role)
 				}
@@ -334,7 +334,7 @@ func TestSlowBodyIsJudgedAgain(t *testing.T) {
 			conns[request] = c
 			fmt.Fprintf(c, "%s HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer %s\r\nContent-Type: application/json\r\nContent-Length: %d\r\nExpect: 100-continue\r\n\r\n", request, n.tokens["write"], len(body))
 		}
-		for _, c := range conns { // it was judged, and the node waits for the body
+		for _, c := range conns { // the caller was judged, and the node waits for the body
 			if r, text := readResponse(t, c); r.StatusCode != http.StatusContinue {
 				t.Fatalf("got %d %s, want 100", r.StatusCode, text)
 			}
@@ -356,7 +356,7 @@ func TestLargeValueEndsWithRight(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		n := protect(t, access.Read)
-		const size = 32 << 20 // more than the system's buffers
+		const size = 32 << 20 // the value is larger than the system's buffers
 		n.values["a/x"] = fakeValue{value: make([]byte, size), sequence: 1}
 		c := n.dial(t)
 		fmt.Fprintf(c, "GET /v1/kv/a/x HTTP/1.1\r\nHost: a\r\nAuthorization: Bearer %s\r\n\r\n", n.tokens["read"])

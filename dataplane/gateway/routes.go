@@ -16,7 +16,7 @@ func (g *Gateway) registerRoutes(o Options) {
 	g.router = chi.NewRouter()
 	g.router.NotFound(writeRouteNotFound)
 	g.router.MethodNotAllowed(g.writeMethodNotAllowed)
-	routes := g.router.With(g.authorizer.Middleware) // see routeRights
+	routes := g.router.With(g.authorizer.Middleware) // routeRights has the right of each route
 	routes.Get("/v1/kv", g.list)
 	routes.Head("/v1/kv", g.list)
 	routes.Delete("/v1/kv", g.deletePrefix)

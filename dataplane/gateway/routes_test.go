@@ -34,7 +34,7 @@ func TestMethodsOfEveryRoute(t *testing.T) {
 		f.values["a"] = fakeValue{value: []byte("v"), sequence: 1}
 		n := serve(t, f, Limits{})
 		eachRoute(t, n, func(method, path string) {
-			if method == http.MethodGet && path != "/v1/watch" { // which has no end
+			if method == http.MethodGet && path != "/v1/watch" { // a watch has no end
 				get, head := n.do("GET", path, ""), n.do("HEAD", path, "")
 				if get.StatusCode != 200 || head.StatusCode != 200 || head.Header.Get("Content-Type") != get.Header.Get("Content-Type") {
 					t.Errorf("%s: got %d for GET and %d for HEAD with %v, want 200 with the same Content-Type", path, get.StatusCode, head.StatusCode, head.Header)

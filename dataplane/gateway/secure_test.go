@@ -130,7 +130,7 @@ func TestStalledStreamIsReset(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeBackend("n2")
-		const value = 64 << 20 // more than the client's window
+		const value = 64 << 20 // the value is larger than the client's window
 		f.values["a"], f.values["b"] = fakeValue{value: make([]byte, value), sequence: 1}, fakeValue{value: []byte("b"), sequence: 2}
 		n := serveSecure(t, f, Limits{MaxValueBytes: value, RequestMemory: value, ResponseMemory: value, WriteStallTimeout: time.Second})
 		client := n.http2Client(t)
@@ -257,7 +257,7 @@ func TestRevokedClient(t *testing.T) {
 		idle := n.dialTLS(t)
 		n.do("PUT", "/v1/kv/a", "v").want(t, 201, "")
 		n.gateway.certificates.SetRevocations(revokedAdmin{})
-		if r := n.do("GET", "/v1/kv/a", ""); r.StatusCode != 0 { // 0: the connection has just ended
+		if r := n.do("GET", "/v1/kv/a", ""); r.StatusCode != 0 { // the status is 0 if the connection has just ended
 			r.want(t, 401, "certificate-refused")
 		}
 		began := time.Now()

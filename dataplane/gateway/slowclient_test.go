@@ -21,7 +21,7 @@ func TestClientThatDoesNotReadIsDisconnected(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeBackend("n2")
-		const value = 64 << 20 // more than the socket's buffers
+		const value = 64 << 20 // the value is larger than the socket's buffers
 		f.values["a"] = fakeValue{value: make([]byte, value), sequence: 1}
 		n := serve(t, f, Limits{MaxValueBytes: value, RequestMemory: value, ResponseMemory: value, WriteStallTimeout: time.Second})
 		c := n.dial(t)
@@ -177,7 +177,7 @@ func TestStopAfterLastReadClosesConnection(t *testing.T) {
 	fmt.Fprintf(c, "PUT /v1/kv/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: %d\r\n\r\n", value)
 	c.Write(make([]byte, value-1)) // the write returns when the buffer has its final size
 	func() {
-		g.requestMemory.mu.Lock() // so that the transfer cannot end
+		g.requestMemory.mu.Lock() // the transfer cannot end meanwhile
 		defer g.requestMemory.mu.Unlock()
 		c.Write([]byte{0})
 		upload := g.requestMemory.transfers.Front().Value.(*transfer)
@@ -200,7 +200,7 @@ func TestStopAfterLastWriteIsHarmless(t *testing.T) {
 	in := bufio.NewReader(c)
 	r := sendGet(t, c, in, "large")
 	func() {
-		g.responseMemory.mu.Lock() // so that the transfer cannot end
+		g.responseMemory.mu.Lock() // the transfer cannot end meanwhile
 		defer g.responseMemory.mu.Unlock()
 		if _, err := io.CopyN(io.Discard, r.Body, writeChunkSize); err != nil {
 			t.Fatal(err)

@@ -101,7 +101,7 @@ func TestStorageAdminRequiresLocalCaller(t *testing.T) {
 			}
 			want := c.want
 			if path != "/v1/compact" && want == 200 {
-				want = 500 // because of d.err
+				want = 500 // d.err causes this status
 			}
 			before := d.compactions.Load() + d.emptied.Load()
 			w := httptest.NewRecorder()

@@ -20,8 +20,8 @@ type waitRequest struct {
 	wait      time.Duration
 	ignoreTTL bool // a new time of expiry is no change
 
-	answer  replica.Answer // the latest read has got this answer,
-	problem *problem       // or this problem
+	answer  replica.Answer // is the answer to the latest read
+	problem *problem       // is set if the latest read has failed, or if the wait has ended early
 }
 
 func serveWait(read readRequest, q query) {

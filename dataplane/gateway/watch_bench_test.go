@@ -55,7 +55,7 @@ func BenchmarkIdleWatchers(b *testing.B) {
 	}
 	before := usedMemory()
 	served := make(chan error, 1)
-	go func() { served <- g.server.http.Serve(l) }() // without a limit for each address
+	go func() { served <- g.server.http.Serve(l) }() // this server has no limit for each address
 	clients := exec.Command(os.Args[0])
 	clients.Env = append(os.Environ(), watchersOf+"="+l.Addr().String())
 	in, err := clients.StdinPipe()

@@ -281,7 +281,7 @@ func TestReadsOfMissedChangesAreLimited(t *testing.T) {
 		var messages atomic.Int32
 		release := make(chan struct{})
 		f.watches.onSend = func(*watch.Content) {
-			if messages.Add(1) == 4 { // after the bookmark and two changes
+			if messages.Add(1) == 4 { // the bookmark and two changes were sent
 				<-release
 			}
 		}

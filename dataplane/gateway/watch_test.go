@@ -25,7 +25,7 @@ type testStream struct {
 	t        *testing.T
 	response *http.Response
 	in       *bufio.Reader
-	lastID   string // of the server-sent events
+	lastID   string // is the last ID of the server-sent events
 	retry    string
 }
 

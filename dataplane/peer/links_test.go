@@ -237,7 +237,7 @@ func TestReplacedConnectionIsNoDisconnect(t *testing.T) {
 
 type testConn struct {
 	transport.Conn
-	_ byte // so that two have different addresses
+	_ byte // gives each value an address of its own
 }
 
 // Log entries must not wait behind a large reply.

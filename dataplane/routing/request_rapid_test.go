@@ -47,7 +47,7 @@ func TestVerdictsAreProven(t *testing.T) {
 				if now >= deadline.Add(DeadlineGrace) {
 					t.Fatalf("at %v: still waiting after the grace", now)
 				}
-				inDoubt = max(inDoubt, r.last.epoch) // until it is answered
+				inDoubt = max(inDoubt, r.last.epoch) // the write is in doubt until the attempt has an answer
 			case Finish:
 				checkVerdict(t, action, d, inDoubt)
 				return
@@ -63,7 +63,7 @@ func TestVerdictsAreProven(t *testing.T) {
 func endAttempt(t *rapid.T, r *Request, d Decision, now replica.Time) (inDoubt bool) {
 	switch end := rapid.IntRange(0, 15).Draw(t, "end"); end {
 	case 0:
-		return true // in flight
+		return true // the attempt stays in flight
 	case 1:
 		r.Failed(now, true)
 		return true

@@ -33,7 +33,7 @@ type testServer struct {
 	router chi.Router
 	table  *access.Table
 	token  string
-	log    bytes.Buffer // of the server
+	log    bytes.Buffer // the server logs here
 }
 
 func newTestServer(t *testing.T, settings Settings, ttl time.Duration) *testServer {
@@ -170,7 +170,7 @@ func TestCertificatesAndTokens(t *testing.T) {
 			t.Errorf("%+v: got %d %s, want %d", test, w.Code, w.Body, test.status)
 		}
 	}
-	s.Authorizer.table.Store(nil) // as before the first one
+	s.Authorizer.table.Store(nil) // the server has no table, as after its start
 	for identity, want := range map[string]int{"client/admin": 200, "client/ci": 503} {
 		if w := s.do("GET", "/kv/b", "", as(identity)); w.Code != want {
 			t.Errorf("%s without a table: got %d %s, want %d", identity, w.Code, w.Body, want)
