@@ -23,7 +23,7 @@ const (
 	rewritePressure = 2
 	// rewriteInterval is the rest after unflushed entries were rewritten.
 	rewriteInterval = 100 * time.Millisecond
-	// flushRetryDelay is the time before a flush that failed for lack of space is retried.
+	// flushRetryDelay is the time before a flush or a log repair that failed for lack of space is retried.
 	flushRetryDelay = time.Second
 	// noRepair is flusher.repairBefore while no log repair runs. No batch has this index.
 	noRepair = 0
@@ -72,12 +72,16 @@ func (f *flusher) run() {
 	tick := time.NewTimer(flushTick)
 	defer tick.Stop()
 	for {
+		logCorrupt := f.logCorrupt
+		if f.repairBefore != noRepair {
+			logCorrupt = nil // each repair reserves a file, so a request waits for the end of the running repair
+		}
 		select {
 		case <-f.quit:
 			return
 		case <-f.wake:
 			f.handleFlushesDone()
-		case <-f.logCorrupt:
+		case <-logCorrupt:
 			f.beginLogRepair()
 		case now := <-tick.C:
 			f.engine.writer.writeIdleRecord(now)
@@ -244,10 +248,17 @@ func (f *flusher) handleFlushDone(n flushDone) {
 // first remaining interval stands for the removed ones, so the checkpoint must be synced before.
 func (f *flusher) truncateLog() {
 	if at := f.engine.retention.firstNeeded(); at <= f.engine.log.LastIndex() && f.engine.retention.dropBefore(at) {
-		if err := f.engine.log.TruncateBefore(at); errors.Is(err, disk.ErrTransient) {
-			f.engine.options.Logger.Warn("log not truncated; the next truncation also removes these batches", "batch", at, "err", err)
-		} else if err != nil {
-			f.engine.fail(err)
-		}
+		f.truncateBefore(at)
 	}
+}
+
+// truncateBefore removes the log's files before a batch, and reports whether the removal succeeded.
+func (f *flusher) truncateBefore(first uint64) bool {
+	err := f.engine.log.TruncateBefore(first)
+	if errors.Is(err, disk.ErrTransient) {
+		f.engine.options.Logger.Warn("log not truncated; the next truncation also removes these batches", "batch", first, "err", err)
+	} else if err != nil {
+		f.engine.fail(err)
+	}
+	return err == nil
 }

@@ -117,9 +117,13 @@ func (f *flusher) continueLogRepair() error {
 	f.handleFlushesDone()
 	first, holders := f.engine.retention.oldestHolders()
 	if first >= f.repairBefore {
-		f.truncateLog()
+		f.engine.retention.dropBefore(f.repairBefore)
+		if !f.truncateBefore(f.repairBefore) {
+			f.restFor(flushRetryDelay)
+			return nil
+		}
+		f.engine.options.Logger.Warn("log repaired: its corrupt part was removed, and no entry is lost", "batch", f.repairBefore)
 		f.repairBefore = noRepair
-		f.engine.options.Logger.Warn("log repaired: its corrupt part was removed, and no entry is lost", "batch", first)
 		return nil
 	}
 	if id, found := f.largestHolder(holders); found {

@@ -7,11 +7,14 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/holdfast-io/holdfast/dataplane/storage/faultfiles"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/waittest"
 )
@@ -75,6 +78,60 @@ func TestScrubRepairsCorruptLog(t *testing.T) {
 			})
 		})
 	}
+}
+
+// A repair that has no room for its copies must not begin a file for each pass of the scrub. Once there is
+// room, the damage in the repair's own file must be repaired too, without another pass.
+func TestWaitingLogRepairBeginsOneFile(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var free atomic.Int64
+		o := smallOptions(t.TempDir())
+		o.ScrubRate, o.FreeSpace = -1, func(string) (int64, error) { return 1000 + free.Load(), nil }
+		f, entries := open(t, o), puts(1, 10, 500)
+		f.CreatePartition(1, lineage)
+		f.sync(records(1, entries...)...) // the entries are not committed
+		corruptBatch(t, logFiles(t, f.dir)[0], 0)
+		for range 5 {
+			f.scrubber().scrubLog()
+			time.Sleep(minScrubPass)
+		}
+		files := logFiles(t, f.dir)
+		if len(files) != 2 {
+			t.Fatalf("the log has %d files, want 2", len(files))
+		}
+		corruptBatch(t, files[1], 0)
+		damaged := f.log.LastIndex()
+		free.Store(1 << 30)
+		waittest.Eventually(t, "both damaged files are removed", func() bool { return f.log.FirstIndex() > damaged })
+		f.close()
+		wantLog(t, "restart", f.dir, entries)
+	})
+}
+
+// A repair ends only after its truncation has succeeded.
+func TestLogRepairRetriesTruncation(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var hasSpace atomic.Bool
+		o, files, logged := smallOptions(t.TempDir()), faultfiles.New(), &logBuffer{}
+		files.At = func(operation string) error {
+			if operation == "rename" && !hasSpace.Load() {
+				return syscall.ENOSPC
+			}
+			return nil
+		}
+		o.ScrubRate, o.LogFiles, o.Logger = -1, files, slog.New(slog.NewTextHandler(logged, nil))
+		f := open(t, o)
+		f.flusher.requestLogRepair()
+		waittest.Eventually(t, "the truncation fails", func() bool { return logged.has("log not truncated") })
+		synctest.Wait()
+		if logged.has("log repaired") {
+			t.Fatal("the repair has ended without a truncation")
+		}
+		hasSpace.Store(true)
+		waittest.Eventually(t, "the log is repaired", func() bool { return logged.has("log repaired") && f.log.FirstIndex() > 1 })
+	})
 }
 
 // TestScrubLogDuringWrites scrubs a valid log while it is written, rotated and truncated.
