@@ -250,6 +250,17 @@ func TestShortenedLogIsRefused(t *testing.T) {
 	}
 }
 
+// TestLogOfAnotherStoreIsRefused replaces the only file of a log by a longer one of another store.
+func TestLogOfAnotherStoreIsRefused(t *testing.T) {
+	t.Parallel()
+	f, other := open(t, smallOptions(t.TempDir())), open(t, smallOptions(t.TempDir()))
+	other.write(1, other.CreatePartition(1, lineage), put(1, "other", "x"))
+	dir := crashImage(t, f.dir)
+	path := logFiles(t, dir)[0]
+	copyFile(t, logFiles(t, other.dir)[0], path)
+	wantOpenRefused(t, dir, path)
+}
+
 // TestCrashDuringFirstStart opens a directory whose first start crashed before it wrote
 // store.json.
 func TestCrashDuringFirstStart(t *testing.T) {
@@ -263,6 +274,8 @@ func TestCrashDuringFirstStart(t *testing.T) {
 	if g.Identity().StoreID == f.Identity().StoreID {
 		t.Error("the second start has the same store ID, want a new one")
 	}
+	g.close()
+	open(t, smallOptions(crashed)) // the log has the salt of the new store
 }
 
 // TestLogWithoutLastBatchIsRefused opens a log that ends one batch before the end that store.json

@@ -120,7 +120,7 @@ func (e *Engine) createLog() error {
 	}
 	if len(files) > 0 {
 		err = fmt.Errorf("it has %s", files[0])
-	} else if err = sharedlog.Create(e.options.logOptions(), appendRecord(beginBatch(nil), &record{kind: checkpointRecord})); !errors.Is(err, sharedlog.ErrNotEmpty) {
+	} else if err = sharedlog.Create(e.options.logOptions(e.identity.get().LogSalt), appendRecord(beginBatch(nil), &record{kind: checkpointRecord})); !errors.Is(err, sharedlog.ErrNotEmpty) {
 		return err
 	}
 	return fmt.Errorf("data directory %s is %w: %w, but %s is missing; %s", e.options.Dir, ErrCorrupt, err, storeFile, corruptLogHelp)

@@ -169,6 +169,6 @@ func (o Options) withDefaultHooks() Options {
 	return o
 }
 
-func (o *Options) logOptions() sharedlog.Options {
-	return sharedlog.Options{Dir: filepath.Join(o.Dir, "log"), FileSize: o.logFileBytes, FS: o.LogFiles, Logger: o.Logger}
+func (o *Options) logOptions(salt uint64) sharedlog.Options {
+	return sharedlog.Options{Dir: filepath.Join(o.Dir, "log"), Salt: salt, FileSize: o.logFileBytes, FS: o.LogFiles, Logger: o.Logger}
 }

@@ -26,7 +26,7 @@ func (e *Engine) recoverReplicas() (err error) {
 	defer func() { err = errors.Join(err, files.close()) }()
 	r := &replay{manifest: e.manifest, retention: e.retention, applied: files.applied, logs: map[partition.ID]*recoveredLog{}}
 	logEnd := max(e.identity.get().LogEnd, files.logEnd(e.identity.get().StoreID))
-	if e.log, err = sharedlog.Open(e.options.logOptions(), logEnd, r.batch); disk.IsCorrupt(err) {
+	if e.log, err = sharedlog.Open(e.options.logOptions(e.identity.get().LogSalt), logEnd, r.batch); disk.IsCorrupt(err) {
 		return fmt.Errorf("open log: %w; %s", err, corruptLogHelp)
 	} else if err != nil {
 		return fmt.Errorf("open log: %w", err)

@@ -20,7 +20,7 @@ import (
 
 // formatVersion is the version of all formats in the data directory. A change that an earlier
 // program could not read, or would misread, increments the version.
-const formatVersion = 11
+const formatVersion = 12
 
 const storeFile = "store.json"
 
@@ -44,6 +44,9 @@ type storeState struct {
 	// IncarnationFloor is a number that the next incarnation's must exceed.
 	IncarnationFloor uint64        `json:"incarnation_floor,omitempty"`
 	HeldPromise      time.Duration `json:"held_promise_ns"`
+	// LogSalt identifies the files of this store's log. The salt never leaves the node: a client that knows
+	// the salt can write a value that looks like a batch.
+	LogSalt uint64 `json:"log_salt"`
 	// LogEnd is the index of a batch that the log had reached. A log that ends earlier has lost
 	// records.
 	LogEnd uint64 `json:"log_end"`
@@ -121,7 +124,7 @@ func readIdentity(dir string, node partition.NodeID) (f *identityFile, found boo
 	f = &identityFile{path: filepath.Join(dir, storeFile)}
 	switch err := f.read(); {
 	case errors.Is(err, os.ErrNotExist):
-		f.state = storeState{FormatVersion: formatVersion, NodeID: node, StoreID: partition.StoreID(randomID())}
+		f.state = storeState{FormatVersion: formatVersion, NodeID: node, StoreID: partition.StoreID(randomID()), LogSalt: randomID()}
 		return f, false, nil
 	case err != nil:
 		return nil, false, err

@@ -16,7 +16,7 @@ import (
 // A file has a header, at least one batch, and an end mark if another file follows. Zeros fill the
 // rest. Integers are little-endian. The header of a file:
 //
-//	salt      8  random number of this log, so that no payload can look like a batch
+//	salt      8  Options.Salt, so that no payload and no file of another log can pass for a part of this log
 //	size      8  bytes that the file had when it was created; a shorter file is corrupt
 //	checksum  4  of the 16 bytes before
 //

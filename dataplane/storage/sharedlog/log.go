@@ -19,7 +19,8 @@ import (
 // Options configure a Log. All fields must be set.
 type Options struct {
 	Dir      string
-	FileSize int64 // bytes that a new file reserves; IsFileFull compares with this size
+	Salt     uint64 // random number that identifies the log; the caller stores the salt, and hides it from the authors of payloads
+	FileSize int64  // bytes that a new file reserves; IsFileFull compares with this size
 	FS       FileSystem
 	Logger   *slog.Logger
 }
@@ -28,7 +29,6 @@ type Options struct {
 // are safe for concurrent use.
 type Log struct {
 	options Options
-	salt    uint64
 	last    atomic.Uint64 // index of the last durable batch
 
 	// The goroutine that appends owns these fields.
@@ -66,7 +66,7 @@ func (l *Log) Append(batch []byte) error {
 		return l.failed
 	}
 	index := l.last.Load() + 1
-	putBatchHeader(batch, l.salt, index)
+	putBatchHeader(batch, l.options.Salt, index)
 	if err := l.tail.append(batch); err != nil {
 		return l.writeFailed(index, err)
 	}
@@ -83,11 +83,11 @@ func (l *Log) BeginFile(batch []byte) (err error) {
 	}
 	index := l.last.Load() + 1
 	if l.begun == nil {
-		if l.begun, err = createFile(&l.options, l.salt, index, batch); err != nil {
+		if l.begun, err = createFile(&l.options, index, batch); err != nil {
 			return l.writeFailed(index, err)
 		}
 	}
-	if err := writeSynced(l.tail.file, endMark(l.salt, index), l.tail.end); err != nil {
+	if err := writeSynced(l.tail.file, endMark(l.options.Salt, index), l.tail.end); err != nil {
 		return l.writeFailed(index, err)
 	}
 	_ = l.tail.file.Close() // the file is synced
@@ -196,14 +196,14 @@ type tailFile struct {
 
 // createFile creates a file with its first batch, and makes the file and its name durable. An error
 // may leave an unfinished file, which the next createFile replaces and Open removes.
-func createFile(o *Options, salt, first uint64, batch []byte) (*tailFile, error) {
+func createFile(o *Options, first uint64, batch []byte) (*tailFile, error) {
 	t := &tailFile{size: max(o.FileSize, int64(fileHeaderSize+len(batch))), end: fileHeaderSize}
 	var err error
 	if t.file, err = o.FS.Create(o.path(first, fileSuffix), t.size); err != nil {
 		return nil, disk.MarkTransient(err)
 	}
-	putBatchHeader(batch, salt, first)
-	_, err = t.file.WriteAt(fileHeader(salt, t.size), 0)
+	putBatchHeader(batch, o.Salt, first)
+	_, err = t.file.WriteAt(fileHeader(o.Salt, t.size), 0)
 	if err = disk.MarkTransient(err); err == nil {
 		err = t.append(batch)
 	}

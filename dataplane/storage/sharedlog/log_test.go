@@ -17,10 +17,13 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/storage/sharedlog"
 )
 
-const fileSize = 2000
+const (
+	fileSize = 2000
+	salt     = 0x1122334455667788
+)
 
 func options(dir string, files sharedlog.FileSystem) sharedlog.Options {
-	return sharedlog.Options{Dir: dir, FileSize: fileSize, FS: files, Logger: slog.New(slog.DiscardHandler)}
+	return sharedlog.Options{Dir: dir, Salt: salt, FileSize: fileSize, FS: files, Logger: slog.New(slog.DiscardHandler)}
 }
 
 func must(t testing.TB, errs ...error) {
@@ -47,7 +50,13 @@ func open(o sharedlog.Options) (*sharedlog.Log, error) {
 
 func create(t testing.TB, files sharedlog.FileSystem) (*sharedlog.Log, string) {
 	t.Helper()
+	return createWithSalt(t, files, salt)
+}
+
+func createWithSalt(t testing.TB, files sharedlog.FileSystem, salt uint64) (*sharedlog.Log, string) {
+	t.Helper()
 	o := options(t.TempDir(), files)
+	o.Salt = salt
 	must(t, sharedlog.Create(o, batch(1)))
 	l, err := open(o)
 	must(t, err)
@@ -241,7 +250,7 @@ func TestEveryDamagedByte(t *testing.T) {
 func TestReplacedFile(t *testing.T) {
 	t.Parallel()
 	l, dir := create(t, sharedlog.OS{})
-	other, otherDir := create(t, sharedlog.OS{})
+	other, otherDir := createWithSalt(t, sharedlog.OS{}, salt+1)
 	older := map[string][]byte{} // each file with its first batch only
 	for last := range uint64(12) {
 		writeUpTo(t, l, last)

@@ -2,8 +2,6 @@ package sharedlog
 
 import (
 	"bytes"
-	"crypto/rand"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"io"
@@ -39,9 +37,7 @@ func Create(o Options, batch []byte) error {
 	if err := createStart(&o, 1); err != nil {
 		return err
 	}
-	var salt [8]byte
-	_, _ = rand.Read(salt[:]) // crypto/rand.Read never fails
-	tail, err := createFile(&o, binary.LittleEndian.Uint64(salt[:]), 1, batch)
+	tail, err := createFile(&o, 1, batch)
 	if err != nil {
 		return err
 	}
@@ -69,7 +65,7 @@ func Open(o Options, reached uint64, yield func(StoredBatch) error) (*Log, error
 	if tail.next <= reached {
 		return nil, fmt.Errorf("%s: %w: the log ends with batch %d, but had reached batch %d", tail.path, disk.ErrCorrupt, tail.next-1, reached)
 	}
-	l := &Log{options: o, salt: r.salt}
+	l := &Log{options: o}
 	for _, f := range r.files {
 		l.firsts = append(l.firsts, f.first)
 	}
@@ -90,7 +86,6 @@ type recovery struct {
 	options *Options
 	yield   func(StoredBatch) error
 
-	salt       uint64      // the salt of the first file
 	files      []foundFile // the valid files so far, in order
 	unfinished string      // path of a last file that a crash left half created; "" if there is none
 }
@@ -136,14 +131,14 @@ func (r *recovery) readFiles() error {
 				return fmt.Errorf("%s: %w: the file has no valid batch: %w", f.path, disk.ErrCorrupt, f.stop)
 			}
 			r.unfinished = f.path
-			return checkUnfinished(&f, r.salt)
+			return checkUnfinished(&f, r.options.Salt)
 		}
 		r.files, previous = append(r.files, f), f
 	}
 	if previous.hasEndMark() {
 		return r.gapAfter(&previous)
 	}
-	return checkUnfinished(&previous, r.salt)
+	return checkUnfinished(&previous, r.options.Salt)
 }
 
 // gapAfter returns the error for a log that lacks the batch after the valid part of a file.
@@ -164,13 +159,8 @@ func (r *recovery) readFile(first uint64) (foundFile, error) {
 	}
 	defer file.Close()
 	in, err := readHeader(file, first)
-	if err == nil {
-		if len(r.files) == 0 {
-			r.salt = in.salt
-		}
-		if in.salt != r.salt {
-			return f, errOtherLog
-		}
+	if err == nil && in.salt != r.options.Salt {
+		return f, errOtherLog
 	}
 	for err == nil {
 		var payload []byte
@@ -239,7 +229,7 @@ func (r *recovery) repair(l *Log) error {
 	if err != nil {
 		return disk.MarkTransient(err)
 	}
-	return disk.JoinClose(writeSynced(file, endMark(r.salt, previous.next), previous.end), file)
+	return disk.JoinClose(writeSynced(file, endMark(r.options.Salt, previous.next), previous.end), file)
 }
 
 // rewriteTail writes the last batch again, and overwrites an unfinished write after it with zeros.

@@ -56,7 +56,7 @@ func (l *Log) verifyFile(first, next uint64, isTail bool, throttle func(bytes in
 	if err != nil {
 		return classifyReadError(err)
 	}
-	if in.salt != l.salt {
+	if in.salt != l.options.Salt {
 		return errOtherLog
 	}
 	for reported := int64(0); in.index < next; {
