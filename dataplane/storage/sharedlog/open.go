@@ -87,6 +87,7 @@ type recovery struct {
 	yield   func(StoredBatch) error
 
 	files      []foundFile // the valid files so far, in order
+	lastBatch  []byte      // the last valid batch with its header, as it was verified
 	unfinished string      // path of a last file that a crash left half created; "" if there is none
 }
 
@@ -171,6 +172,7 @@ func (r *recovery) readFile(first uint64) (foundFile, error) {
 			return f, fmt.Errorf("batch %d at byte %d: %w", f.next, in.start, err)
 		}
 		f.next, f.size, f.start, f.end = in.index, in.size, in.start, in.end
+		r.lastBatch = append(append(r.lastBatch[:0], in.header[:]...), payload...)
 	}
 	if !errors.Is(err, errEndMark) && !errors.Is(err, disk.ErrCorrupt) {
 		return f, err
@@ -232,25 +234,25 @@ func (r *recovery) repair(l *Log) error {
 	return disk.JoinClose(writeSynced(file, endMark(r.options.Salt, previous.next), previous.end), file)
 }
 
-// rewriteTail writes the last batch again, and overwrites an unfinished write after it with zeros.
+// rewriteTail writes the last batch again, and overwrites an unfinished write after it with zeros. It does
+// not read the batch again: the system may have evicted pages that never reached the disk.
 func (r *recovery) rewriteTail(file WritableFile) error {
 	tail := &r.files[len(r.files)-1]
-	from := tail.start
+	from, content := tail.start, r.lastBatch
 	if from == fileHeaderSize { // one sync covered the file's header and its first batch
-		from = 0
+		from, content = 0, append(fileHeader(r.options.Salt, tail.size), content...)
 	}
-	content, err := readFrom(tail.path, from)
+	rest, err := readFrom(tail.path, tail.end)
 	if err != nil {
 		return err
 	}
-	valid := int(tail.end - from)
-	unfinished := trimZeros(content[valid:])
+	unfinished := trimZeros(rest)
 	if len(unfinished) > 0 {
 		r.options.Logger.Warn("unfinished write at the end of the log removed; it was never acknowledged",
 			"file", tail.path, "offset", tail.end, "bytes", len(unfinished), "batch", tail.next)
 		clear(unfinished)
 	}
-	return writeSynced(file, content[:valid+len(unfinished)], from)
+	return writeSynced(file, append(content, unfinished...), from)
 }
 
 // readFrom returns the content of a file from an offset on.
