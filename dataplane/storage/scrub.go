@@ -6,6 +6,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/dataplane/storage/partitionfile"
+	"github.com/holdfast-io/holdfast/dataplane/storage/sharedlog"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -154,6 +155,9 @@ func (s *scrubber) scrubLog() bool {
 		s.engine.metrics.scrubFaults.Inc()
 		s.engine.options.Logger.Error("log is corrupt; repairing it from memory", "err", err)
 		s.engine.flusher.requestLogRepair()
+	case errors.Is(err, sharedlog.ErrUnexpectedFile):
+		s.engine.metrics.scrubFaults.Inc()
+		s.engine.options.Logger.Error("unexpected file in the log's directory; move the file away, or the next start refuses the log", "err", err)
 	case errors.Is(err, disk.ErrTransient):
 		s.engine.options.Logger.Warn("log not scrubbed in this pass; the next pass reads it", "err", err)
 	}

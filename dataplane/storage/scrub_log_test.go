@@ -134,6 +134,19 @@ func TestLogRepairRetriesTruncation(t *testing.T) {
 	})
 }
 
+// The scrub reports a stray file, but requests no repair, because a repair would not remove the file.
+func TestScrubReportsUnexpectedLogFile(t *testing.T) {
+	t.Parallel()
+	o, logged := smallOptions(t.TempDir()), &logBuffer{}
+	o.ScrubRate, o.Logger = -1, slog.New(slog.NewTextHandler(logged, nil))
+	f := open(t, o)
+	stray := filepath.Join(f.dir, "log", "00000000000000009999.log")
+	copyFile(t, logFiles(t, f.dir)[0], stray)
+	if !f.scrubber().scrubLog() || !logged.has(stray) || logged.has("repairing") {
+		t.Errorf("want a message with %s, and no repair", stray)
+	}
+}
+
 // TestScrubLogDuringWrites scrubs a valid log while it is written, rotated and truncated.
 func TestScrubLogDuringWrites(t *testing.T) {
 	t.Parallel()

@@ -109,7 +109,7 @@ func (r *recovery) readFiles() error {
 		return err
 	}
 	if len(starts) != 1 {
-		return fmt.Errorf("%s: %w: the directory has %d files that end in %s, want 1", r.options.Dir, disk.ErrCorrupt, len(starts), startSuffix)
+		return fmt.Errorf("%s: %w: want one file that ends in %s, found those of the batches %020d", r.options.Dir, disk.ErrCorrupt, startSuffix, starts)
 	}
 	firsts, err := r.options.list(fileSuffix)
 	if err != nil {
@@ -120,8 +120,13 @@ func (r *recovery) readFiles() error {
 	// The start marker proves that the first file must exist, as an end mark does for the next file.
 	previous := foundFile{next: starts[0], stop: errEndMark}
 	for i, first := range firsts {
-		if first != previous.next {
-			return r.gapAfter(&previous)
+		switch path := r.options.path(first, fileSuffix); {
+		case first < previous.next:
+			return fmt.Errorf("%s: %w: %w: %s has that batch", path, disk.ErrCorrupt, ErrUnexpectedFile, previous.path)
+		case first > previous.next && previous.hasEndMark():
+			return r.missingFile(previous.next)
+		case first > previous.next:
+			return fmt.Errorf("%s: %w, and the next file is %s", previous.path, previous.stop, path)
 		}
 		f, err := r.readFile(first)
 		if err != nil {
@@ -137,17 +142,14 @@ func (r *recovery) readFiles() error {
 		r.files, previous = append(r.files, f), f
 	}
 	if previous.hasEndMark() {
-		return r.gapAfter(&previous)
+		return r.missingFile(previous.next)
 	}
 	return checkUnfinished(&previous, r.options.Salt)
 }
 
-// gapAfter returns the error for a log that lacks the batch after the valid part of a file.
-func (r *recovery) gapAfter(f *foundFile) error {
-	if f.hasEndMark() {
-		return fmt.Errorf("%s: %w: the file is missing", r.options.path(f.next, fileSuffix), disk.ErrCorrupt)
-	}
-	return fmt.Errorf("%s: %w, and the next file does not begin with that batch", f.path, f.stop)
+// missingFile returns the error for a log that lacks the file that begins with a batch.
+func (r *recovery) missingFile(first uint64) error {
+	return fmt.Errorf("%s: %w: the file is missing", r.options.path(first, fileSuffix), disk.ErrCorrupt)
 }
 
 // readFile passes the valid batches of a file to yield. Invalid content is no error: it ends the valid

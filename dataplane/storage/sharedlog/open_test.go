@@ -2,12 +2,16 @@ package sharedlog_test
 
 import (
 	"bytes"
+	"errors"
 	"os"
+	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 
 	"github.com/holdfast-io/holdfast/dataplane/storage/faultfiles"
+	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/dataplane/storage/sharedlog"
 )
 
@@ -117,5 +121,19 @@ func TestBatchesWithAnotherSalt(t *testing.T) {
 		if got := written(t, path); !bytes.Equal(got, valid) {
 			t.Errorf("%s: the file has %d bytes before its zeros, want %d", what, len(got), len(valid))
 		}
+	}
+}
+
+// Verify and Open must name a stray file. Verify must not report corruption, which a truncation would repair.
+func TestUnexpectedFile(t *testing.T) {
+	t.Parallel()
+	for _, name := range []string{"00000000000000000004.start", "00000000000000000002.log", "00000000000000009999.log"} {
+		l, dir := create(t, sharedlog.OS{})
+		writeUpTo(t, l, 9)
+		must(t, os.WriteFile(filepath.Join(dir, name), nil, 0o600))
+		if err := verify(l); !errors.Is(err, sharedlog.ErrUnexpectedFile) || disk.IsCorrupt(err) || !strings.Contains(err.Error(), name) {
+			t.Errorf("Verify returns %v, want only ErrUnexpectedFile with %s", err, name)
+		}
+		wantRefused(t, name, dir, strings.TrimSuffix(name, ".start"))
 	}
 }

@@ -9,12 +9,16 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
 )
 
+// ErrUnexpectedFile marks a file that has a name of the log, but is no part of the log. Open refuses a log
+// with such a file.
+var ErrUnexpectedFile = errors.New("unexpected file")
+
 // Verify reads the start marker and all durable batches, while the log is written and truncated. It
 // calls throttle after about every 128 KiB, with the number of bytes. An error of throttle ends Verify.
 //
 // If the log is damaged, the error wraps disk.ErrCorrupt and names the file. A truncation beyond the
 // present last file repairs any damage. If the system lacks a resource, the error wraps
-// disk.ErrTransient.
+// disk.ErrTransient. An undamaged log with a stray file causes ErrUnexpectedFile, which no truncation repairs.
 func (l *Log) Verify(throttle func(bytes int64) error) error {
 	if err := l.verifyStart(); err != nil {
 		return err
@@ -29,6 +33,31 @@ func (l *Log) Verify(throttle func(bytes int64) error) error {
 		}
 		if err != nil {
 			return fmt.Errorf("%s: %w", l.options.path(first, fileSuffix), err)
+		}
+	}
+	return l.verifyNames()
+}
+
+// verifyNames looks for unexpected files. It lists the directory first, so a new file is either in firsts,
+// or begins with the next batch.
+func (l *Log) verifyNames() error {
+	l.truncateMu.Lock()
+	defer l.truncateMu.Unlock()
+	starts, startsErr := l.options.list(startSuffix)
+	firsts, err := l.options.list(fileSuffix)
+	if err := errors.Join(startsErr, err); err != nil {
+		return classifyReadError(err)
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, start := range starts {
+		if start != l.firsts[0] {
+			return fmt.Errorf("%s: %w", l.options.path(start, startSuffix), ErrUnexpectedFile)
+		}
+	}
+	for _, first := range firsts {
+		if first > l.firsts[0] && first != l.last.Load()+1 && !slices.Contains(l.firsts, first) {
+			return fmt.Errorf("%s: %w", l.options.path(first, fileSuffix), ErrUnexpectedFile)
 		}
 	}
 	return nil
