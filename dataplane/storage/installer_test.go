@@ -6,10 +6,13 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
+	"syscall"
 	"testing"
 
 	"github.com/gofrs/flock"
 
+	"github.com/holdfast-io/holdfast/dataplane/storage/faultfiles"
 	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
 )
 
@@ -155,6 +158,55 @@ func TestCrashDuringInstall(t *testing.T) {
 	f := open(t, smallOptions(lost))
 	if len(f.LostReplicas()) != 1 {
 		t.Errorf("without any file: lost replicas %v, want 1", f.LostReplicas())
+	}
+}
+
+// TestFailureAfterInstalledRecord lets an installation fail when the log has its record. The next start must
+// finish the installation.
+func TestFailureAfterInstalledRecord(t *testing.T) {
+	t.Parallel()
+	from := open(t, smallOptions(t.TempDir()))
+	from.write(1, from.CreatePartition(1, lineage), puts(1, 50, 100)...)
+	s, all := chunks(t, from.Engine, 1)
+	for _, failing := range []string{"rename", "sync"} {
+		t.Run(failing, func(t *testing.T) {
+			t.Parallel()
+			var failsSync atomic.Bool
+			o, files := smallOptions(t.TempDir()), faultfiles.New()
+			files.At = func(operation string) error {
+				if operation == "sync" && failsSync.Load() {
+					return syscall.EIO
+				}
+				return nil
+			}
+			o.LogFiles, o.OnFailure = files, func(error) {}
+			e, err := Open(o)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer e.Close()
+			r, err := e.Receive(1, s.Lineage, s.Applied)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, c := range all {
+				err = errors.Join(err, r.Write(c))
+			}
+			obstacle := partitionPath(e.partitionsDir(), 1) // a file cannot replace a directory
+			if err := errors.Join(err, os.Mkdir(obstacle, 0o700)); err != nil {
+				t.Fatal(err)
+			}
+			failsSync.Store(failing == "sync")
+			if _, err := r.Commit(); err == nil {
+				t.Fatal("Commit has succeeded")
+			}
+			r.Abort()
+			_ = e.Close() // after a failure Close may return the error again
+			removeAll(t, obstacle)
+			if got := open(t, smallOptions(o.Dir)).recovered(1).Applied; got != s.Applied {
+				t.Errorf("recovered entries up to %v, want %v", got, s.Applied)
+			}
+		})
 	}
 }
 

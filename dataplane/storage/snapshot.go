@@ -6,6 +6,7 @@ import (
 	"io"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/dataplane/storage/partitionfile"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -68,6 +69,9 @@ type Installer struct {
 	engine *Engine
 	id     partition.ID
 	writer *partitionfile.SnapshotWriter
+	// isLogged is true once the log may have the installedRecord. Then the next start needs the received
+	// file, also if Commit fails.
+	isLogged bool
 }
 
 // Receive begins to receive a snapshot of a partition at a position. An existing replica stays in
@@ -97,7 +101,8 @@ func (e *Engine) Receive(id partition.ID, lineage uint32, applied entry.Position
 func (r *Installer) Write(chunk []byte) error { return r.writer.Write(chunk) }
 
 // Commit installs the snapshot as the partition's replica, durably, if the snapshot is complete. After an
-// error the earlier replica is still there. Commit waits for the disk, and ends the installer in both cases.
+// error the earlier replica is still there; if the engine has failed, the next start recovers either replica.
+// Commit waits for the disk, and ends the installer in both cases.
 func (r *Installer) Commit() (*Partition, error) {
 	p, err := r.commit()
 	if err != nil {
@@ -117,12 +122,15 @@ func (r *Installer) commit() (*Partition, error) {
 	if err := p.load(f, &e.options); err != nil {
 		return nil, err
 	}
-	return p, e.installSnapshot(p)
+	if err = r.install(p); err != nil && r.isLogged {
+		err = disk.JoinClose(err, f)
+	}
+	return p, err
 }
 
 // Abort ends the installer and removes what it has received.
 func (r *Installer) Abort() {
-	if r.writer == nil {
+	if r.writer == nil || r.isLogged {
 		return
 	}
 	if err := r.writer.Abort(); err != nil {
@@ -130,7 +138,7 @@ func (r *Installer) Abort() {
 	}
 }
 
-// installSnapshot replaces the partition's replica by a received one, whose file is complete and
+// install replaces the partition's replica by a received one, whose file is complete and
 // synced.
 //
 //  1. It syncs the name of the received file.
@@ -138,7 +146,8 @@ func (r *Installer) Abort() {
 //     replica: after a crash, Open finishes the installation. Without the record, Open removes
 //     the file.
 //  3. It renames the file to the partition's path and syncs the name.
-func (e *Engine) installSnapshot(p *Partition) error {
+func (r *Installer) install(p *Partition) error {
+	e := r.engine
 	if err := e.syncPartitions(); err != nil {
 		return err
 	}
@@ -147,7 +156,7 @@ func (e *Engine) installSnapshot(p *Partition) error {
 	e.mu.Unlock()
 	h.fileMu.Lock()
 	defer h.fileMu.Unlock()
-	if err := e.appendInstalled(h, p); err != nil {
+	if err := r.appendInstalled(h, p); err != nil {
 		return err
 	}
 	if err := e.renameReceived(h, p); err != nil {
@@ -169,8 +178,8 @@ func (e *Engine) installSnapshot(p *Partition) error {
 var errSuperseded = errors.New("a later replica of the partition has replaced it")
 
 // appendInstalled appends the installedRecord and waits for its sync.
-func (e *Engine) appendInstalled(h *partitionHandle, p *Partition) error {
-	synced := make(chan struct{})
+func (r *Installer) appendInstalled(h *partitionHandle, p *Partition) error {
+	e, synced := r.engine, make(chan struct{})
 	e.mu.Lock()
 	if e.closed {
 		e.mu.Unlock()
@@ -180,6 +189,7 @@ func (e *Engine) appendInstalled(h *partitionHandle, p *Partition) error {
 		e.mu.Unlock()
 		return errSuperseded
 	}
+	r.isLogged = true
 	e.writer.append(appendRequest{
 		internal: &record{kind: installedRecord, partition: p.id, lineage: p.file.Meta().Lineage, generation: p.generation, applied: p.applied},
 		done:     func() { close(synced) },
