@@ -4,7 +4,7 @@
 // state.
 //
 // The package decides nothing about the replication protocol: that is the work of package replica.
-// DESIGN.md describes the parts, and follows a write, a read and a snapshot through them. Names
+// DESIGN.md describes the parts, and follows a write, a read and a move through them. Names
 // such as L2 in comments are rules of the protocol: see replica/RULES.md.
 package dataplane
 

@@ -66,7 +66,8 @@ func (n *DataNode) createExecutors(s partition.Settings, earlierPromise time.Dur
 	for i := range n.executors {
 		n.executors[i] = executor.New(executor.Config{
 			InboxBytes: n.cfg.InboxBytes, Now: n.cfg.Clock, Metrics: n.metrics, Links: n.links, Published: n.published,
-			Host: replicaHost{n}, Log: n.storage, Coordinators: n.cluster.client(), Snapshots: n.snapshots.sender, Throttle: n.snapshots.throttle,
+			Host: replicaHost{n}, Workers: &n.workers, Log: n.storage,
+			Coordinators: n.cluster.client(), Snapshots: n.snapshots.sender, Throttle: n.snapshots.throttle,
 		})
 	}
 	for shard := range replica.Shards {
@@ -124,9 +125,6 @@ func (n *DataNode) runExecutors() {
 // replicaHost is the part of the node that the executors and their shards use. The embedded DataNode
 // has the method Fenced.
 type replicaHost struct{ *DataNode }
-
-// Go implements executor.Host.
-func (n replicaHost) Go(f func()) { n.workers.Go(f) }
 
 // Open implements replica.Driver.
 func (n replicaHost) Open(id partition.ID, lineage uint32) replica.State {

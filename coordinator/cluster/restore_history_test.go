@@ -26,8 +26,8 @@ func TestOtherHistoryIsDetectedAtHigherVersion(t *testing.T) {
 				g.Start()
 				first := config(g, 1)
 				var frozenReports atomic.Int32
-				first.CurrentReplicas = func(seal uint64) []cluster.StoredReplica {
-					if seal != 0 {
+				first.CurrentReplicas = func(frozenUpTo uint64) []cluster.StoredReplica {
+					if frozenUpTo != 0 {
 						frozenReports.Add(1)
 					}
 					return nil

@@ -71,8 +71,8 @@ func TestRestoreFromBackup(t *testing.T) {
 		g.Start()
 		first := config(g, 1)
 		var asked, frozenReports atomic.Int32
-		first.CurrentReplicas = func(seal uint64) []cluster.StoredReplica {
-			if asked.Add(1); seal != 0 {
+		first.CurrentReplicas = func(frozenUpTo uint64) []cluster.StoredReplica {
+			if asked.Add(1); frozenUpTo != 0 {
 				frozenReports.Add(1)
 			}
 			return []cluster.StoredReplica{{Partition: 0, Epoch: 7, Lineage: 5, Configuration: &partition.Configuration{

@@ -33,6 +33,7 @@ type Config struct {
 	Published  Published
 
 	Host         Host
+	Workers      Workers
 	Log          Log
 	Coordinators Coordinators
 	Snapshots    SnapshotSender
@@ -50,7 +51,10 @@ type Host interface {
 	LearnerLimit() int
 	// Report counts and logs an observation of a replica.
 	Report(replica.Finding)
-	// Go starts a goroutine that may wait for the disk. Any goroutine may call Go.
+}
+
+// Workers start the goroutines that may wait for the disk. Any goroutine may call Go.
+type Workers interface {
 	Go(func())
 }
 

@@ -106,7 +106,7 @@ func startExecutor(t testing.TB, limit int64, d *testDisk) (e *Executor, stop fu
 	t.Helper()
 	e = New(Config{
 		InboxBytes: limit, Now: clock.Now, Metrics: metrics.NewCounters(metrics.NewRegistry(nil), replica.MessageKindNames()), Links: peer.NewLinks(peer.Config{}, nil),
-		Host: testHost{reads: make(chan func(), 2)}, Log: d, Throttle: testHost{},
+		Host: testHost{}, Workers: testHost{reads: make(chan func(), 2)}, Log: d, Throttle: testHost{},
 	})
 	self := replica.Peer{Node: "n1", Store: 11, Incarnation: partition.Incarnation{Number: 1, ID: 1}}
 	m := &partition.Map{
@@ -226,7 +226,7 @@ func TestColdOperationDelaysNoOther(t *testing.T) {
 		d.sync()
 		return e.Status().Serving == 16
 	})
-	reads := e.Host.(testHost).reads
+	reads := e.Workers.(testHost).reads
 	e.Published = make(Published, 1)
 	e.Published.Install(0, openStorage(t).CreatePartition(0, 1))
 	submit := func(op replica.Operation) <-chan result {

@@ -51,7 +51,7 @@ func (e *Executor) submit(op replica.Operation, r *request) {
 		r.rejectOverloaded(&op)
 	case e.Published.IsCold(&op):
 		cold := op // the copy keeps op on the stack
-		e.Host.Go(func() {
+		e.Workers.Go(func() {
 			e.Published.warm(&cold)
 			e.enqueue(&cold, r)
 		})

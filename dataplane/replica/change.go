@@ -289,7 +289,8 @@ func (r *replica) targetsOfMove(m *partition.Map) (t moveTargets) {
 // handOver proposes another primary if these conditions hold:
 //
 //   - All read grants have ended, so the successor waits for no grant (L4).
-//   - The successor is intact, has everything committed, and has answered in this epoch. A successor that missed the epoch would not know the epoch's grants, and would block commits (L6).
+//   - The successor is intact, has everything committed, and has answered in this epoch. A successor
+//     that missed the epoch would not know the epoch's grants, and would block commits (L6).
 //   - The successor may take partitions over. A node that started recently may not (L5).
 func (r *replica) handOver(successor partition.NodeID, reason string) {
 	pr, reply := r.progressOf(successor), r.shard.beacons.lastReplies[successor]

@@ -105,6 +105,52 @@ func (r *replica) maybeCommit() {
 	}
 }
 
+// applyTo applies committed entries up to sequence. If the hash at an earlier sequence is
+// requested, it first applies the entries up to there, and reports the hash.
+func (r *replica) applyTo(sequence uint64) {
+	r.committed = max(r.committed, sequence)
+	if at := r.hashSequence(); r.applied < at && at < r.committed {
+		r.apply(at)
+	}
+	r.apply(r.committed)
+}
+
+func (r *replica) apply(sequence uint64) {
+	if sequence <= r.applied {
+		return
+	}
+	entries := r.log.between(r.applied, sequence)
+	r.state.Apply(entries)
+	for _, e := range entries {
+		r.dirtyKeys.remove(e) // the key stays dirty until the value is readable (R1)
+	}
+	r.applied = sequence
+	r.maybeReportHash()
+}
+
+// hashSequence returns the sequence whose hash is requested from this replica, or noSequence.
+func (r *replica) hashSequence() uint64 {
+	if r.role == Secondary {
+		return r.hashRequest.Sequence
+	}
+	return r.hashCheck.sequence
+}
+
+// maybeReportHash reports the requested hash if exactly the entries up to its sequence are applied.
+func (r *replica) maybeReportHash() {
+	sequence := r.hashSequence()
+	if sequence == noSequence || r.applied != sequence || r.invalid {
+		return
+	}
+	hash := r.state.Hash()
+	if r.role != Secondary {
+		r.hashCheck.hashes[r.self()] = hash
+		return
+	}
+	r.send(r.conf.Primary, Message{Kind: HashReply, Last: r.hashRequest, Hash: hash})
+	r.hashRequest = entry.Position{}
+}
+
 // mustWaitFor reports whether commits need the replica's acknowledgement, and reads need its lease: the
 // replica is in the configuration's in-sync set, or in the set of the change in flight (C2).
 func (r *replica) mustWaitFor(pr *progress) bool {

@@ -57,29 +57,6 @@ func (r *replica) isSuspectDue() bool {
 		slices.ContainsFunc(r.progress, func(pr *progress) bool { return pr.inSync && pr.suspect && !pr.corrupt })
 }
 
-// hashSequence returns the sequence whose hash is requested from this replica, or noSequence.
-func (r *replica) hashSequence() uint64 {
-	if r.role == Secondary {
-		return r.hashRequest.Sequence
-	}
-	return r.hashCheck.sequence
-}
-
-// maybeReportHash reports the requested hash if exactly the entries up to its sequence are applied.
-func (r *replica) maybeReportHash() {
-	sequence := r.hashSequence()
-	if sequence == noSequence || r.applied != sequence || r.invalid {
-		return
-	}
-	hash := r.state.Hash()
-	if r.role != Secondary {
-		r.hashCheck.hashes[r.self()] = hash
-		return
-	}
-	r.send(r.conf.Primary, Message{Kind: HashReply, Last: r.hashRequest, Hash: hash})
-	r.hashRequest = entry.Position{}
-}
-
 // onHashCheck records the request. A replica that has already applied later entries does not
 // answer.
 func (r *replica) onHashCheck(from Peer, m *Message) {

@@ -35,29 +35,6 @@ func (r *replica) truncateFrom(sequence uint64) {
 	r.accepted = min(r.accepted, sequence-1)
 }
 
-// applyTo applies committed entries up to sequence. If the hash at an earlier sequence is
-// requested, it first applies the entries up to there, and reports the hash.
-func (r *replica) applyTo(sequence uint64) {
-	r.committed = max(r.committed, sequence)
-	if at := r.hashSequence(); r.applied < at && at < r.committed {
-		r.apply(at)
-	}
-	r.apply(r.committed)
-}
-
-func (r *replica) apply(sequence uint64) {
-	if sequence <= r.applied {
-		return
-	}
-	entries := r.log.between(r.applied, sequence)
-	r.state.Apply(entries)
-	for _, e := range entries {
-		r.dirtyKeys.remove(e) // the key stays dirty until the value is readable (R1)
-	}
-	r.applied = sequence
-	r.maybeReportHash()
-}
-
 // clearDirtyKeys removes the log's entries from sequence on from the dirty keys. None of these entries
 // is applied.
 func (r *replica) clearDirtyKeys(sequence uint64) {

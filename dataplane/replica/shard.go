@@ -1,8 +1,8 @@
 // Package replica implements the replication protocol of partitions: primary-backup replication
 // after PacificA (Lin et al., 2008), with leases for reads. It is a deterministic state machine.
-// An executor of the node calls each Shard with messages, operations,
-// completed disk writes, maps and clock readings. One goroutine makes all calls to a shard. The
-// package has no goroutine, clock, socket, file or random source. The simulator runs the same code.
+// An executor of the node calls each Shard with messages, operations, completed disk writes, maps
+// and clock readings. One goroutine makes all calls to a shard. The package has no goroutine, clock,
+// socket, file or random source. The simulator runs the same code.
 //
 // DESIGN.md explains the protocol. RULES.md has the rules that comments name (W1, C2, T3, ...).
 package replica
@@ -17,9 +17,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Shards is the number of shards of a node. The number is part of the
-// protocol between nodes: a beacon is about one shard, and goes to the same shard of the other
-// node.
+// Shards is the number of shards of a node. The number is part of the protocol between nodes: a
+// beacon is about one shard, and goes to the same shard of the other node.
 const Shards = 8
 
 // ShardOf returns the shard of a partition. A partition has the same shard on every node.

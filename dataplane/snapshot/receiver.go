@@ -259,7 +259,7 @@ type incoming struct {
 	parts   chan incomingPart
 
 	// Only the transfer's goroutine uses the fields below.
-	received uint64            // parts that were handled without an error
+	received uint64             // parts that were handled without an error
 	files    *storage.Installer // the field is nil before the first part, and after the last
 }
 

@@ -165,7 +165,7 @@ var nodeRules = []rule{
 	{"C9 a corrupt primary does not hand over", []edit{{replicaDir + "corrupt.go",
 		"	if r.hasIntactSuccessor() {", "	if false {"}}},
 	{"C9 a replica that followed a copy of the cluster refuses its primary", []edit{{replicaDir + "adopt.go", "r.followMap(c)", "r.adopt(c)"}}},
-	{"5 rolling hashes of different sequences are compared", []edit{{replicaDir + "hash_check.go",
+	{"5 rolling hashes of different sequences are compared", []edit{{replicaDir + "commit.go",
 		"r.applied != sequence ||", "r.applied < sequence ||"}}},
 	{"5 a replica is expelled without a majority against it", []edit{{replicaDir + "hash_check.go",
 		"if 2*counts[majority] > len(r.conf.Replicas) && ", "if "}}},
