@@ -99,6 +99,7 @@ func TestFailedInstallIsReported(t *testing.T) {
 	t.Parallel()
 	r := newTestReceiver(t)
 	defer r.Close()
+	r.Destination, _ = openStorage(t, "n2")
 	aborted := make(chan partition.ID, 1)
 	r.Learners = abortRecorder{r.Learners, aborted}
 	from := &peer.Session{}
