@@ -172,7 +172,7 @@ linters:
               desc: only tests compare servers with the OpenAPI document
         memnet-users:
           list-mode: lax
-          files: ["!**/coordinator/coordinatortest/*.go", "!**/memhttp/*.go", "!**/scripts/wholenode/*.go", "!$test"]
+          files: ["!**/coordinator/coordinatortest/*.go", "!**/memhttp/*.go", "!$test"]
           deny:
             - pkg: github.com/holdfast-io/holdfast/transport/memnet
               desc: only tests run on a network in memory
@@ -418,10 +418,10 @@ linters:
               desc: only tests and scripts/simulate run the simulator
         faultfiles-users:
           list-mode: lax
-          files: ["!**/scripts/wholenode/*.go", "!$test"]
+          files: ["!$test"]
           deny:
             - pkg: github.com/holdfast-io/holdfast/dataplane/storage/faultfiles
-              desc: only tests and scripts/wholenode have disks that fail
+              desc: only tests have disks that fail
         packtest-users:
           list-mode: lax
           files: ["!$test"]

@@ -14,7 +14,7 @@ LINTER         := bin/tools/golangci-lint-$(LINTER_VERSION)-$(shell go env GOVER
 VULN_VERSION := $(shell sed -n 's|.*golang.org/x/vuln \(v[^ ]*\).*|\1|p' .ci/go.mod)
 GOVULNCHECK  := bin/tools/govulncheck-$(VULN_VERSION)-$(shell go env GOVERSION)
 
-.PHONY: build run test ci nightly soak fuzz-test process-test bench etcd batches listing watches memory elastic routing largevalues idle failover chaos examples wholenode powerloss simulate rules lint vulncheck fmt clean
+.PHONY: build run test ci nightly soak fuzz-test process-test bench etcd batches listing watches memory elastic routing largevalues idle failover chaos examples powerloss simulate rules lint vulncheck fmt clean
 
 build: ## bin/holdfast
 	@mkdir -p bin
@@ -32,7 +32,7 @@ ci: ## before a change lands: that, and race detector, linter, faults and browse
 nightly: build ## the same for longer: before a release, and after changes of the protocol
 	@scripts/check.sh nightly
 
-soak: build ## simulation, whole nodes and chaos: make soak HOURS=8
+soak: build ## simulation and chaos: make soak HOURS=8
 	@scripts/check.sh soak $(HOURS)
 
 # A short run of every fuzz test.
@@ -76,14 +76,11 @@ idle: build ## CPU time and memory of idle programs on the cluster library, and 
 failover: build ## kill and restart a server of the cluster library's example, and check all values
 	@go run ./scripts/measure failover $(FAILOVER)
 
-chaos: build ## inject faults into a cluster under load, and check the history; CHAOS=-grey adds disk faults (root), CHAOS=-secure certificates
+chaos: build ## inject faults into a cluster under load, and check the history; CHAOS=-grey adds disk faults (root), -race the race detector, -secure certificates
 	@go run ./scripts/chaos $(CHAOS)
 
 examples: build ## inject faults into the example programs of the cluster library: make examples EXAMPLES="-only store"
 	@go run ./scripts/chaos examples $(EXAMPLES)
-
-wholenode: ## whole nodes in one process, with the race detector: make wholenode MINUTES=10
-	@CGO_ENABLED=1 go run -race ./scripts/wholenode $(if $(MINUTES),-minutes $(MINUTES)) $(WHOLENODE)
 
 powerloss: build ## cut the power of a cluster, LOSSES times, and check that no acknowledged write is lost (root)
 	@go run ./scripts/chaos powerloss $(if $(LOSSES),-losses $(LOSSES)) $(POWERLOSS)

@@ -24,7 +24,6 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/gateway"
 	"github.com/holdfast-io/holdfast/dataplane/peer"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
-	"github.com/holdfast-io/holdfast/dataplane/storage/sharedlog"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/certs"
@@ -108,12 +107,8 @@ type Config struct {
 	AddressSpace int64
 	// FreeSpace returns the free bytes on the disk of a directory. Default: the file system's answer.
 	FreeSpace func(dir string) (int64, error)
-	// LogFiles is the file system of the shared log. Default: the operating system's. Tests use a file
-	// system with faults.
-	LogFiles sharedlog.FileSystem
 	// Clock reads the steady clock for leases, promises, grants, logged time and deadlines. It never
-	// goes back, and never returns 0. Default: clock.Now. Tests use clocks that run fast or slow, or
-	// stop.
+	// goes back, and never returns 0. Default: clock.Now. Tests use a clock in virtual time.
 	Clock func() replica.Time
 	// AllowedHosts are the names by which clients may call the node, besides IP addresses, localhost
 	// and the advertised name. "*" allows any name.

@@ -4,9 +4,9 @@
 #   scripts/check.sh test       quick; needs Go, git and make
 #   scripts/check.sh ci         before a change lands; skips what this machine cannot run, unless CI is set
 #   scripts/check.sh nightly    the stages of ci for longer; skips nothing
-#   scripts/check.sh soak N     simulation, whole nodes and chaos for N hours
+#   scripts/check.sh soak N     simulation and chaos for N hours
 #
-# FROM="whole nodes" starts ci or nightly at that stage.
+# FROM="chaos" starts ci or nightly at that stage.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -114,20 +114,26 @@ install_packages() {
 # It only type-checks: go vet for two more systems would take three minutes on a fresh machine.
 other_systems() { (cd .ci && go run ./typecheck -dir .. darwin/arm64 linux/arm64 && go run ./typecheck -dir etcd linux/amd64); }
 
-whole_nodes() {
-  if has "the race detector in whole nodes" "$cc"; then
-    make wholenode MINUTES="$1" WHOLENODE="${2:-}"
-  else
-    go run ./scripts/wholenode -minutes "$@"
-  fi
-}
-
+# chaos FLAG... injects faults into processes and, if this machine can, into links.
 chaos() {
   local network=none
   if has "faults of links in chaos" root ip; then
     network=namespaces
   fi
   go run ./scripts/chaos -network "$network" "$@"
+}
+
+# full_chaos FLAG... adds faults of disks and the race detector, if this machine can. With small memtables and
+# logs, the nodes also flush and send snapshots.
+full_chaos() {
+  local flags=(-small)
+  if has "faults of disks in chaos" root; then
+    flags+=(-grey)
+  fi
+  if has "the race detector in chaos" "$cc"; then
+    flags+=(-race)
+  fi
+  chaos "${flags[@]}" "$@"
 }
 
 # source_checks RUNNER RULES [-race] runs the stages that only compute, and measure no time.
@@ -171,7 +177,6 @@ ci() {
     in_background source_checks run_stage 6 # real processes leave a third of the processors' time
   fi
   stage "process tests" scripts/test.sh process -skip '^TestRollingRestartBehindHAProxy$' # make nightly has that one
-  stage "chaos" chaos -duration 15s
   stage "examples" go run ./scripts/chaos examples -duration 4s
   if has "power losses" root; then
     stage "power losses" make powerloss LOSSES=2
@@ -181,7 +186,7 @@ ci() {
     stage "race detector" scripts/test.sh race -short # make test has run all cases
   fi
   stage "simulation" go run ./scripts/simulate -minutes 0.5
-  stage "whole nodes" whole_nodes 1
+  stage "chaos" full_chaos -duration 40s # the race detector's stage has compiled most packages
 }
 
 nightly() {
@@ -197,12 +202,11 @@ nightly() {
   stage "fuzz tests" scripts/test.sh fuzz # by day only their seeds run: the instrumented build alone takes minutes
   stage "simulation" go run ./scripts/simulate -minutes 8
   stage "simulation of the library" env HOLDFAST_TEST_SCHEDULES=100 go test -count=1 -run 'Drops|Leases' ./coordinator/cluster/simulation
-  stage "whole nodes" whole_nodes 15
-  stage "whole nodes with certificates" whole_nodes 5 -secure
   stage "process tests" scripts/test.sh process
   stage "process tests with certificates" env HOLDFAST_TEST_SECURE=1 SKIPPED= scripts/test.sh process # some have run without them
-  stage "chaos" chaos -duration 6m
-  stage "chaos with certificates" chaos -secure -duration 3m
+  stage "chaos" chaos -duration 3m
+  stage "chaos with the race detector" full_chaos -duration 6m
+  stage "chaos with certificates" chaos -race -secure -duration 3m
   stage "long faults" chaos -only long -clients 8 -lists 2 -watches 2
   stage "examples" go run ./scripts/chaos examples -duration 2m -longest 5s
   stage "power losses" make powerloss LOSSES=60
@@ -213,16 +217,11 @@ soak() {
     echo "soak needs a whole number of hours: make soak HOURS=8" >&2
     exit 2
   fi
-  local minutes=$(($1 * 60 / 3)) left grey=
-  stage "simulation" go run ./scripts/simulate -minutes "$minutes"
-  stage "whole nodes" whole_nodes "$minutes"
-  if [[ "$(id -u)" == 0 && -e /dev/fuse ]]; then
-    grey=-grey
-  else
-    echo "faults of disks in chaos (needs root and /dev/fuse)" >>"$skipped"
-  fi
-  for ((left = minutes; left > 0; left -= 20)); do # a run keeps its whole history in memory
-    stage "chaos" go run ./scripts/chaos -duration "$((left < 20 ? left : 20))m" $grey
+  local round
+  stage "simulation" go run ./scripts/simulate -minutes "$(($1 * 20))"
+  for ((round = 0; round < $1; round++)); do # a run keeps its whole history in memory
+    stage "chaos" chaos -duration 20m
+    stage "chaos with the race detector" full_chaos -duration 20m
   done
 }
 

@@ -50,6 +50,18 @@ func (n *nemesis) drain(ctx context.Context, kind string) error {
 	return n.insist(nodeCommand(m, "undrain").Path, "")
 }
 
+// changeWeight gives a node more replicas for a while.
+func (n *nemesis) changeWeight(ctx context.Context, kind string) error {
+	m := n.anyNode()
+	command := nodeCommand(m, "weight")
+	if command.Body = `{"weight": 4}`; !n.request(ctx, command) {
+		return nil
+	}
+	defer n.record(kind, m.Name+" gets four times the weight")()
+	n.linger(ctx, time.Second, 4*time.Second)
+	return n.insist(command.Path, `{"weight": 1}`)
+}
+
 // remove removes a node from the cluster, and starts it again with an empty disk. If the
 // process does not end within 30 s, the node stays.
 func (n *nemesis) remove(ctx context.Context, kind string) error {

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -46,6 +47,31 @@ func checkFindings(f *workload.Findings) error {
 		return violation("%.300s", f.Faults[0])
 	}
 	return checkVerdict(&f.Verdict)
+}
+
+// The beginnings of log messages that no process may write.
+const (
+	raceText    = "WARNING: DATA RACE"
+	differText  = "replicas differ"
+	corruptText = "corrupt replica;"
+)
+
+// checkLogs returns a violation for each log of a trial with a data race or a wrong replica. A log has all
+// starts of a process. So it shows what the exit code and the metrics of a killed process do not.
+func checkLogs(dir string) error {
+	own, errOwn := filepath.Glob(filepath.Join(dir, "logs", "*.log"))
+	copies, errCopies := filepath.Glob(filepath.Join(dir, "copy-*", "logs", "*.log"))
+	errs := []error{errOwn, errCopies}
+	for _, path := range append(own, copies...) {
+		log, err := os.ReadFile(path)
+		errs = append(errs, err)
+		for _, text := range []string{raceText, differText, corruptText} {
+			if at := bytes.Index(log, []byte(text)); at >= 0 {
+				errs = append(errs, violation("%s: %.3000s", path, log[at:]))
+			}
+		}
+	}
+	return errors.Join(errs...)
 }
 
 func countAcknowledged(operations []history.Operation) (count int) {

@@ -15,6 +15,7 @@ type defect struct {
 	noticedBy    string                 // a kind of fault, or an example
 	edits        []overlay.Edit         // changes of the program
 	lie          func(path string) bool // the paths whose fsync has no effect
+	isRace       bool                   // only the race detector notices the defect
 	restoreEvery int                    // replaces the flag -restore
 }
 
@@ -23,6 +24,17 @@ func edit(file, old, replacement string) []overlay.Edit {
 }
 
 var faultDefects = []defect{
+	{name: "ignored-log-error", noticedBy: "failed disk", edits: edit("dataplane/storage/log_writer.go",
+		"if err := w.writeBatch(); err != nil {", "if err := w.writeBatch(); err != nil && false {")},
+	{name: "ignored-raft-error", noticedBy: "failed disk of a coordinator", edits: edit("coordinator/internal/raftgroup/raft_stores.go",
+		`return s.fail(fmt.Errorf("write Raft's %s: %w", what, err))`, "return err")},
+	// These two leave out a half of rule R1 each.
+	{name: "dirty-reads", noticedBy: "delay", edits: edit("dataplane/replica/log.go",
+		"return d.counts[counterOf(key)].Load() == 0", "return len(key) >= 0")},
+	{name: "expired-grants", noticedBy: "isolate", edits: edit("dataplane/replica/read.go",
+		"return v != nil && now < v.GrantUntil", "return v != nil && v.GrantUntil != 0")},
+	{name: "data-race", noticedBy: "kill everything", isRace: true, edits: edit("cmd/holdfast/node.go",
+		"	config := dataplane.Config{\n", "	go func() { c.Zone = \"\" }()\n	config := dataplane.Config{\n")},
 	{name: "long-pause", noticedBy: "stale requests", edits: edit("transport/httpguard/pause.go",
 		"maxPause = 10 * time.Second", "maxPause = time.Hour")},
 	{name: "any-directory", noticedBy: "returning directory", edits: edit("coordinator/internal/raftgroup/raft_stream.go",

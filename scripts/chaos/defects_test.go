@@ -1,12 +1,13 @@
 package main
 
 import (
-	"path/filepath"
+	"errors"
 	"slices"
 	"strings"
 	"testing"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+	"github.com/holdfast-io/holdfast/scripts/internal/mutation"
 	"github.com/holdfast-io/holdfast/scripts/internal/overlay"
 	"github.com/holdfast-io/holdfast/scripts/internal/powerfs"
 )
@@ -34,14 +35,13 @@ func TestLiesMatchTheirFiles(t *testing.T) {
 // The edits quote lines of the sources, which may change. Each edited package must also compile.
 func TestDefectsCompile(t *testing.T) {
 	t.Chdir("../..")
-	for _, d := range slices.Concat(faultDefects, powerDefects, exampleDefects, []defect{{name: "recordOwners", edits: recordOwners}}) {
-		if len(d.edits) == 0 {
-			continue
-		}
-		dir := t.TempDir()
-		if err := overlay.Build(t.Context(), dir, d.edits, "./"+filepath.Dir(d.edits[0].File), filepath.Join(dir, "out")); err != nil {
-			t.Errorf("%s: %v", d.name, err)
-		}
+	var edited []mutation.Mutation
+	for _, d := range slices.Concat(faultDefects, powerDefects, exampleDefects) {
+		edited = append(edited, mutation.Mutation{Name: d.name, Edits: d.edits})
+	}
+	_, errOwners := overlay.Write(t.TempDir(), recordOwners)
+	if err := errors.Join(mutation.Check(".", edited), errOwners); err != nil {
+		t.Error(err)
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -23,13 +24,15 @@ type faultsCommand struct {
 	Nodes      int           `default:"5" help:"Data nodes."`
 	Partitions int           `default:"16" help:"Partitions."`
 	Clients    int           `default:"24" help:"Clients, each with one request at a time."`
+	Readers    int           `default:"1" help:"Further clients for each node, which only read there, also while the node is paused or cut off."`
 	Lists      int           `default:"6" help:"Further clients, which list, and send batches and transactions."`
 	Watches    int           `default:"8" help:"Clients that watch keys, and continue at other nodes."`
 	Keys       int           `default:"24" help:"Keys in use at a time."`
 	Pause      time.Duration `default:"15ms" help:"Mean time between two requests of a client."`
 	Large      int           `default:"1000" help:"One value in this many has up to 8 MiB. 0: none."`
+	Small      bool          `help:"Give the nodes small memtables and logs: they flush all the time, and a replica that returns gets a snapshot."`
 	Wipes      bool          `default:"true" negatable:"" help:"Wipe the disk of a node now and then."`
-	Grey       bool          `help:"Also inject slow, stalled and full disks, and processes that stutter. Needs root and /dev/fuse."`
+	Grey       bool          `help:"Also inject slow, stalled, full and failing disks, and processes that stutter. Needs root and /dev/fuse."`
 	Only       []string      `sep:"none" placeholder:"KIND" help:"Inject only this kind of fault, such as \"stalled disk\". Repeat the flag for several kinds: each gets a cluster of its own. \"long\" names all long kinds, which are injected once, whatever the duration."`
 	Longest    time.Duration `help:"Fail if a key took no write for longer than this because of a single fault. Some faults have a higher limit. 0: no limit."`
 	Secure     bool          `help:"All processes and clients use certificates."`
@@ -88,6 +91,9 @@ func (c *faultsCommand) newTrial(only *kind) trial {
 		}
 		o.Nodes, o.Partitions, o.Secure = c.Nodes, c.Partitions, c.Secure
 		o.NodeFlags = []string{"--hash-check-interval", "2s", "--shutdown-delay", "0s"}
+		if c.Small {
+			o.NodeFlags = append(o.NodeFlags, "--memtable-size", "256KiB", "--log-retention", "256KiB")
+		}
 		if only.configure != nil {
 			only.configure(o)
 		}
@@ -101,6 +107,7 @@ const (
 	firstWatcher     = 2001
 	finalClient      = 3001
 	nemesisWriter    = 4001
+	firstReader      = 5001
 )
 
 // faultsTest injects faults under load, and checks the whole history at the end.
@@ -155,6 +162,9 @@ func (t *faultsTest) injectUnderLoad(ctx context.Context) (err error) {
 	for i := range t.flags.Clients {
 		load.Go(func() error { return t.workload.RunClient(loading, i+1, t.flags.Seed) })
 	}
+	for i, m := range slices.Repeat(t.cluster.Nodes, t.flags.Readers) {
+		load.Go(func() error { return t.workload.RunReader(loading, firstReader+i, t.flags.Seed, m) })
+	}
 	for i := range t.flags.Lists {
 		load.Go(func() error {
 			return workload.NewSeveralKeys(t.workload, firstSeveralKeys+i, t.flags.Seed).Run(loading)
@@ -175,9 +185,9 @@ func (t *faultsTest) injectUnderLoad(ctx context.Context) (err error) {
 
 // injectNext injects a fault of processes, of links, or of both at the same time. Faults of disks come alone.
 func (t *faultsTest) injectNext(ctx context.Context) error {
-	inject := func(needs need, mayWipe bool) error {
+	inject := func(needs need, isAlone bool) error {
 		return t.injectAny(ctx, func(k *kind) int {
-			if k.needs != needs || k.wipes && !mayWipe {
+			if k.needs != needs || k.isAlone && !isAlone || k.wipes && !t.flags.Wipes {
 				return 0
 			}
 			return k.weight
@@ -189,24 +199,28 @@ func (t *faultsTest) injectNext(ctx context.Context) error {
 	case t.only != anyKind:
 		return t.only.inject(t.nemesis, ctx, t.only.name)
 	case t.disks != nil && t.random.IntN(2) == 0:
-		return inject(failingDisks, false)
+		return inject(failingDisks, true)
 	case t.network != nil && p < 35:
-		return inject(cuttableLinks, false)
+		return inject(cuttableLinks, true)
 	case t.network != nil && p < 50:
 		var both errgroup.Group
 		both.Go(func() error { return inject(onlyProcesses, false) })
 		both.Go(func() error { return inject(cuttableLinks, false) })
 		return both.Wait()
 	}
-	return inject(onlyProcesses, t.flags.Wipes)
+	return inject(onlyProcesses, true)
 }
 
-// checkService checks that the recovered cluster serves all keys, and that the watches follow again.
+// checkService checks that the recovered cluster serves all keys at every node, and that the watches follow again.
 func (t *faultsTest) checkService(ctx context.Context, watching *workload.Watching) error {
 	if err := t.workload.ReadKeys(ctx, t.flags.Clients+1, t.history.Keys()); err != nil {
 		return err
 	}
-	if err := t.workload.ListKeys(t.flags.Clients + 2); err != nil {
+	var checking errgroup.Group
+	for i, m := range t.cluster.Nodes {
+		checking.Go(func() error { return t.workload.CheckNode(ctx, finalClient+1+i, m) })
+	}
+	if err := checking.Wait(); err != nil {
 		return err
 	}
 	return watching.Await(ctx, "chaos-", t.flags.Partitions, t.workload.WriteLast(finalClient))

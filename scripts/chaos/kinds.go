@@ -15,7 +15,8 @@ type kind struct {
 	// is the same for the example programs. A kind without a weight is not drawn.
 	weight, exampleWeight int
 	needs                 need
-	wipes                 bool // the fault loses a disk, so it comes alone
+	isAlone               bool // no other fault may be injected at the same time
+	wipes                 bool // the fault loses the data of a node
 	// isLong kinds are injected once, in a cluster of their own. Each checks a promise that the history
 	// does not show.
 	isLong    bool
@@ -63,9 +64,11 @@ var kinds = []kind{
 	}},
 	{name: "end node", exampleWeight: 10, inject: (*nemesis).endNode},
 	{name: "drain node", weight: 9, exampleWeight: 12, inject: (*nemesis).drain},
+	{name: "change weight", weight: 3, inject: (*nemesis).changeWeight},
 	{name: "remove node", weight: 4, inject: (*nemesis).remove},
 	{name: "replace coordinator", weight: 3, inject: (*nemesis).replaceCoordinator},
-	{name: "wipe node", weight: 10, wipes: true, inject: (*nemesis).wipe},
+	{name: "wipe node", weight: 10, isAlone: true, wipes: true, inject: (*nemesis).wipe},
+	{name: "lose the last replica", weight: 4, isAlone: true, wipes: true, inject: (*nemesis).loseLastReplica, outage: outageLimit{afterRepair: true}},
 
 	{name: "cut both ways", weight: 1, needs: cuttableLinks, inject: breakLinks(nodeAndMember, cutBothWays)},
 	{name: "cut one way", weight: 1, needs: cuttableLinks, inject: breakLinks(nodeAndMember, cutOneWay)},
@@ -73,6 +76,8 @@ var kinds = []kind{
 	{name: "mute", weight: 1, needs: cuttableLinks, inject: breakLinks(nodeAndAll, cutOneWay)},
 	{name: "delay", weight: 1, needs: cuttableLinks, inject: breakLinks(nodeAndAll, delay)},
 	{name: "split", weight: 1, needs: cuttableLinks, inject: breakLinks(twoSetsOfNodes, cutBothWays)},
+	{name: "cut coordinators", weight: 1, needs: cuttableLinks, inject: breakLinks(nodeAndCoordinators, cutBothWays)},
+	{name: "isolate and kill", weight: 1, needs: cuttableLinks, isAlone: true, inject: (*nemesis).isolateAndKill, outage: outageLimit{afterRepair: true}},
 
 	// A node that is slow or stutters is removed after 10 s at most.
 	{name: "slow disk", weight: 20, needs: failingDisks, inject: slowDisk(oneNode), outage: outageLimit{longest: 5 * time.Second}},
@@ -80,6 +85,8 @@ var kinds = []kind{
 	{name: "stalled disk", weight: 20, needs: failingDisks, inject: (*nemesis).stallDisk},
 	{name: "full disk", weight: 10, needs: failingDisks, inject: (*nemesis).fillDisk, outage: outageLimit{afterRepair: true}},
 	{name: "quota", weight: 8, needs: failingDisks, inject: (*nemesis).exceedQuota},
+	{name: "failed disk", weight: 14, needs: failingDisks, inject: (*nemesis).failNodeDisk},
+	{name: "failed disk of a coordinator", weight: 8, needs: failingDisks, inject: (*nemesis).failCoordinatorDisk},
 	{name: "slow disk of a coordinator", weight: 6, needs: failingDisks, inject: slowDisk(oneCoordinator)},
 	{name: "stalled disk of the leader", weight: 8, needs: failingDisks, inject: stallLeader(noMember)},
 	{name: "stalled disk of the leader, kill node", weight: 8, needs: failingDisks, inject: stallLeader(oneNode), outage: outageLimit{longest: 5 * time.Second}},

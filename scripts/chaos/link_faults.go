@@ -2,11 +2,13 @@ package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+	"github.com/holdfast-io/holdfast/scripts/internal/wait"
 	"github.com/holdfast-io/holdfast/scripts/internal/workload"
 )
 
@@ -21,6 +23,10 @@ func nodeAndAll(n *nemesis) (first, second []*cluster.Member) {
 func nodeAndMember(n *nemesis) (first, second []*cluster.Member) {
 	first, second = nodeAndAll(n)
 	return first, []*cluster.Member{n.anyOf(second)}
+}
+
+func nodeAndCoordinators(n *nemesis) (first, second []*cluster.Member) {
+	return oneNode(n), n.cluster.Coordinators
 }
 
 func twoSetsOfNodes(n *nemesis) (smaller, larger []*cluster.Member) {
@@ -59,6 +65,21 @@ func breakLinks(choose sides, draw linkFault) injector {
 		n.linger(ctx, 300*time.Millisecond, 4*time.Second)
 		return nil
 	}
+}
+
+// isolateAndKill cuts a node off from the other nodes, but not from the coordinators, until it has removed the
+// others' replicas. Then the node is killed, and the others must take over.
+func (n *nemesis) isolateAndKill(ctx context.Context, kind string) error {
+	const failover = 2500 * time.Millisecond // a primary removes a silent replica within this time, too
+	m := n.anyNode()
+	defer n.record(kind, m.Name+" is cut off from the other nodes, and then killed")()
+	_, cut := cutBothWays(n)
+	heal := n.changeLinks([]*cluster.Member{m}, without(n.cluster.Nodes, m), cut)
+	n.linger(ctx, failover, failover+time.Second)
+	err := m.Kill()
+	heal()
+	wait.Sleep(ctx, failover)
+	return errors.Join(err, m.Start())
 }
 
 // changeLinks calls change for each link between two sets of members. heal repairs all links.

@@ -27,6 +27,7 @@ func main() {
 type commonFlags struct {
 	Seed         uint64        `help:"Seed of faults and requests. Two runs with the same seed still differ in their timing. Default: random."`
 	Sabotage     string        `placeholder:"DEFECT" help:"Plant a defect, and fail unless the checks notice it. \"all\" plants each defect of this command in turn."`
+	Race         bool          `help:"Build the programs with the race detector. Needs a C compiler."`
 	Binary       string        `help:"The holdfast program. Default: bin/holdfast."`
 	Dir          string        `help:"Directory for data, logs and history. Default: a temporary directory."`
 	Keep         bool          `help:"Keep the files of a successful run too."`

@@ -117,21 +117,3 @@ func (n *nemesis) endNode(_ context.Context, kind string) error {
 	m.End(20 * time.Second)
 	return m.Start()
 }
-
-// wipe loses the disk of a node. Data survives the loss of one disk at a time, so wipe waits until all
-// replicas are in sync, before and after.
-func (n *nemesis) wipe(ctx context.Context, kind string) error {
-	if err := n.waitForRecovery(); err != nil {
-		return err
-	}
-	m := n.anyNode()
-	defer n.record(kind, "kill -9 "+m.Name+" and wipe its disk")()
-	if err := errors.Join(m.Kill(), m.Wipe()); err != nil {
-		return err
-	}
-	n.linger(ctx, 100*time.Millisecond, 3*time.Second)
-	if err := m.Start(); err != nil {
-		return err
-	}
-	return n.waitForRecovery()
-}

@@ -85,7 +85,8 @@ func (t *trial) run(ctx context.Context, f *commonFlags, dir string) (err error)
 		return err
 	}
 	defer func() { err = errors.Join(err, n.history.Close()) }()
-	return t.runCluster(ctx, n, &o)
+	err = t.runCluster(ctx, n, &o)
+	return errors.Join(err, checkLogs(dir))
 }
 
 // runCluster starts the cluster, tests it, and ends it.
@@ -125,12 +126,19 @@ func (t *trial) build(ctx context.Context, f *commonFlags, dir string) (binary s
 	if t.defect != nil {
 		edits = t.defect.edits
 	}
-	if t.example != "" {
-		return f.Binary, overlay.Build(ctx, dir, slices.Concat(edits, recordOwners), "./"+exampleSources+t.example, filepath.Join(dir, serverFile))
+	var flags []string
+	if f.Race || t.defect != nil && t.defect.isRace {
+		flags = []string{"-race"}
 	}
-	if len(edits) == 0 {
+	if t.example != "" {
+		if err := overlay.Build(ctx, dir, slices.Concat(edits, recordOwners), "./"+exampleSources+t.example, filepath.Join(dir, serverFile), flags...); err != nil {
+			return "", err
+		}
+		edits = nil
+	}
+	if len(edits) == 0 && len(flags) == 0 {
 		return f.Binary, nil
 	}
 	binary = filepath.Join(dir, "holdfast")
-	return binary, overlay.Build(ctx, dir, edits, "./cmd/holdfast", binary)
+	return binary, overlay.Build(ctx, dir, edits, "./cmd/holdfast", binary, flags...)
 }

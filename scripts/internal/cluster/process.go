@@ -26,7 +26,7 @@ type Process struct {
 	exited chan struct{} // closed when the process has ended; nil before the first start
 	paused bool
 	ending syscall.Signal // the signal that was sent to end the process
-	// expectedExit is a part of the last log line with which the process may end by itself.
+	// expectedExit is a part of the last log lines with which the process may end by itself.
 	expectedExit string
 }
 
@@ -130,7 +130,7 @@ func (p *Process) exitedByItself() bool {
 	return p.ending == noSignal || p.ending == syscall.SIGKILL && p.cmd.ProcessState.ExitCode() != -1
 }
 
-// ExpectExit allows the process to end by itself, if its last log line contains the text. Then the exit is
+// ExpectExit allows the process to end by itself, if its last log lines contain the text. Then the exit is
 // no error for Cluster.UnexpectedExit, and signals succeed without effect.
 func (p *Process) ExpectExit(text string) {
 	p.mu.Lock()
@@ -143,7 +143,7 @@ func (p *Process) EndedAsExpected() bool {
 	p.mu.Lock()
 	text := p.expectedExit
 	p.mu.Unlock()
-	return text != NoExit && p.exitedByItself() && strings.Contains(p.LogTail(1), text)
+	return text != NoExit && p.exitedByItself() && strings.Contains(p.LogTail(5), text) // an error may have several lines
 }
 
 func (p *Process) signal(s syscall.Signal) (exited <-chan struct{}, err error) {

@@ -1,6 +1,6 @@
 // Package history records the operations of a cluster's clients, and checks with porcupine
 // that they are linearizable. A write of unknown outcome may take effect at any time after its
-// call, or never. scripts/chaos and wholenode use the package. It sends no requests.
+// call, or never. scripts/chaos uses the package, which sends no requests.
 package history
 
 import (

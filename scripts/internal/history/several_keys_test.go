@@ -122,18 +122,10 @@ func TestCheckOperationsOnSeveralKeys(t *testing.T) {
 	}
 }
 
-func TestPrintOperationsOfHashTag(t *testing.T) {
+func TestTransactionAsText(t *testing.T) {
 	t.Parallel()
-	var b strings.Builder
-	PrintKey(&b, []Operation{
-		at(0, 1, failed(1, pair("1", Condition{Key: "{t}a"}))), at(2, 3, page(Page{}, "{t}b=7", "{u}b=8")), at(4, 5, Operation{Kind: Put, Key: "{u}a", Value: "9"}),
-	}, "{t}")
-	for _, want := range []string{"if {t}a, (it did not hold) then {t}a: put 1; {t}b: put 1; -> applied", "{t}b: get -> 7"} {
-		if !strings.Contains(b.String(), want) {
-			t.Errorf("%q is missing in\n%s", want, &b)
-		}
-	}
-	if strings.Contains(b.String(), "{u}") {
-		t.Errorf("keys with another hash tag are in\n%s", &b)
+	o := at(0, 1, failed(1, pair("1", Condition{Key: "{t}a"})))
+	if got, want := o.String(), "if {t}a, (it did not hold) then {t}a: put 1; {t}b: put 1; -> applied"; !strings.Contains(got, want) {
+		t.Errorf("got %q, want %q in it", got, want)
 	}
 }

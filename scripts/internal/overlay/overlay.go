@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 )
 
@@ -44,14 +45,15 @@ func Write(dir string, edits []Edit) (string, error) {
 	return path, os.WriteFile(path, text, 0o600)
 }
 
-// Build builds packages with the edits. output is the value of go build's flag -o. The edited copies
-// are written into dir.
-func Build(ctx context.Context, dir string, edits []Edit, packages, output string) error {
+// Build builds packages with the edits. output is the value of go build's flag -o, and flags are further
+// flags. The edited copies are written into dir.
+func Build(ctx context.Context, dir string, edits []Edit, packages, output string, flags ...string) error {
 	edited, err := Write(dir, edits)
 	if err != nil {
 		return err
 	}
-	if out, err := exec.CommandContext(ctx, "go", "build", "-overlay", edited, "-o", output, packages).CombinedOutput(); err != nil {
+	args := slices.Concat([]string{"build", "-overlay", edited, "-o", output}, flags, []string{packages})
+	if out, err := exec.CommandContext(ctx, "go", args...).CombinedOutput(); err != nil {
 		return fmt.Errorf("overlay: build %s: %w\n%s", packages, err, out)
 	}
 	return nil

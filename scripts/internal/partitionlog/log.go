@@ -1,6 +1,6 @@
 // Package partitionlog puts together what clients have learned of the committed writes of each partition.
 // ETags and the changes of watches name the sequence of a write. So Log knows which answers contradict
-// each other, without a search for an order of all operations. scripts/chaos and wholenode use it beside
+// each other, without a search for an order of all operations. scripts/chaos uses the package beside
 // package history. It sends no requests, and shares no code with the servers.
 package partitionlog
 

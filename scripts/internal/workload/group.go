@@ -31,12 +31,6 @@ func groupOf(key string) (g group, name string, ok bool) {
 	return group(key[:end+1]), key[end+1:], end > 0
 }
 
-// IsGroupKey reports whether transactions keep promises about a key. Other writes would break them.
-func IsGroupKey(key string) bool {
-	_, _, ok := groupOf(key)
-	return ok
-}
-
 // CheckGroups checks the promises about groups of keys, in lists and transactions. It needs no sequences,
 // and no search for an order. It returns what is wrong, and how many reads it has checked.
 func CheckGroups(operations []history.Operation) (faults []string, checked int) {

@@ -27,9 +27,9 @@ func (c *SeveralKeys) list(keys *KeySet) error {
 	return c.listPages(q)
 }
 
-// ListThrough lists all keys through one node. The cluster must be fully replicated: a list that fails is
+// listThrough lists all keys through one node. The cluster must be fully replicated: a list that fails is
 // an error. Afterwards the client may not be used.
-func (c *SeveralKeys) ListThrough(name, address string) error {
+func (c *SeveralKeys) listThrough(name, address string) error {
 	defer closeIdleConnections()
 	c.isPatient = true
 	record, failed := c.Record, (*history.Operation)(nil)

@@ -9,7 +9,6 @@ import (
 	"io"
 	"net"
 	"net/http"
-	"strings"
 	"time"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/history"
@@ -85,14 +84,6 @@ var transport = &http.Transport{MaxIdleConnsPerHost: 8, IdleConnTimeout: 10 * ti
 // UseCertificates makes this package's own requests with certificates. Call it before the first request.
 func UseCertificates(c *certs.Store) { transport.DialTLSContext = c.DialHTTP }
 
-// urlOf returns the URL of an address, which may have a scheme.
-func urlOf(address string) string {
-	if strings.Contains(address, "://") {
-		return address
-	}
-	return "http://" + address
-}
-
 // closeIdleConnections closes connections that no request uses.
 func closeIdleConnections() { httpClient.CloseIdleConnections() }
 
@@ -106,7 +97,7 @@ func send(ctx context.Context, address, path string, body any, headers ...string
 		}
 		method, headers = http.MethodPost, append(headers, "Content-Type", "application/json")
 	}
-	request, err := http.NewRequestWithContext(ctx, method, urlOf(address)+path, bytes.NewReader(content))
+	request, err := http.NewRequestWithContext(ctx, method, address+path, bytes.NewReader(content))
 	if err != nil {
 		return response{err: err}
 	}

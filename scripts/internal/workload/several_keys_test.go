@@ -21,7 +21,7 @@ func severalKeys(t *testing.T, handler http.HandlerFunc) (*SeveralKeys, *[]histo
 	recorded := &[]history.Operation{}
 	return &SeveralKeys{
 		Session: &Session{Start: time.Now(), Random: rand.New(rand.NewPCG(1, 2)), Values: new(atomic.Int64), Repeats: new(atomic.Int64)},
-		Node:    func() (name, address string) { return "n1", strings.TrimPrefix(server.URL, "http://") },
+		Node:    func() (name, address string) { return "n1", server.URL },
 		Keys:    func() KeySet { return KeySet{Prefix: "k-", Keys: []string{"k-1", "k-2"}} },
 		Record:  func(o history.Operation) { *recorded = append(*recorded, o) },
 		Timeout: 2 * time.Second,
@@ -69,7 +69,7 @@ func TestBrokenConnectionIsUnknownOutcome(t *testing.T) {
 	if _, err := c.sendTransaction(&o, newJSONTransaction(o.Transaction), "name"); err != nil || o.Outcome != history.Unknown || requests.Load() != 1 {
 		t.Errorf("got %s, %v after %d requests, want unknown after 1", o.Outcome, err, requests.Load())
 	}
-	c.Node = func() (name, address string) { return "n1", "127.0.0.1:1" }
+	c.Node = func() (name, address string) { return "n1", "http://127.0.0.1:1" }
 	if _, err := c.sendTransaction(&o, newJSONTransaction(o.Transaction), "name"); err != nil || o.Outcome != history.NotApplied {
 		t.Errorf("got %s, %v from a closed port, want not applied", o.Outcome, err)
 	}

@@ -129,7 +129,7 @@ func (w *Watcher) follow(ctx context.Context, address string, s *partitionlog.St
 func (w *Watcher) newRequest(ctx context.Context, address string, isLines bool) (*http.Request, error) {
 	if !isLines {
 		query := url.Values{"prefix": {w.Prefix}, "values": {"true"}, "initial": {"true"}}
-		request, err := http.NewRequestWithContext(ctx, http.MethodGet, urlOf(address)+"/v1/watch?"+query.Encode(), nil)
+		request, err := http.NewRequestWithContext(ctx, http.MethodGet, address+"/v1/watch?"+query.Encode(), nil)
 		if err == nil && w.cursor != "" {
 			request.Header.Set("Last-Event-ID", w.cursor)
 		}
@@ -139,7 +139,7 @@ func (w *Watcher) newRequest(ctx context.Context, address string, isLines bool) 
 	if err != nil {
 		return nil, err
 	}
-	request, err := http.NewRequestWithContext(ctx, http.MethodPost, urlOf(address)+"/v1/watch", strings.NewReader(string(body)))
+	request, err := http.NewRequestWithContext(ctx, http.MethodPost, address+"/v1/watch", strings.NewReader(string(body)))
 	if err == nil {
 		request.Header.Set("Content-Type", "application/json")
 		request.Header.Set("Accept", "application/x-ndjson")

@@ -7,7 +7,6 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"net/http/httptest"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -35,7 +34,7 @@ func TestWatcher(t *testing.T) {
 	}))
 	defer server.Close()
 	watcher := &Watcher{Start: time.Now(), Random: rand.New(rand.NewPCG(1, 2)), Node: func() (name, address string) {
-		return "n1", strings.TrimPrefix(server.URL, "http://")
+		return "n1", server.URL
 	}}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()

@@ -31,16 +31,6 @@ func StartWatchers(ctx context.Context, watchers []*Watcher) *Watching {
 	return g
 }
 
-// WatchPrefix returns what the watcher with a number watches: everything, all keys with a prefix, or a
-// group of keys that transactions write. set returns the key sets of a run.
-func WatchPrefix(number int, prefix string, set func(i int) KeySet) string {
-	if number < 2 {
-		return []string{"", prefix}[number]
-	}
-	keys := set(number - 2)
-	return string(keys.group(0))
-}
-
 // Await writes last keys, and waits until all watchers have seen them: one key with the prefix in each
 // partition, and one for each watcher that these do not reach. So the watchers have seen everything.
 // Nothing else may write.

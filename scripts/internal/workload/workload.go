@@ -1,6 +1,5 @@
 // Package workload has clients that write and read keys of a cluster and record every
-// operation (package history). chaos and wholenode use them, and have the
-// history checked afterwards.
+// operation (package history). scripts/chaos runs the clients, and then has the history checked.
 package workload
 
 import (
@@ -61,13 +60,15 @@ type Client struct {
 	clients map[*cluster.Member]*client.Client
 }
 
-// NewClient returns a client. Its number decides how it finds a node: any node in turn,
+func (w *Workload) newSession(number int, seed uint64) *Session {
+	return &Session{Number: number, Start: w.Start, Random: rand.New(rand.NewPCG(seed, uint64(number))), Values: &w.values, Repeats: &w.Repeats}
+}
+
+// newClient returns a client. Its number decides how it finds a node: any node in turn,
 // the node that has the key, or a single node for each operation. With equal seeds it
 // makes equal choices.
-func NewClient(w *Workload, number int, seed uint64) (*Client, error) {
-	c := &Client{w: w, Session: &Session{
-		Number: number, Start: w.Start, Random: rand.New(rand.NewPCG(seed, uint64(number))), Values: &w.values, Repeats: &w.Repeats,
-	}}
+func (w *Workload) newClient(number int, seed uint64) (*Client, error) {
+	c := &Client{w: w, Session: w.newSession(number, seed)}
 	config := client.Config{RoundRobin: true, Certificates: w.Certificates}
 	for _, m := range w.Nodes {
 		config.Servers = append(config.Servers, m.HTTP)
@@ -102,14 +103,13 @@ func (c *Client) Close() {
 // RunClient sends operations with a new client until ctx ends. An error means that a response contradicts
 // the documentation.
 func (w *Workload) RunClient(ctx context.Context, number int, seed uint64) error {
-	c, err := NewClient(w, number, seed)
+	c, err := w.newClient(number, seed)
 	if err != nil {
 		return err
 	}
 	defer c.Close()
 	for ctx.Err() == nil {
-		keys := c.w.keys(time.Since(c.Start)).Keys
-		o := c.Choose(keys[c.Random.IntN(len(keys))])
+		o := c.Choose(c.anyKey())
 		if o.WritesValue() {
 			o.Size = c.w.ValueSize
 			if c.w.LargeOneIn > 0 && c.Random.IntN(c.w.LargeOneIn) == 0 {
@@ -122,6 +122,12 @@ func (w *Workload) RunClient(ctx context.Context, number int, seed uint64) error
 		wait.Sleep(ctx, time.Duration(c.Random.Int64N(int64(2*c.w.Pause)+1)))
 	}
 	return nil
+}
+
+// anyKey draws one of the keys in use.
+func (c *Client) anyKey() string {
+	keys := c.w.keys(time.Since(c.Start)).Keys
+	return keys[c.Random.IntN(len(keys))]
 }
 
 // execute sends an operation and records it.
@@ -150,7 +156,7 @@ func (w *Workload) chooseNode(random *rand.Rand) *cluster.Member {
 // NewSeveralKeys returns a client that lists, and sends batches and transactions.
 func NewSeveralKeys(w *Workload, number int, seed uint64) *SeveralKeys {
 	c := &SeveralKeys{
-		Session: &Session{Number: number, Start: w.Start, Random: rand.New(rand.NewPCG(seed, uint64(number))), Values: &w.values, Repeats: &w.Repeats},
+		Session: w.newSession(number, seed),
 		Keys:    func() KeySet { return w.keys(time.Since(w.Start)) },
 		Record:  w.History.Add, Pause: w.Pause, Timeout: operationTimeout,
 	}
@@ -165,7 +171,14 @@ func NewSeveralKeys(w *Workload, number int, seed uint64) *SeveralKeys {
 func NewWatchers(w *Workload, count, first int, seed uint64) (out []*Watcher) {
 	for i := range count {
 		one := &Watcher{Number: first + i, Start: w.Start, Random: rand.New(rand.NewPCG(seed, uint64(first+i)))}
-		one.Prefix = WatchPrefix(i, w.Prefix, func(set int) KeySet { return w.keys(time.Duration(set) * keySetLifetime) })
+		switch i {
+		case 0: // the first watcher watches everything
+		case 1:
+			one.Prefix = w.Prefix
+		default: // the others watch a group of keys that transactions write
+			keys := w.keys(time.Duration(i-2) * keySetLifetime)
+			one.Prefix = string(keys.group(0))
+		}
 		one.Node = func() (name, address string) {
 			m := w.chooseNode(one.Random)
 			return m.Name, m.URL()
@@ -175,65 +188,39 @@ func NewWatchers(w *Workload, count, first int, seed uint64) (out []*Watcher) {
 	return out
 }
 
-// WriteLast returns a function that writes a key, with a new client of that number, for Watching.Await.
-func (w *Workload) WriteLast(number int) func(key string) (string, error) {
-	return func(key string) (string, error) {
-		c, err := NewClient(w, number, 0)
-		if err != nil {
-			return "", err
-		}
-		defer c.Close()
-		o := history.Operation{Client: number, Kind: history.Put, Key: key, Value: c.NewValue()}
-		if err = c.execute(&o, false); err == nil && o.Outcome != history.Applied {
-			err = errors.New(o.Detail)
-		}
-		return o.Value, err
-	}
+// newClientOf returns a client that uses only one node.
+func (w *Workload) newClientOf(m *cluster.Member, number int, seed uint64) (c *Client, err error) {
+	c = &Client{w: w, Session: w.newSession(number, seed)}
+	c.Session.Client, err = client.New(client.Config{Servers: []string{m.HTTP}, Certificates: w.Certificates})
+	return c, err
 }
 
-// Put writes a new value of that size at a node, with a new client of that number. It returns the recorded
-// operation.
+// RunReader reads keys at one node until ctx ends, also while the node is cut off or paused. Only such a
+// client sees the old values of a replica that has been removed. Its timeouts are short, so that it soon
+// asks for a key that the node does not forward.
+func (w *Workload) RunReader(ctx context.Context, number int, seed uint64, m *cluster.Member) error {
+	c, err := w.newClientOf(m, number, seed)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	for err == nil && wait.Sleep(ctx, Between(c.Random, 0, 2*w.Pause+time.Millisecond)) {
+		o := history.Operation{Client: number, Kind: history.Get, Key: c.anyKey()}
+		err = c.Do(&o, Between(c.Random, 20*time.Millisecond, 500*time.Millisecond), false)
+		w.History.Add(o)
+	}
+	return err
+}
+
+// Put writes a new value of that size at a node, with a new client of that number. An error means that a
+// response contradicts the documentation.
 func (w *Workload) Put(number int, m *cluster.Member, key string, size int) (o history.Operation, err error) {
-	c := &Client{w: w, Session: &Session{Number: number, Start: w.Start, Values: &w.values}}
-	if c.Session.Client, err = client.New(client.Config{Servers: []string{m.HTTP}, Certificates: w.Certificates}); err != nil {
+	c, err := w.newClientOf(m, number, 0)
+	if err != nil {
 		return o, err
 	}
 	defer c.Close()
 	o = history.Operation{Client: number, Kind: history.Put, Key: key, Value: c.NewValue(), Size: size}
 	err = c.execute(&o, false)
 	return o, err
-}
-
-// ListKeys lists all keys through every node, with a new client of that number.
-func (w *Workload) ListKeys(number int) error {
-	for _, m := range w.Nodes {
-		if err := NewSeveralKeys(w, number, 0).ListThrough(m.Name, m.URL()); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// ReadKeys reads keys once, with a new client of that number. The cluster must be fully
-// replicated: a read that fails is an error.
-func (w *Workload) ReadKeys(ctx context.Context, number int, keys []string) error {
-	reader, err := NewClient(w, number, 0)
-	if err != nil {
-		return err
-	}
-	defer reader.Close()
-	for _, key := range keys {
-		o := history.Operation{Client: number, Kind: history.Get, Key: key}
-		err := reader.execute(&o, false)
-		if err == nil && o.Outcome != history.Applied {
-			err = errors.New(o.Detail)
-		}
-		if err != nil {
-			return fmt.Errorf("read %s from a fully replicated cluster: %w", key, err)
-		}
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-	}
-	return nil
 }
