@@ -16,7 +16,7 @@ func nodeCommand(m *cluster.Member, verb string) *cluster.AdminCommand {
 }
 
 // request sends a command once. The result is false if the coordinators did not execute the command:
-// they have no leader, or too few other nodes.
+// there is no leader, or there are too few other nodes.
 func (n *nemesis) request(ctx context.Context, command *cluster.AdminCommand) bool {
 	return n.cluster.Send(ctx, command) == nil || command.MaybeApplied
 }

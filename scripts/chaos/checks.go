@@ -57,7 +57,7 @@ const (
 )
 
 // checkLogs returns a violation for each log of a trial with a data race or a wrong replica. A log has all
-// starts of a process. So it shows what the exit code and the metrics of a killed process do not.
+// starts of a process. So the log shows what the exit code and the metrics of a killed process do not.
 func checkLogs(dir string) error {
 	own, errOwn := filepath.Glob(filepath.Join(dir, "logs", "*.log"))
 	copies, errCopies := filepath.Glob(filepath.Join(dir, "copy-*", "logs", "*.log"))

@@ -22,7 +22,7 @@ var errMapChanged = errors.New("the original changed")
 
 // copyCluster starts a copy of the cluster at other addresses. The original must not change. A busy machine
 // changes configurations too, by a failover. So a change is excused if the original then restarts, and one of two
-// new copies leaves it unchanged. An original that has adopted a copy's epochs changes again.
+// new copies leaves the original unchanged. An original that has adopted a copy's epochs changes again.
 func (n *nemesis) copyCluster(ctx context.Context, kind string) error {
 	if err := n.insist("/v1/rebalance", `{"paused": true}`); err != nil {
 		return err
@@ -63,7 +63,7 @@ func (n *nemesis) runCopy(ctx context.Context, kind string) error {
 	if err := overtake(ctx, copied, before, partition.NodeID(target.Name)); err != nil {
 		return err
 	}
-	// This write is not in the history, so the history is wrong if the original ever shows it.
+	// This write is not in the history, so the history is wrong if the original ever shows the value.
 	err = await(ctx, copied, "the copy takes a write", func(ctx context.Context) error {
 		response, err := copied.Nodes[0].Do(ctx, http.MethodPut, "/v1/kv/"+key, "foreign")
 		if err == nil && response.Status/100 != 2 {
@@ -158,7 +158,7 @@ func overtake(ctx context.Context, copied *cluster.Cluster, original mapjson.Par
 	return fmt.Errorf("the copy has no newer epoch for %s after %d restarts, so the run proves nothing", absent, rounds)
 }
 
-// restartAndAccept starts a node of the copy anew, and does what holdfast status advises until it has joined.
+// restartAndAccept starts a node of the copy anew, and does what holdfast status advises until the node has joined.
 func restartAndAccept(ctx context.Context, copied *cluster.Cluster, m *cluster.Member) error {
 	if m.Running() {
 		if err := m.Kill(); err != nil {

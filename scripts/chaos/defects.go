@@ -16,7 +16,7 @@ type defect struct {
 	edits        []overlay.Edit         // changes of the program
 	lie          func(path string) bool // the paths whose fsync has no effect
 	isRace       bool                   // only the race detector notices the defect
-	restoreEvery int                    // replaces the flag -restore
+	restoreEvery int                    // this value replaces the flag -restore
 }
 
 func edit(file, old, replacement string) []overlay.Edit {

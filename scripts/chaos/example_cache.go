@@ -27,7 +27,7 @@ const (
 type cacheTest struct {
 	*keyTest
 	mu       sync.Mutex
-	lineages []uint32 // by partition
+	lineages []uint32 // the index is the partition
 	seenAt   time.Duration
 	losses   map[partition.ID][]history.Operation
 }

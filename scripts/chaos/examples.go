@@ -71,8 +71,8 @@ func (c *examplesCommand) newTrial(name string) trial {
 type exampleTest struct {
 	flags *examplesCommand
 	*nemesis
-	arguments       func(m *cluster.Member) []string // returns the flags that only this example has
-	recovered       func(context.Context) error      // returns nil if the cluster has recovered
+	arguments       func(m *cluster.Member) []string // arguments returns the flags that only this example has
+	recovered       func(context.Context) error      // recovered returns nil if the cluster has recovered
 	separatesFaults bool                             // each fault waits until the cluster has recovered from the last one
 	revived         int
 }

@@ -34,7 +34,7 @@ type outageLimit struct {
 	afterRepair bool // the time counts from the repair, because some keys cannot be written before
 }
 
-// need is a set of things that faults need. Each of them takes root.
+// need is a set of things that faults need. Each need takes root.
 type need int
 
 const (

@@ -48,7 +48,7 @@ func (n *nemesis) loseLastReplica(ctx context.Context, kind string) error {
 	}
 	shrinking, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	_ = wait.Until(shrinking, "one replica is left", func(ctx context.Context) error { // with more, the fault is a mere wipe
+	_ = wait.Until(shrinking, "one replica is left", func(ctx context.Context) error { // if more replicas stay, the fault is a mere wipe
 		if m, err := n.cluster.Partitions(ctx); err != nil || len(m.Partitions[p.ID].Replicas) > 1 {
 			return errors.New("others are in sync")
 		}
@@ -121,7 +121,7 @@ func (n *nemesis) failNodeDisk(ctx context.Context, kind string) error {
 		if err := n.mustPut(ctx, n.anyOf(without(n.cluster.Nodes, m)), lostKey, 0); err != nil {
 			return err
 		}
-		for _, c := range n.cluster.Coordinators { // followers may lag, but the leader has applied a change before a node learns of it
+		for _, c := range n.cluster.Coordinators { // followers may lag, but no node learns of a change before the leader
 			var now mapjson.Partitions
 			if c.Get(ctx, "/v1/partitions", &now) != nil || int(p.ID) >= len(now.Partitions) || now.Partitions[p.ID].Epoch != p.Epoch {
 				return nil
@@ -142,7 +142,7 @@ func (n *nemesis) failCoordinatorDisk(ctx context.Context, kind string) error {
 }
 
 // failDisk makes a member's writes or fsyncs fail, and calls write. The member must end with the disk's error.
-// Then it starts again, on the repaired disk.
+// Then the member starts again, on the repaired disk.
 func (n *nemesis) failDisk(kind string, m *cluster.Member, write func() error) error {
 	disk, operation, what := n.disks.Faults(m.Name), powerfs.Write, "write"
 	if n.random.IntN(2) == 0 {

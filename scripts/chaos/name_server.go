@@ -24,7 +24,7 @@ func (n *nemesis) silenceNameServer(ctx context.Context, kind string) error {
 	if err != nil {
 		return err
 	}
-	// The followers may have connections from the first election. After a restart, they must dial for a vote.
+	// The followers may have connections from the first election. After a restart, a follower must dial for a vote.
 	for _, m := range n.cluster.Coordinators {
 		if m == leader {
 			continue
@@ -67,13 +67,13 @@ func (n *nemesis) awaitInSync(ctx context.Context, node string, want bool) error
 	})
 }
 
-// nameServer resolves every name to 127.0.0.1, unless it is silent.
+// nameServer resolves every name to 127.0.0.1, unless isSilent is set.
 type nameServer struct {
 	conn     net.PacketConn
 	config   string // the path of a resolv.conf that names this server
 	serving  sync.WaitGroup
 	isSilent atomic.Bool
-	ignored  atomic.Int64 // queries
+	ignored  atomic.Int64 // number of queries without an answer
 }
 
 // startNameServer starts a server, and writes its resolv.conf into dir. That file cannot name a port, so each
@@ -125,7 +125,7 @@ func respond(query []byte) []byte {
 	}
 	var answers byte
 	var record []byte
-	if rest[0] == 0 && rest[1] == 1 { // type A
+	if rest[0] == 0 && rest[1] == 1 { // the question has type A
 		// The record has a pointer to the question's name, type, class, a TTL of 5 s, and the address.
 		answers, record = 1, []byte{0xc0, header, 0, 1, 0, 1, 0, 0, 0, 5, 0, 4, 127, 0, 0, 1}
 	}

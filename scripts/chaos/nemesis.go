@@ -39,7 +39,7 @@ type nemesis struct {
 	start    time.Time
 	random   *rand.Rand
 
-	awaitRecovery func(context.Context) error // returns when the cluster has recovered from all faults
+	awaitRecovery func(context.Context) error // the function returns when the cluster has recovered from all faults
 	longestPause  time.Duration
 	isEphemeral   bool // the coordinators remove absent nodes, which then end
 	power         powerLosses

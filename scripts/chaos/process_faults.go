@@ -110,7 +110,7 @@ func (n *nemesis) restart(kind string, m *cluster.Member, timeout time.Duration)
 	return m.Start()
 }
 
-// endNode restarts a node as a service manager does. An example may wait for a successor until it is killed.
+// endNode restarts a node as a service manager does. An example may wait for a successor until the SIGKILL.
 func (n *nemesis) endNode(_ context.Context, kind string) error {
 	m := n.anyNode()
 	defer n.record(kind, "SIGTERM "+m.Name+", and kill -9 after 20 s")()

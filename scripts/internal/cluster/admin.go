@@ -17,9 +17,9 @@ import (
 var ErrRefused = errors.New("the coordinators refused the command")
 
 // AdminCommand is a command to the coordinators. It may be sent again: its operation ID
-// makes sure that it is applied once.
+// makes sure that the command is applied once.
 type AdminCommand struct {
-	Path string // such as /v1/nodes/n1/drain
+	Path string // an example is /v1/nodes/n1/drain
 	Body string // JSON, or empty
 	// MaybeApplied is set when the outcome of an attempt is unknown.
 	MaybeApplied bool
@@ -60,7 +60,7 @@ func (a *AdminCommand) send(ctx context.Context, to *Member) error {
 		return nil
 	case response.Status == http.StatusConflict:
 		return fmt.Errorf("%s: POST %s: %w: %s", to.Name, a.Path, ErrRefused, response.Body)
-	case response.Status != http.StatusServiceUnavailable: // 503 means that it was not applied
+	case response.Status != http.StatusServiceUnavailable: // 503 means that the command was not applied
 		a.MaybeApplied = true
 	}
 	return fmt.Errorf("%s: POST %s: %d %.200s", to.Name, a.Path, response.Status, response.Body)

@@ -1,6 +1,6 @@
 // Package cluster runs a Holdfast cluster of real processes on this machine: it starts,
 // kills and pauses them, and waits until replicas are in sync. The programs under scripts
-// and the process tests use it. It signals only processes that it started.
+// and the process tests use the package. It signals only processes that it started.
 package cluster
 
 import (
@@ -26,12 +26,12 @@ import (
 // Options describe a cluster.
 type Options struct {
 	Binary           string // the holdfast program; default: what Binary returns
-	Dir              string // for logs and data
-	Data             string // for data; default: Dir
+	Dir              string // the directory for logs and data
+	Data             string // the directory for data; default: Dir
 	Coordinators     int    // default: 3
 	Nodes            int    // default: 3
 	Partitions       int    // default: the program's
-	Replicas         int    // of each partition; default: 3, or Nodes if there are fewer
+	Replicas         int    // the replication factor; default: 3, or Nodes if there are fewer
 	Zones            int    // nodes are in zones z1, z2, ... in turn; 0: in no zone
 	CoordinatorFlags []string
 	NodeFlags        []string
@@ -52,13 +52,13 @@ type Member struct {
 	Node       bool // false: a coordinator
 	HTTP, Peer string
 	Zone       string
-	Data       string // its data directory
-	Certs      string // directory of its certificates; "" without Options.Secure
+	Data       string // the member's data directory
+	Certs      string // the directory of the member's certificates; "" without Options.Secure
 	// Client has the certificates for requests to the member, and ClientCerts is their directory.
 	Client      *certs.Store
 	ClientCerts string
 
-	security []string     // the flags for them
+	security []string     // the flags for certificates, or --insecure
 	https    *http.Client // nil: requests use plain HTTP
 }
 
@@ -72,7 +72,7 @@ type Cluster struct {
 	// With Options.Secure: who signs the certificates, and those of a client named admin.
 	Authority   *authority.Authority
 	Client      *certs.Store
-	ClientCerts string // their directory
+	ClientCerts string // the directory of Client's certificates
 }
 
 // Binary returns the path of the program under test: $HOLDFAST_BINARY, or bin/holdfast

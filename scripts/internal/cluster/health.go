@@ -12,7 +12,7 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/wait"
 )
 
-// Wait calls check until it returns nil. It fails when ctx ends, and when a process has
+// Wait calls check until check returns nil. Wait fails when ctx ends, and when a process has
 // ended by itself.
 func (c *Cluster) Wait(ctx context.Context, what string, check func(context.Context) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)

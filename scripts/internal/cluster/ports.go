@@ -49,7 +49,7 @@ func freePort() (int, error) {
 }
 
 // isFree reports whether nothing is bound to a loopback port. It prevents forks meanwhile: a
-// forked child would keep the probe's socket until it executes its program.
+// forked child would keep the probe's socket until the child executes its program.
 func isFree(port int) bool {
 	syscall.ForkLock.RLock()
 	defer syscall.ForkLock.RUnlock()
@@ -58,7 +58,7 @@ func isFree(port int) bool {
 		return false
 	}
 	defer func() { _ = syscall.Close(fd) }()
-	// net.Listen sets it too: closed connections in TIME_WAIT do not matter.
+	// net.Listen sets this option too: closed connections in TIME_WAIT do not matter.
 	if err := syscall.SetsockoptInt(fd, syscall.SOL_SOCKET, syscall.SO_REUSEADDR, 1); err != nil {
 		return false
 	}

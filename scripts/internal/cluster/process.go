@@ -18,12 +18,12 @@ import (
 // arguments. Its methods may be called from any goroutine.
 type Process struct {
 	Name string
-	Args []string // the program first
+	Args []string // the first argument is the program
 	Log  string   // file to which the output of every start is appended
 
 	mu     sync.Mutex
 	cmd    *exec.Cmd
-	exited chan struct{} // closed when the process has ended; nil before the first start
+	exited chan struct{} // the end of the process closes the channel, which is nil before the first start
 	paused bool
 	ending syscall.Signal // the signal that was sent to end the process
 	// expectedExit is a part of the last log lines with which the process may end by itself.

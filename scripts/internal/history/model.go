@@ -6,14 +6,19 @@ import (
 )
 
 // content is the state of a key: a value, or none. A value with a TTL may expire at mayEnd
-// or later. The first operation that finds no value shows that it has.
+// or later. The first operation that finds no value shows that the value has expired.
 type content struct {
 	exists  bool
 	value   string
-	etag    string        // "": not known
+	etag    string        // the ETag, or unknownETag
 	touched bool          // a touch or an increment of unknown outcome has changed the ETag
-	mayEnd  time.Duration // since the run began; 0: no TTL
+	mayEnd  time.Duration // the time since the run began, or never
 }
+
+const (
+	unknownETag               = ""
+	never       time.Duration = 0 // the mayEnd of a value without a TTL
+)
 
 // matches reports whether the key has the value and ETag of a swap's condition. maybe means that
 // nothing is known about the ETag.
@@ -21,7 +26,7 @@ func (s content) matches(o *Operation) (matches, maybe bool) {
 	switch {
 	case !s.exists || s.value != o.Expected:
 		return false, false
-	case s.etag != "" && o.IfMatch != "":
+	case s.etag != unknownETag && o.IfMatch != "":
 		return s.etag == o.IfMatch, false
 	}
 	return true, s.touched
@@ -29,7 +34,7 @@ func (s content) matches(o *Operation) (matches, maybe bool) {
 
 // maybeAbsent reports whether an operation may find no value in this state.
 func (s content) maybeAbsent(o *Operation) bool {
-	return !s.exists || s.mayEnd > 0 && o.Return >= s.mayEnd
+	return !s.exists || s.mayEnd != never && o.Return >= s.mayEnd
 }
 
 // agrees reports whether the operation's answer fits this state.
@@ -61,7 +66,7 @@ func (s content) step(o *Operation) (bool, content) {
 	switch o.Kind {
 	case Get:
 		switch {
-		case !known: // in a transaction
+		case !known: // the read is part of a transaction
 			return true, s
 		case o.Found:
 			return s.exists && (o.Blind || o.Read == s.value), s
@@ -83,8 +88,8 @@ func (s content) step(o *Operation) (bool, content) {
 			return false, s
 		}
 		next := content{exists: true, value: s.value, etag: o.ETag, touched: !known, mayEnd: written(o).mayEnd}
-		if !known && s.mayEnd > 0 && (next.mayEnd == 0 || s.mayEnd < next.mayEnd) {
-			next.mayEnd = s.mayEnd // it may have come too late
+		if !known && s.mayEnd != never && (next.mayEnd == never || s.mayEnd < next.mayEnd) {
+			next.mayEnd = s.mayEnd // the touch may have come too late
 		}
 		return true, next
 	case Increment:
@@ -105,7 +110,7 @@ func (s content) increment(o *Operation) (bool, content) {
 	if s.exists {
 		var err error
 		if old, err = strconv.ParseInt(s.value, 10, 64); err != nil {
-			return o.Outcome == Unknown, s // it was refused
+			return o.Outcome == Unknown, s // the increment was refused
 		}
 	}
 	sum := strconv.FormatInt(old+o.Delta, 10)
@@ -124,5 +129,5 @@ func conditional(o *Operation, s content, mayHold, mayFail bool) (bool, content)
 	case mayHold:
 		return true, written(o)
 	}
-	return true, s // an unknown outcome: the condition did not hold
+	return true, s // the outcome is unknown, and the condition did not hold
 }

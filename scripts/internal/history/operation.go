@@ -15,8 +15,8 @@ type Outcome string
 const (
 	Applied         Outcome = "applied"     // a write was applied, or a read was answered
 	ConditionFailed Outcome = "failed-test" // 412: the condition did not hold
-	NotApplied      Outcome = "not-applied" // it was not applied and never will be
-	Unknown         Outcome = "unknown"     // it may have been applied, or may still be
+	NotApplied      Outcome = "not-applied" // the operation was not applied and never will be
+	Unknown         Outcome = "unknown"     // the operation may have been applied, or may still be
 )
 
 // Kind is the kind of an operation.
@@ -31,7 +31,7 @@ const (
 	Swap   Kind = "swap"   // a put that needs the key to have the expected value
 	Touch  Kind = "touch"  // a change of the value's TTL
 
-	Increment Kind = "increment" // adds Delta to the value, which is a decimal number; no value is 0
+	Increment Kind = "increment" // an addition of Delta to a decimal number; a missing value counts as 0
 	List      Kind = "list"      // a read of all keys in a range: see Operation.Page
 	Transact  Kind = "transact"  // several operations at one moment: see Operation.Transaction
 )
@@ -45,22 +45,22 @@ type Operation struct {
 	Key      string        `json:"key"`                // transact: the hash tag of its keys, with its braces
 	Value    string        `json:"value,omitempty"`    // the written value
 	Size     int           `json:"size,omitempty"`     // the value was padded to this many bytes; 0: not padded
-	TTL      time.Duration `json:"ttl,omitempty"`      // of the written or touched value; 0: none
+	TTL      time.Duration `json:"ttl,omitempty"`      // the TTL of the written or touched value, if it has one
 	Expected string        `json:"expected,omitempty"` // swap: the value that the key must have
 	IfMatch  string        `json:"if_match,omitempty"` // swap: the ETag of that value, as the client knows it
-	Call     time.Duration `json:"call"`               // since the run began
+	Call     time.Duration `json:"call"`               // the times count from the start of the run
 	Return   time.Duration `json:"return"`
 	Outcome  Outcome       `json:"outcome"`
-	Found    bool          `json:"found,omitempty"`    // get and touch: the key has a value; put and delete: it had one before
+	Found    bool          `json:"found,omitempty"`    // get and touch: the key has a value; put and delete: the key had one before
 	Read     string        `json:"read,omitempty"`     // get: the value; increment: the new value
-	Blind    bool          `json:"blind,omitempty"`    // get: the answer does not have the value; put and delete: it does not say whether there was one
-	ETag     string        `json:"etag,omitempty"`     // of the value read or written
+	Blind    bool          `json:"blind,omitempty"`    // get: the answer lacks the value; put and delete: the answer does not say whether there was one
+	ETag     string        `json:"etag,omitempty"`     // the ETag of the value that was read or written
 	Detail   string        `json:"detail,omitempty"`   // the error's text
 	Delta    int64         `json:"delta,omitempty"`    // increment: what is added
-	IsBatch  bool          `json:"is_batch,omitempty"` // it was sent in a batch, with others
+	IsBatch  bool          `json:"is_batch,omitempty"` // the operation was part of a batch
 
-	Page        *Page        `json:"page,omitempty"`        // list
-	Transaction *Transaction `json:"transaction,omitempty"` // transact
+	Page        *Page        `json:"page,omitempty"`        // only a list has a page
+	Transaction *Transaction `json:"transaction,omitempty"` // only the kind Transact has a transaction
 }
 
 // IsWrite reports whether the operation may change its key.

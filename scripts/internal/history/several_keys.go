@@ -10,7 +10,7 @@ type Page struct {
 	Prefix   string `json:"prefix"`
 	After    string `json:"after,omitempty"`     // the range begins behind this key
 	Last     string `json:"last,omitempty"`      // the last key of the range; empty: the last one with the prefix
-	IsStream bool   `json:"is_stream,omitempty"` // it consists of several pages, so its keys are from different moments
+	IsStream bool   `json:"is_stream,omitempty"` // a stream has several pages, so its keys are from different moments
 	Items    []Item `json:"items,omitempty"`
 }
 
@@ -22,7 +22,7 @@ type Item struct {
 	HasValue bool   `json:"has_value,omitempty"` // the list was asked for values
 }
 
-// Covers reports whether the page lists the key if it has a value.
+// Covers reports whether the page would list the key if the key had a value.
 func (p *Page) Covers(key string) bool {
 	return strings.HasPrefix(key, p.Prefix) && key > p.After && (p.Last == "" || key <= p.Last)
 }
@@ -36,7 +36,7 @@ type Transaction struct {
 	Failed int         `json:"failed,omitempty"` // the first check that did not hold, counted from 1; 0: all held
 }
 
-// Condition is a check of a transaction. If it has neither a value nor an ETag, it is about the key's
+// Condition is a check of a transaction. A check without a value and an ETag is about the key's
 // existence.
 type Condition struct {
 	Key    string `json:"key"`
@@ -93,7 +93,7 @@ func (o *Operation) Parts() (parts []Operation) {
 			parts = append(parts, o.read(i.Key, &i))
 		}
 	case o.Transaction != nil && o.Outcome != Applied:
-		return nil // it is not known which branch was run
+		return nil // the client does not know which branch was run
 	case o.Transaction != nil:
 		etag := ""
 		for _, p := range o.Transaction.Branch() {

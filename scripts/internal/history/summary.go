@@ -4,7 +4,7 @@ package history
 type Summary struct {
 	Acknowledged, Reads, ConditionsFailed, NotApplied, Unknown int
 	Reasons                                                    map[string]int // why operations were not applied
-	Slowest                                                    *Operation     // of the applied ones; nil: none
+	Slowest                                                    *Operation     // the slowest applied operation; nil: none was applied
 }
 
 // Summarize counts the operations. reason shortens the Detail of an operation that was not

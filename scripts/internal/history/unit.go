@@ -14,17 +14,17 @@ import (
 // unit has the operations that are checked together: those on the keys with one hash tag, or on a single
 // key without a tag.
 type unit struct {
-	keys       map[string]int // their places in the state
+	keys       map[string]int // the place of each key in the state
 	operations []porcupine.Operation
 }
 
 // input is what an operation does to the keys of a unit.
 type input struct {
 	*Operation
-	reads []Operation // of a list: each key of the unit that it covers
+	reads []Operation // a list reads each key of the unit in its range
 }
 
-// unitOf returns the hash tag of a key, with its braces, or the whole key if it has none.
+// unitOf returns the hash tag of a key, with its braces, or the whole key if there is no tag.
 func unitOf(key string) string {
 	if open := strings.IndexByte(key, '{'); open >= 0 {
 		if length := strings.IndexByte(key[open+1:], '}'); length > 0 {
@@ -37,7 +37,7 @@ func unitOf(key string) string {
 // collect sorts operations by unit.
 func collect(operations []Operation) map[string]*unit {
 	units := map[string]*unit{}
-	values := map[Item]string{} // by key and ETag, for lists without values
+	values := map[Item]string{} // lists without values find them here, by key and ETag
 	for i := range operations {
 		for _, key := range operations[i].Keys() {
 			u := units[unitOf(key)]
@@ -73,7 +73,7 @@ func collect(operations []Operation) map[string]*unit {
 			addPage(units, keys, values, o)
 		case o.Outcome == Unknown:
 			endless := *o
-			endless.Return = math.MaxInt64 // it may take effect at any time, also after an expiry
+			endless.Return = math.MaxInt64 // the write may take effect at any time, also after an expiry
 			units[unitOf(o.Key)].add(&input{Operation: &endless})
 		default:
 			units[unitOf(o.Key)].add(&input{Operation: o})
@@ -106,7 +106,7 @@ func addPage(units map[string]*unit, keys []string, values map[Item]string, o *O
 		if value, ok := values[Item{Key: key, ETag: get.ETag}]; get.Blind && ok {
 			get.Read, get.Blind = value, false
 		}
-		if o.Page.IsStream { // of several pages: each key is a read of its own
+		if o.Page.IsStream { // a stream has several pages, so each key is a read of its own
 			units[unitOf(key)].add(&input{Operation: &get})
 			continue
 		}
@@ -118,13 +118,13 @@ func addPage(units map[string]*unit, keys []string, values map[Item]string, o *O
 }
 
 // joinReads returns the unit's operations with one read in place of overlapping reads that have the same
-// answer. That read lasts for the time that they share. If the result is linearizable, so is the unit.
+// answer. The joined read lasts for the time that all share. If the result is linearizable, so is the unit.
 //
 // porcupine tries every subset of concurrent reads before it takes back an earlier choice. With 25 reads
 // that waited for the same failover, that takes hours.
 func (u *unit) joinReads() []porcupine.Operation {
 	var out []porcupine.Operation
-	latest := map[string]int{} // by answer: the place in out
+	latest := map[string]int{} // the place in out of each answer's latest read
 	byCall := func(a, b porcupine.Operation) int { return cmp.Compare(a.Call, b.Call) }
 	for _, o := range slices.SortedStableFunc(slices.Values(u.operations), byCall) {
 		in := o.Input.(*input)
@@ -236,7 +236,7 @@ func (u *unit) transact(s []content, o *Operation) (bool, []content) {
 			return false, s
 		}
 		if o.Outcome != Unknown && fails != c.Absent && (c.Absent || c.Value+c.ETag == "") {
-			*key = content{} // it has expired, if it had a value
+			*key = content{} // the value has expired, if the key had one
 		}
 		if fails {
 			branch = t.Else

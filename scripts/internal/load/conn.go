@@ -14,11 +14,11 @@ import (
 const dialTimeout = 10 * time.Second
 
 // Conn sends one HTTP request after another to a server. It dials before the first request, and again
-// after an error. One goroutine uses it.
+// after an error. One goroutine uses a Conn.
 type Conn struct {
 	Target  string        // host:port
 	Source  net.IP        // address of this end; nil: any
-	Timeout time.Duration // of one request
+	Timeout time.Duration // the timeout of one request
 	// Dial connects to the target instead, with TLS for instance; nil: net.Dialer.
 	Dial func(ctx context.Context, network, address string) (net.Conn, error)
 
@@ -71,7 +71,7 @@ func (c *Conn) Close() {
 }
 
 // Abort makes the request in progress fail. Any goroutine may call it between Open and the end of the body.
-func (c *Conn) Abort() { _ = c.conn.SetDeadline(time.Unix(1, 0)) } // it fails only if the connection is closed
+func (c *Conn) Abort() { _ = c.conn.SetDeadline(time.Unix(1, 0)) } // the call fails only if the connection is closed
 
 // Do sends a request and returns the body of the response. The error of a response that is not a
 // success is a *StatusError. After any other error the connection is closed.

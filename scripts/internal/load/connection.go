@@ -16,14 +16,14 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/wait"
 )
 
-// connection sends one request after another to a target. One goroutine uses it.
+// connection sends one request after another to a target. One goroutine uses a connection.
 type connection struct {
 	*run
 	Conn
 }
 
 // loop sends requests until ctx ends or the count is reached. With a rate, the latency of
-// a request counts from the time at which it was due.
+// a request counts from the time at which the request was due.
 func (c *connection) loop(ctx context.Context) {
 	for ctx.Err() == nil {
 		number := int(c.issued.Add(1)) - 1
@@ -61,7 +61,7 @@ func (c *connection) send(key string, read bool) (found bool, err error) {
 		entry := map[string][]byte{"key": []byte(key), "value": c.value}
 		request.Method, request.Path = http.MethodPost, "/v3/kv/put"
 		if read {
-			request.Path = "/v3/kv/range" // linearizable, etcd's default
+			request.Path = "/v3/kv/range" // etcd's reads are linearizable by default
 			delete(entry, "value")
 		}
 		request.Body, _ = json.Marshal(entry) // etcd wants base64, which byte slices become

@@ -19,7 +19,7 @@ func (l *Latencies) histogram() *hdrhistogram.Histogram {
 
 // Record adds a duration.
 func (l *Latencies) Record(d time.Duration) {
-	_ = l.histogram().RecordValue(min(max(d, 0), 10*time.Minute).Microseconds()) // it is in range
+	_ = l.histogram().RecordValue(min(max(d, 0), 10*time.Minute).Microseconds()) // the value is in range
 }
 
 // Merge adds all durations of another distribution.

@@ -1,5 +1,5 @@
 // Package load sends requests to HTTP key-value servers and measures them. scripts/measure
-// runs it on the machine of the servers, so it must use little CPU time.
+// runs the package on the machine of the servers, so the load must use little CPU time.
 //
 // It writes requests itself, and parses responses with net/http. A small request at 64
 // connections costs it 27 µs of CPU time. net/http's client would need 54 µs, fasthttp's
@@ -25,14 +25,14 @@ type Config struct {
 	Connections int
 	Rate        float64       // requests to start each second; 0: each connection sends the next one at once
 	Reads       float64       // share of reads, 0 to 1
-	Duration    time.Duration // of the run, unless Count is set
+	Duration    time.Duration // the length of the run, unless Count is set
 	Count       int           // number of requests
 	Keys        int           // number of different keys
 	FirstKey    int           // number of the first key
 	KeyPrefix   string
-	InOrder     bool          // each key in turn, not random keys
-	ValueSize   int           // bytes
-	Timeout     time.Duration // of one request; default: 15 s
+	InOrder     bool          // the requests use each key in turn, not random keys
+	ValueSize   int           // the size is in bytes
+	Timeout     time.Duration // the timeout of one request; default: 15 s
 	// Dial connects to the targets, with TLS for instance; nil: net.Dialer.
 	Dial      func(ctx context.Context, network, address string) (net.Conn, error)
 	Reconnect bool // each request has a connection of its own
@@ -63,7 +63,7 @@ func (c *Config) validate() error {
 // Result is what a run measured.
 type Result struct {
 	Elapsed    time.Duration
-	Puts, Gets Latencies         // of requests that succeeded
+	Puts, Gets Latencies         // only requests that succeeded count
 	Misses     int               // reads that found no value
 	Errors     map[string]uint64 // failed requests by reason: "status 503", "timeout"
 }

@@ -1,7 +1,7 @@
 // Package network runs processes on links that can be cut, in one direction or in both, and
 // delayed. Each process has a network namespace of its own, and this process is the switch
 // between them. The package needs root, iproute2 and /dev/net/tun. It adds one TUN device to
-// the machine's own network, until Close. scripts/chaos uses it.
+// the machine's own network, until Close. scripts/chaos uses the package.
 package network
 
 import (
@@ -28,7 +28,7 @@ type Network struct {
 
 	mu    sync.Mutex
 	ports []*port
-	links map[direction]linkState // only those that are cut or delayed
+	links map[direction]linkState // the map has only links that are cut or delayed
 }
 
 // direction is a link from one process to another. The name of this process is "".
@@ -42,7 +42,7 @@ type linkState struct {
 // port is the TUN device of a process. This process has one too, with the name and the
 // namespace "".
 type port struct {
-	name      string // of the process
+	name      string // the name of the process
 	namespace string
 	addr      netip.Addr
 	tun       *os.File
@@ -149,7 +149,7 @@ func (n *Network) forward(from *port) {
 			return
 		}
 		if size < 20 || packet[0]>>4 != 4 {
-			continue // not IPv4
+			continue // the packet is not IPv4
 		}
 		to, link := n.route(from, netip.AddrFrom4([4]byte(packet[16:20])))
 		switch {

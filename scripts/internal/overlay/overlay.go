@@ -20,7 +20,7 @@ type Edit struct{ File, Old, New string }
 // Write writes edited copies of the files into dir, and returns the path for the -overlay
 // flag. An edit applies to the result of earlier edits of the same file.
 func Write(dir string, edits []Edit) (string, error) {
-	copies := map[string]string{} // by source
+	copies := map[string]string{} // the keys are the sources
 	for i, e := range edits {
 		source, err := filepath.Abs(e.File)
 		if err != nil {

@@ -23,13 +23,13 @@ type Log struct {
 	partitions []partitionState
 	keys       map[string]*key
 	sorted     []string                   // all keys
-	ran        map[string]history.Outcome // of the write with a key and a value
+	ran        map[string]history.Outcome // the outcome of each write, by key and value
 }
 
 // partitionState is what is known of a partition.
 type partitionState struct {
-	lineages map[string]bool               // more than one: writes were discarded, so sequences prove nothing
-	changes  []change                      // by sequence and key
+	lineages map[string]bool               // with several lineages, writes were discarded, so sequences prove nothing
+	changes  []change                      // the changes are sorted by sequence and key
 	writers  map[uint64]*history.Operation // acknowledged writes, by sequence
 	followed []span                        // a watch has shown all changes in these ranges
 	lows     []low                         // what clients had seen, by time
@@ -42,17 +42,17 @@ type change struct {
 	isRemoval    bool // the key has no value now
 	hasValue     bool // value is known
 	value        string
-	acknowledged *history.Operation // nil: its client had no answer, or its answer has no sequence
+	acknowledged *history.Operation // nil: the writer got no answer, or an answer without a sequence
 }
 
 // key is what is known of a key.
 type key struct {
 	partition     int
-	changes       []change // by sequence
-	hasRemoval    bool     // it may have been removed at a sequence that no answer names
-	isDeleted     bool     // a client may have deleted it
-	isExpiring    bool     // a client may have written it with a TTL
-	isIncremented bool     // its values are numbers, which are not unique
+	changes       []change // the changes are sorted by sequence
+	hasRemoval    bool     // the key may have been removed at a sequence that no answer names
+	isDeleted     bool     // a client may have deleted the key
+	isExpiring    bool     // a client may have written the key with a TTL
+	isIncremented bool     // the key's values are numbers, which are not unique
 }
 
 // span is a range of sequences: after from, up to to.

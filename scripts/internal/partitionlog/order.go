@@ -16,7 +16,7 @@ import (
 type answer struct {
 	call, end time.Duration
 	operation *history.Operation // nil: a message of a watch
-	write     uint64             // the sequence of its write; 0: it only read
+	write     uint64             // the sequence of the answer's write; 0: the request only read
 	reads     []read
 	seen      uint64 // the position is not before this one
 	low       uint64 // the highest position that another client had seen before the call
@@ -104,7 +104,7 @@ func (l *Log) addAnswers(answers [][]*answer, o *history.Operation) {
 }
 
 // checkPartition goes through the calls and returns of all answers in the order of time. It gives each
-// read the first position that fits: a later one could only make it harder for the others.
+// read the first position that fits: a later position could only leave less room for the other reads.
 func (l *Log) checkPartition(id int, answers []*answer) {
 	type event struct {
 		at       time.Duration
@@ -117,7 +117,7 @@ func (l *Log) checkPartition(id int, answers []*answer) {
 	}
 	slices.SortStableFunc(events, func(a, b event) int {
 		if a.at == b.at && a.isReturn != b.isReturn {
-			return map[bool]int{false: -1, true: 1}[a.isReturn] // they were concurrent
+			return map[bool]int{false: -1, true: 1}[a.isReturn] // the two operations were concurrent
 		}
 		return cmp.Compare(a.at, b.at)
 	})

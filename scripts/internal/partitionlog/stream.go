@@ -17,10 +17,10 @@ type Stream struct {
 	Client   int           `json:"client"`
 	Node     string        `json:"node"`
 	Prefix   string        `json:"prefix"`
-	Cursor   string        `json:"cursor,omitempty"` // the stream continues there; empty: it begins with all keys
-	Call     time.Duration `json:"call"`             // since the run began
+	Cursor   string        `json:"cursor,omitempty"` // the stream continues there; without a cursor, the stream begins with all keys
+	Call     time.Duration `json:"call"`             // the time counts from the start of the run
 	Messages []Message     `json:"messages,omitempty"`
-	End      string        `json:"end,omitempty"` // why the client ended it
+	End      string        `json:"end,omitempty"` // why the client ended the stream
 }
 
 // Message is what a node sends at a time.

@@ -13,7 +13,7 @@ type WatchSummary struct {
 	Streams, Changes int
 	Resumed          int             // streams that continued at a cursor
 	Restarted        int             // streams whose changes were no longer in memory
-	Delays           []time.Duration // from a write's acknowledgement until a connected watch showed it, sorted
+	Delays           []time.Duration // the sorted times from a write's acknowledgement until a connected watch showed the write
 }
 
 // watcher is what a client that watches has seen, over all its streams.
@@ -21,10 +21,10 @@ type watcher struct {
 	log     *Log
 	summary *WatchSummary
 	stream  *Stream
-	at      time.Duration // of the present message
+	at      time.Duration // the time of the present message
 
 	isSynced bool
-	hasAll   bool              // it began with all keys, so have is complete
+	hasAll   bool              // the watch began with all keys, so have is complete
 	have     map[string]uint64 // the sequence of each key's value
 	newest   map[int]uint64    // by partition: the last change that the client has seen
 	upTo     map[int]uint64    // by partition: all changes up to there were seen in this stream
@@ -184,7 +184,7 @@ func (w *watcher) checkValue(e *Event) {
 	}
 }
 
-// change checks that a change comes in order, that none before it is missing, and that it is not repeated.
+// change checks that a change comes in order, that no earlier change is missing, and that the change is not repeated.
 func (w *watcher) change(m *Message, e *Event) {
 	id, isNew := e.Partition, e.Sequence > w.newest[e.Partition]
 	if e.Sequence < w.last[id] {

@@ -20,7 +20,7 @@ type write struct {
 	offset     int64
 	before     []byte
 	sizeBefore int64
-	bytes      int64 // written or cut off
+	bytes      int64 // the number of bytes that were written or cut off
 }
 
 // read must be called with i.mu held.
@@ -118,7 +118,7 @@ func (i *inode) syncContent(last uint64) {
 	for n < len(i.mu.writes) && i.mu.writes[n].number <= last {
 		n++
 	}
-	i.mu.writes = slices.Clone(i.mu.writes[n:]) // frees the memory of the others
+	i.mu.writes = slices.Clone(i.mu.writes[n:]) // the copy frees the memory of the synced writes
 }
 
 // loseWrites undoes the writes that are not synced, except for sizes and sectors that
@@ -128,7 +128,7 @@ func (i *inode) loseWrites(survives func() bool) (lost int64, err error) {
 		w := &i.mu.writes[n]
 		if i.mu.size != w.sizeBefore && !survives() {
 			if grown := w.sizeBefore - i.mu.size; grown > 0 {
-				i.faults.release(-grown) // takes the space even if that exceeds the limit
+				i.faults.release(-grown) // the file takes the space, even above the limit
 			}
 			if err := i.setSize(w.sizeBefore); err != nil {
 				return lost, err

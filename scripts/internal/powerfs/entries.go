@@ -7,7 +7,7 @@ import (
 )
 
 // entryChange is a change of a directory that is not synced: the inodes that names had
-// before, or nil. A rename changes two names. A disk has all of it or nothing.
+// before, or nil. A rename changes two names. A disk has the whole change or nothing of it.
 type entryChange struct {
 	number uint64
 	before map[string]*inode
@@ -31,7 +31,7 @@ func (i *inode) setEntries(entries map[string]*inode) {
 	i.applyEntries(entries)
 }
 
-// applyEntries changes names without recording it. It must be called with FS.mu held.
+// applyEntries changes names without a record in the journal. It must be called with FS.mu held.
 func (i *inode) applyEntries(entries map[string]*inode) {
 	for name, to := range entries {
 		before := i.entries[name]

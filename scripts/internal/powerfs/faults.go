@@ -10,11 +10,11 @@ import (
 // goroutine.
 type Faults struct {
 	mu         sync.Mutex
-	held       [2]chan struct{} // by operation; closed by release
+	held       [2]chan struct{} // the index is the Operation; a release closes the channel
 	delay      [2]time.Duration
 	errno      [2]syscall.Errno
 	waiting    int   // operations that are held or delayed
-	used, size int64 // in bytes
+	used, size int64 // the sizes are in bytes
 }
 
 // Operation is a kind of operation that faults apply to.
@@ -135,7 +135,7 @@ func (d *Faults) wait(o Operation, lost <-chan struct{}) syscall.Errno {
 	return d.errno[o]
 }
 
-// pause waits for the delay. Then, unless released is nil, it waits until released is closed.
+// pause waits for the delay. Then, unless released is nil, pause waits until released is closed.
 // It returns early when lost is closed.
 func pause(delay time.Duration, released, lost <-chan struct{}) {
 	timer := time.NewTimer(delay)

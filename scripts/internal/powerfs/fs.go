@@ -1,7 +1,7 @@
 // Package powerfs is a FUSE file system that can lose power. It drops what processes have
 // written and not synced, at one instant for all of them. It can also stall, delay and
 // fail the operations of a process, and limit its disk. It needs Linux, root and /dev/fuse.
-// scripts/chaos and the process tests use it. DESIGN.md describes what is durable.
+// scripts/chaos and the process tests use the package. DESIGN.md describes what is durable.
 package powerfs
 
 import (
@@ -29,10 +29,10 @@ type FS struct {
 	lie     atomic.Pointer[func(path string) bool]
 
 	mu struct {
-		sync.Mutex // guards all names, and the counters of references to inodes
+		sync.Mutex // the lock guards all names, and the counters of references to inodes
 		root       *inode
 		all        map[*inode]bool
-		lastNumber uint64 // of an inode
+		lastNumber uint64 // the number of the newest inode
 		faults     map[string]*Faults
 	}
 }
@@ -82,7 +82,7 @@ func mountCloseOnExec(dir string, root fs.InodeEmbedder, options *fs.Options) (*
 	}
 	descriptors, err := self.FileDescriptors()
 	for _, fd := range descriptors {
-		if fd > 2 { // Go marks all of its own already
+		if fd > 2 { // Go has marked its own descriptors already
 			syscall.CloseOnExec(int(fd))
 		}
 	}
@@ -108,7 +108,7 @@ func (f *FS) Close() error {
 }
 
 // Lie makes every later fsync of a matching path succeed without effect. Paths are
-// relative to the mount point; those of directories end with a slash. nil ends it.
+// relative to the mount point; those of directories end with a slash. nil ends the lies.
 func (f *FS) Lie(matches func(path string) bool) {
 	if matches == nil {
 		f.lie.Store(nil)

@@ -15,12 +15,12 @@ const (
 )
 
 // gate makes operations wait while the power is cut, and fail while it is off. Every
-// operation enters it before it reads or changes anything.
+// operation enters the gate before it reads or changes anything.
 type gate struct {
 	mu      sync.RWMutex
 	power   power
 	losses  int           // an operation that began before a loss must not continue after it
-	changed chan struct{} // closed when power changes
+	changed chan struct{} // set closes the channel when the power changes
 }
 
 // enter waits while the power is cut. If errno is 0, the caller must call leave, and no

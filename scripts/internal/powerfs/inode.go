@@ -19,17 +19,17 @@ const (
 type inode struct {
 	fs      *FS
 	kind    uint32 // modeDir or modeFile
-	process string // whose disk has it: the first part of its path
+	process string // the owner of the disk, which is the first part of the inode's path
 	faults  *Faults
 
 	// Guarded by FS.mu:
 	number  uint64
 	parent  *inode // the directory of its last name
 	name    string
-	entries map[string]*inode // of a directory
-	changes []entryChange     // of entries, not synced
-	links   int               // names that it has
-	pinned  int               // entryChanges that have it
+	entries map[string]*inode // only a directory has entries
+	changes []entryChange     // these changes of entries are not synced
+	links   int               // number of the inode's names
+	pinned  int               // number of entryChanges that refer to the inode
 	open    int               // open files
 
 	mu struct {
@@ -37,9 +37,9 @@ type inode struct {
 		mode       uint32 // permissions
 		uid, gid   uint32
 		modified   time.Time
-		content    *os.File // of a file
+		content    *os.File // only a file has content
 		size       int64
-		writes     []write // not synced
+		writes     []write // these writes are not synced
 		lastChange uint64  // number of the last change of content or entries
 	}
 }
@@ -83,7 +83,7 @@ func (i *inode) path() string {
 // freeUnused frees the inode if nothing refers to it. It must be called with FS.mu held.
 func (f *FS) freeUnused(i *inode) {
 	if i.links == 0 && i.pinned == 0 && i.open == 0 && f.mu.all[i] {
-		_ = f.free(i) // after an error, the backing directory has the file until it is removed
+		_ = f.free(i) // after an error, the file stays in the backing directory
 	}
 }
 
@@ -98,7 +98,7 @@ func (f *FS) free(i *inode) error {
 	}
 	i.faults.release(i.mu.size)
 	err := os.Remove(i.mu.content.Name())
-	_ = i.mu.content.Close() // nothing reads it any more
+	_ = i.mu.content.Close() // nothing reads the content any more
 	i.mu.content = nil
 	return err
 }

@@ -7,10 +7,10 @@ import (
 	"slices"
 )
 
-// Loss is what a process lost because it was not synced.
+// Loss is the unsynced data that a process lost.
 type Loss struct {
-	Bytes int64 // written or cut off
-	Names int   // created, renamed or removed
+	Bytes int64 // number of bytes that were written or cut off
+	Names int   // number of names that were created, renamed or removed
 }
 
 // Cut cuts the power. From then on no operation changes anything or returns, so no process
@@ -20,7 +20,7 @@ func (f *FS) Cut() { f.gate.set(powerCut, nil) }
 
 // Lose drops everything that was not synced when the power was cut. Operations fail with
 // EIO until Restore is called. Lose calls survives, unless it is nil, for each unsynced sector,
-// size and name. If it returns true, the disk has stored the change anyway.
+// size and name. If survives returns true, the disk has stored the change anyway.
 func (f *FS) Lose(survives func() bool) (losses map[string]Loss, err error) {
 	if survives == nil {
 		survives = func() bool { return false }

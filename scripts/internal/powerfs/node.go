@@ -174,7 +174,7 @@ func (n *node) Link(ctx context.Context, target fs.InodeEmbedder, name string, o
 	})
 }
 
-// Fsync makes the changes durable that were made before it was called: of a file its
+// Fsync makes the changes durable that were made before the call: of a file its
 // content, of a directory its names.
 func (n *node) Fsync(context.Context, fs.FileHandle, uint32) syscall.Errno {
 	var last uint64

@@ -55,7 +55,7 @@ func (c *SeveralKeys) batch(keys *KeySet) error {
 }
 
 // setBatchResult notes the result of an operation of a batch. unexpected means that the documentation
-// does not allow it.
+// does not allow the result.
 func setBatchResult(o *history.Operation, r *jsonResult) (unexpected bool) {
 	isConditional := o.Kind == history.Create || o.Kind == history.Swap
 	switch {

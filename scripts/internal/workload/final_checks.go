@@ -98,7 +98,7 @@ func WaitForHashChecks(ctx context.Context, c *cluster.Cluster, partitions int) 
 			if err != nil {
 				return err
 			}
-			if metrics[quarantined] == nil { // it was renamed: a sum of 0 would prove nothing
+			if metrics[quarantined] == nil { // the metric was renamed, so a sum of 0 would prove nothing
 				return fmt.Errorf("%s has no metric %s", m.Name, quarantined)
 			}
 			equal += metrics.Sum("holdfast_hash_checks_total", "result", "equal")

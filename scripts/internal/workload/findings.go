@@ -11,11 +11,11 @@ import (
 
 // Findings is the result of all checks of a history.
 type Findings struct {
-	Verdict history.Verdict // of each key, or of all keys with one hash tag
+	Verdict history.Verdict // porcupine judges each key, or all keys with one hash tag
 	Faults  []string        // what is wrong according to the other checks
 
-	Pages, Items    int // of lists
-	Transactions    int // acknowledged, or reads
+	Pages, Items    int // the pages of lists, and their keys
+	Transactions    int // transactions that were acknowledged, or only read
 	BatchOperations int
 	GroupReads      int // lists and transactions that showed keys that are written together
 	Ordered         int // answers that were ordered by the sequences of their partitions

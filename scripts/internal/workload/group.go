@@ -90,7 +90,7 @@ func (g group) check(o *history.Operation, values map[string]string) (faults []s
 		if !covers(account(i)) {
 			return faults
 		}
-		balance, _ := strconv.Atoi(values[account(i)]) // no value is 0
+		balance, _ := strconv.Atoi(values[account(i)]) // a missing value counts as 0
 		sum += balance
 	}
 	if sum != 0 {
@@ -104,7 +104,7 @@ type counter struct {
 	results          map[string]bool
 	applied, unknown int
 	end              time.Duration     // when the last increment was acknowledged
-	read             history.Operation // the newest one
+	read             history.Operation // the newest read of the count
 }
 
 // countIncrements counts the increments of a transaction.
@@ -125,7 +125,7 @@ func countIncrements(counters map[group]*counter, o *history.Operation) (faults 
 		switch {
 		case o.Outcome == history.Unknown:
 			c.unknown++
-		case p.Read == "": // of the branch that was not run
+		case p.Read == "": // the increment is in the branch that was not run
 		case c.results[p.Read]:
 			faults = append(faults, fmt.Sprintf("two increments of %s returned %s", p.Key, p.Read))
 		default:

@@ -52,7 +52,7 @@ type listQuery struct {
 	hasValues     bool
 	isStream      bool // all keys come in one response
 	limit         int  // items of a page; 0: the server's default
-	pages         int  // at most
+	pages         int  // the highest number of pages
 }
 
 // listPages lists keys, page by page or as a stream.
@@ -155,7 +155,7 @@ func (c *SeveralKeys) readStream(o *history.Operation, query url.Values, hasValu
 		case line.End:
 			return "", nil
 		case line.Error != nil && line.Next == "":
-			o.Outcome, o.Detail = history.NotApplied, line.Error.Detail // it shows nothing
+			o.Outcome, o.Detail = history.NotApplied, line.Error.Detail // the stream shows no key
 			return "", nil
 		case line.Error != nil:
 			return line.Next, nil

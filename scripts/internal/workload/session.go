@@ -14,16 +14,16 @@ import (
 )
 
 // Session chooses operations, executes them with the Go client one after another, and
-// notes their outcomes. One goroutine at a time may use it.
+// notes their outcomes. One goroutine at a time may use a session.
 type Session struct {
-	Number  int // of the client, for the history
+	Number  int // the client's number in the history
 	Client  *client.Client
-	Start   time.Time // of the run
+	Start   time.Time // the start of the run
 	Random  *rand.Rand
-	Values  *atomic.Int64 // number of the last value written; all sessions share it, so values are unique
+	Values  *atomic.Int64 // all sessions share this counter, so values are unique
 	Repeats *atomic.Int64 // writes that were repeated and answered
 
-	seen map[string]seenValue // by key, as of the session's last operation on it
+	seen map[string]seenValue // each key's value after the session's last operation on the key
 }
 
 type seenValue struct{ value, etag string }
@@ -71,7 +71,7 @@ func (s *Session) Do(o *history.Operation, timeout time.Duration, repeat bool) e
 		options = append(options, client.IfAbsent())
 	case history.Swap:
 		options = append(options, client.IfMatch(o.IfMatch))
-	default: // no condition
+	default: // the other kinds have no condition
 	}
 	if o.TTL > 0 && o.WritesValue() {
 		options = append(options, client.TTL(o.TTL))
@@ -168,10 +168,10 @@ func noteOutcome(o *history.Operation, err error) error {
 }
 
 // repeat sends a write again with its Idempotency-Key. After an acknowledged write the
-// response must be the same. After a write of unknown outcome it may report the outcome.
+// response must be the same. After a write of unknown outcome, the response may report the outcome.
 func (s *Session) repeat(o *history.Operation, timeout time.Duration, options []client.Option) error {
 	if o.Outcome != history.Applied && o.Outcome != history.Unknown || o.Kind == history.Touch && o.Outcome == history.Applied && !o.Found {
-		return nil // the servers do not remember it, and would apply it now
+		return nil // the servers do not remember the write, and would apply it now
 	}
 	second := *o
 	second.ETag, second.Found, second.Detail = "", false, ""
@@ -181,7 +181,7 @@ func (s *Session) repeat(o *history.Operation, timeout time.Duration, options []
 	foundNothing := o.Kind == history.Touch && !second.Found
 	switch {
 	case second.Outcome == history.NotApplied || second.Outcome == history.Unknown:
-		return nil // no answer
+		return nil // the repetition got no answer
 	case second.Outcome == history.ConditionFailed || foundNothing:
 		if o.Outcome == history.Applied {
 			return fmt.Errorf("%s at %.3f s was applied, but its repetition failed the condition or found no value", o, o.Call.Seconds())

@@ -13,7 +13,7 @@ import (
 
 // KeySet has the keys that are in use at a time.
 type KeySet struct {
-	Prefix string // of all keys of the set
+	Prefix string // all keys of the set begin with Prefix
 	Keys   []string
 }
 
@@ -32,9 +32,9 @@ type SeveralKeys struct {
 	Keys     func() KeySet
 	Record   func(o history.Operation)
 	Pause    time.Duration // mean time between two requests
-	Timeout  time.Duration // of a request; some have a shorter one
+	Timeout  time.Duration // the timeout of most requests; the others have a shorter one
 
-	isPatient bool // no request has a shorter one
+	isPatient bool // no request has a shorter timeout
 }
 
 // Run sends requests until ctx ends. An error means that a response contradicts the documentation.

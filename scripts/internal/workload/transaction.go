@@ -42,7 +42,7 @@ func newJSONTransaction(t *history.Transaction) (out jsonTransaction) {
 	return out
 }
 
-// drawTransaction returns a random transaction on a group of keys. It keeps the promises about them. If a
+// drawTransaction returns a random transaction on a group of keys. The transaction keeps the group's promises. If a
 // key with a TTL is checked, Else writes nothing: see package history.
 func (c *SeveralKeys) drawTransaction(g group) *history.Transaction {
 	operation := func(kind history.Kind, name string) history.Operation {
@@ -110,7 +110,7 @@ func (c *SeveralKeys) transact(ctx context.Context, g group) error {
 		second := o
 		second.Detail = ""
 		if _, err = c.sendTransaction(&second, body, name); err == nil && second.IsAcknowledged() {
-			second.Call = o.Call // it was applied then, or now
+			second.Call = o.Call // the first or the second attempt was applied
 			o = second
 			c.Repeats.Add(1)
 		}

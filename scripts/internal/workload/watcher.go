@@ -32,9 +32,9 @@ const (
 // Watcher is a client that watches keys. It often leaves its node, and continues at another one with its
 // cursor. Sometimes it forgets the cursor, and begins with all keys again.
 type Watcher struct {
-	Number int // of the client
+	Number int // the client's number
 	Prefix string
-	Start  time.Time // of the run
+	Start  time.Time // the start of the run
 	Random *rand.Rand
 	Node   func() (name, address string)
 
@@ -42,7 +42,7 @@ type Watcher struct {
 	streams []*partitionlog.Stream
 	items   int // keys of initial contents
 	cursor  string
-	seen    map[string]string // values that it has seen, by key, from the newest event
+	seen    map[string]string // the newest value that the watcher has seen of each key
 }
 
 // Run watches until ctx ends. An error means that a response contradicts the documentation.
@@ -147,7 +147,7 @@ func (w *Watcher) newRequest(ctx context.Context, address string, isLines bool) 
 	return request, err
 }
 
-// receive notes a message. ended means that it was the last one.
+// receive notes a message. ended means that the message was the last one.
 func (w *Watcher) receive(s *partitionlog.Stream, text string) (ended bool, err error) {
 	m := partitionlog.Message{At: time.Since(w.Start)}
 	if err := json.Unmarshal([]byte(text), &m); err != nil {

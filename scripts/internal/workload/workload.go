@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	operationTimeout = 10 * time.Second // with all attempts of the client
+	operationTimeout = 10 * time.Second // the timeout includes all attempts of the client
 	maxValueSize     = 8 << 20          // the limit of a node
 	keySetLifetime   = 15 * time.Second
 )
@@ -29,19 +29,19 @@ type Workload struct {
 	Nodes       []*cluster.Member
 	Start       time.Time
 	History     *history.Recorder
-	Prefix      string                     // of keys
+	Prefix      string                     // all keys begin with Prefix
 	Keys        int                        // keys in use at a time
-	ValueSize   int                        // bytes; 0: a few
+	ValueSize   int                        // values are padded to this many bytes
 	LargeOneIn  int                        // one value in so many has up to 8 MiB; 0: none
 	Pause       time.Duration              // mean time between two operations of a client
 	IsReachable func(*cluster.Member) bool // whether a node's links work; nil: all do
-	// Certificates are those of the clients. Nil: the nodes use plain HTTP. Call UseCertificates with them too.
+	// Certificates are those of the clients. Nil: the nodes use plain HTTP. UseCertificates needs the same ones.
 	Certificates *certs.Store
 	Repeats      atomic.Int64 // writes that were repeated and answered
 	values       atomic.Int64
 }
 
-// keys returns the keys in use at a time of the run. They change every 15 s, because
+// keys returns the keys in use at a time of the run. The keys change every 15 s, because
 // the checker needs short histories. At the end, clients read the old keys again.
 func (w *Workload) keys(at time.Duration) KeySet {
 	out := KeySet{Prefix: fmt.Sprintf("%s-%d-", w.Prefix, at/keySetLifetime)}
@@ -56,7 +56,7 @@ type Client struct {
 	*Session
 	w *Workload
 	// clients has one client for each node if every operation goes to a single node.
-	// Otherwise it is nil, and the session's client finds a node.
+	// Otherwise the map is nil, and the session's client finds a node.
 	clients map[*cluster.Member]*client.Client
 }
 
@@ -196,7 +196,7 @@ func (w *Workload) newClientOf(m *cluster.Member, number int, seed uint64) (c *C
 }
 
 // RunReader reads keys at one node until ctx ends, also while the node is cut off or paused. Only such a
-// client sees the old values of a replica that has been removed. Its timeouts are short, so that it soon
+// client sees the old values of a replica that has been removed. The timeouts are short, so that the client soon
 // asks for a key that the node does not forward.
 func (w *Workload) RunReader(ctx context.Context, number int, seed uint64, m *cluster.Member) error {
 	c, err := w.newClientOf(m, number, seed)
