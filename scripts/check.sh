@@ -123,6 +123,9 @@ chaos() {
   go run ./scripts/chaos -network "$network" "$@"
 }
 
+# The race detector makes the servers several times slower: a node that copies 8 MiB can miss its heartbeats.
+race_flags=(-race -large 0 -clients 12 -lists 3 -watches 4)
+
 # full_chaos FLAG... adds faults of disks and the race detector, if this machine can. With small memtables and
 # logs, the nodes also flush and send snapshots.
 full_chaos() {
@@ -131,7 +134,7 @@ full_chaos() {
     flags+=(-grey)
   fi
   if has "the race detector in chaos" "$cc"; then
-    flags+=(-race)
+    flags+=("${race_flags[@]}")
   fi
   chaos "${flags[@]}" "$@"
 }
@@ -206,7 +209,7 @@ nightly() {
   stage "process tests with certificates" env HOLDFAST_TEST_SECURE=1 SKIPPED= scripts/test.sh process # some have run without them
   stage "chaos" chaos -duration 3m
   stage "chaos with the race detector" full_chaos -duration 6m
-  stage "chaos with certificates" chaos -race -secure -duration 3m
+  stage "chaos with certificates" chaos "${race_flags[@]}" -secure -duration 3m
   stage "long faults" chaos -only long -clients 8 -lists 2 -watches 2
   stage "examples" go run ./scripts/chaos examples -duration 2m -longest 5s
   stage "power losses" make powerloss LOSSES=60
