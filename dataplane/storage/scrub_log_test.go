@@ -94,7 +94,7 @@ func TestWaitingLogRepairBeginsOneFile(t *testing.T) {
 		corruptBatch(t, logFiles(t, f.dir)[0], 0)
 		for range 5 {
 			f.scrubber().scrubLog()
-			time.Sleep(minScrubPass)
+			<-time.After(minScrubPass)
 		}
 		files := logFiles(t, f.dir)
 		if len(files) != 2 {
