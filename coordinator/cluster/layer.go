@@ -39,7 +39,7 @@ func newMapClient(c *Client) *mapclient.Client {
 	}
 	if own.CurrentReplicas != nil {
 		config.CurrentReplicas = func(frozenUpTo uint64) (replicas []StoredReplica) {
-			c.copies.keepUntilAfter(frozenUpTo)
+			c.keepCopies(frozenUpTo)
 			c.callbacks.call("CurrentReplicas", func() { replicas = own.CurrentReplicas(frozenUpTo) })
 			return replicas
 		}
@@ -95,12 +95,20 @@ func (l *layer) AmendRegistration(r *protocol.Register, frozenUpTo uint64) {
 	r.Node.Services, r.Node.Weight = c.config.Services, c.config.Weight
 	r.Node.Metadata, r.Node.MetadataRevision = described.values, described.revision
 	r.StartsEmpty = c.config.startsEmpty
-	c.copies.keepUntilAfter(frozenUpTo)
+	c.keepCopies(frozenUpTo)
 	if frozenUpTo != mapclient.NotFrozen && c.config.CurrentReplicas == nil {
 		r.Replicas = c.replicasInMap()
 	}
 	r.Replicas = c.copies.withoutDropped(r.Replicas)
 	l.registeredFrom = c.config.Clock()
+}
+
+// keepCopies forbids to drop any copy while the coordinators' map is frozen.
+func (c *Client) keepCopies(frozenUpTo uint64) {
+	if frozenUpTo != mapclient.NotFrozen {
+		c.copies.keepUntilAfter(frozenUpTo)
+		c.redeliver() // the delivery ends the contexts of running drop hooks
+	}
 }
 
 // Registered implements mapclient.Layer.

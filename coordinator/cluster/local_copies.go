@@ -6,7 +6,6 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/holdfast-io/holdfast/coordinator/mapclient"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -150,12 +149,8 @@ func (l *localCopies) isDropping(id partition.ID) bool {
 	return l.get(id).state == copyDropping
 }
 
-// keepUntilAfter forbids to drop any copy before a map with a version above the given one. It does
-// nothing for mapclient.NotFrozen.
+// keepUntilAfter forbids to drop any copy before a map with a version above the given one.
 func (l *localCopies) keepUntilAfter(version uint64) {
-	if version == mapclient.NotFrozen {
-		return
-	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.mu.reportedAt = version
