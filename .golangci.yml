@@ -410,6 +410,12 @@ linters:
             - github.com/holdfast-io/holdfast/coordinator/liveness$
             - github.com/holdfast-io/holdfast/coordinator/rebalance$
             - github.com/holdfast-io/holdfast/coordinator/protocol$
+        wait-users:
+          list-mode: lax
+          files: ["!**/scripts/**/*.go", "!$test"]
+          deny:
+            - pkg: github.com/holdfast-io/holdfast/internal/wait
+              desc: only tests and scripts poll for conditions
         simulation-users:
           list-mode: lax
           files: ["!**/dataplane/simulation/*.go", "!**/scripts/simulate/*.go", "!$test"]

@@ -13,7 +13,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/holdfast-io/holdfast/scripts/internal/wait"
+	"github.com/holdfast-io/holdfast/internal/wait"
 )
 
 // watchWriters is how many requests the steady writes may have at a time.

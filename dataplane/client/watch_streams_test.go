@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/internal/wait"
 	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
@@ -45,13 +46,6 @@ var continued = script(func(request string, send func(cursor, events string), ct
 	<-ctx.Done()
 })
 
-// pause waits until ctx ends, or for 10 s.
-func pause(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
-	defer cancel()
-	<-ctx.Done()
-}
-
 // A watch leaves a node that sends nothing, or that does not know the newest changes, and continues at another
 // one.
 func TestWatchLeavesNode(t *testing.T) {
@@ -60,7 +54,7 @@ func TestWatchLeavesNode(t *testing.T) {
 		return func(_ string, send func(cursor, events string), ctx context.Context) {
 			send("c1", synced)
 			for ctx.Err() == nil {
-				pause(ctx)
+				wait.Sleep(ctx, 10*time.Second)
 				send("c1", events)
 			}
 		}

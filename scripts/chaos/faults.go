@@ -11,10 +11,10 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/holdfast-io/holdfast/internal/wait"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/scripts/internal/network"
 	"github.com/holdfast-io/holdfast/scripts/internal/partitionlog"
-	"github.com/holdfast-io/holdfast/scripts/internal/wait"
 	"github.com/holdfast-io/holdfast/scripts/internal/workload"
 )
 

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/holdfast-io/holdfast/internal/wait"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
-	"github.com/holdfast-io/holdfast/scripts/internal/wait"
 	"github.com/holdfast-io/holdfast/scripts/internal/workload"
 )
 

@@ -8,11 +8,11 @@ import (
 	"sync"
 	"time"
 
+	"github.com/holdfast-io/holdfast/internal/wait"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/scripts/internal/history"
 	"github.com/holdfast-io/holdfast/scripts/internal/network"
 	"github.com/holdfast-io/holdfast/scripts/internal/powerfs"
-	"github.com/holdfast-io/holdfast/scripts/internal/wait"
 	"github.com/holdfast-io/holdfast/scripts/internal/workload"
 )
 

@@ -11,10 +11,10 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/bench"
 
 	library "github.com/holdfast-io/holdfast/coordinator/cluster"
+	"github.com/holdfast-io/holdfast/internal/wait"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/scripts/internal/cli"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
-	"github.com/holdfast-io/holdfast/scripts/internal/wait"
 )
 
 // idleCommand measures programs that have joined a cluster with package coordinator/cluster and

@@ -13,10 +13,10 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/holdfast-io/holdfast/internal/wait"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/scripts/internal/load"
-	"github.com/holdfast-io/holdfast/scripts/internal/wait"
 )
 
 // memoryCommand fills three nodes, overwrites random keys, and kills one node after

@@ -13,9 +13,9 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/holdfast-io/holdfast/internal/wait"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/scripts/internal/load"
-	"github.com/holdfast-io/holdfast/scripts/internal/wait"
 )
 
 // watchesCommand measures how soon a watch shows a write, and what many watches at one node cost.

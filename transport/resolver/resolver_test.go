@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"go.uber.org/goleak"
+
+	"github.com/holdfast-io/holdfast/internal/wait"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -24,9 +26,7 @@ type nameServer struct {
 var errNoSuchHost = &net.DNSError{Err: "no such host", IsNotFound: true}
 
 func (s nameServer) lookUp(ctx context.Context, _, _ string) ([]netip.Addr, error) {
-	select {
-	case <-time.After(s.delay):
-	case <-ctx.Done():
+	if !wait.Sleep(ctx, s.delay) {
 		return nil, ctx.Err()
 	}
 	if s.addr == "" {

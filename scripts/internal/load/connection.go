@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/holdfast-io/holdfast/scripts/internal/wait"
+	"github.com/holdfast-io/holdfast/internal/wait"
 )
 
 // connection sends one request after another to a target. One goroutine uses a connection.

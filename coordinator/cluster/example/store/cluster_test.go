@@ -15,6 +15,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
+	"github.com/holdfast-io/holdfast/internal/wait"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
@@ -69,14 +70,6 @@ func newTestCluster(t *testing.T, without omittedRules, nodes int) *testCluster 
 	return w
 }
 
-// pause waits for d or until ctx ends.
-func pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
-}
-
 // slowTransport delays writes by up to maxDelay, and copies by 50 to 150 ms.
 type slowTransport struct {
 	http.RoundTripper
@@ -85,11 +78,11 @@ type slowTransport struct {
 
 func (s slowTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if strings.HasSuffix(r.URL.Path, "/write") {
-		pause(r.Context(), rand.N(s.maxDelay))
+		wait.Sleep(r.Context(), rand.N(s.maxDelay))
 	}
 	answer, err := s.RoundTripper.RoundTrip(r)
 	if strings.HasSuffix(r.URL.Path, "/copy") {
-		pause(r.Context(), 50*time.Millisecond+rand.N(100*time.Millisecond))
+		wait.Sleep(r.Context(), 50*time.Millisecond+rand.N(100*time.Millisecond))
 	}
 	return answer, err
 }
@@ -205,7 +198,7 @@ func (w *testCluster) registerHooks(n *node) {
 	n.wg.Go(func() { n.proposeSelf(ctx) })
 	if w.omitted.copiesAtOnce {
 		n.wg.Go(func() {
-			pause(ctx, 300*time.Millisecond) // the primary opens the copy only after the hook is registered
+			wait.Sleep(ctx, 300*time.Millisecond) // the primary opens the copy only after the hook is registered
 			n.client.OnPartitionEvent(learn)
 		})
 		return

@@ -13,6 +13,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
+	"github.com/holdfast-io/holdfast/internal/wait"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -43,7 +44,7 @@ func (w *testCluster) restart(withDisk bool) {
 	id := w.any().client.NodeID()
 	old := w.kill(id)
 	if rand.IntN(2) == 0 { // sometimes long enough for the coordinators to remove the node
-		pause(w.t.Context(), rand.N(2*time.Second))
+		wait.Sleep(w.t.Context(), rand.N(2*time.Second))
 	}
 	if !withDisk {
 		old = nil
@@ -76,7 +77,7 @@ func (w *testCluster) drain() {
 func (w *testCluster) cutOff() {
 	id := w.any().client.NodeID()
 	w.g.CutOff(string(id), coordinatortest.Both)
-	pause(w.t.Context(), 1500*time.Millisecond+rand.N(time.Second))
+	wait.Sleep(w.t.Context(), 1500*time.Millisecond+rand.N(time.Second))
 	w.g.Heal()
 }
 
@@ -86,10 +87,10 @@ func (w *testCluster) runFaults(faults ...func(*testCluster)) []string {
 	for _, fault := range faults {
 		ctx, cancel := context.WithCancel(w.t.Context())
 		loaded := w.startLoad(ctx)
-		pause(w.t.Context(), 200*time.Millisecond)
+		wait.Sleep(w.t.Context(), 200*time.Millisecond)
 		fault(w)
 		w.waitHealthy("after the fault")
-		pause(w.t.Context(), 200*time.Millisecond)
+		wait.Sleep(w.t.Context(), 200*time.Millisecond)
 		cancel()
 		loaded.Wait()
 		w.waitHealthy("after the load")

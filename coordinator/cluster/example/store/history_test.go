@@ -15,6 +15,7 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
+	"github.com/holdfast-io/holdfast/internal/wait"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
@@ -84,7 +85,7 @@ func (w *testCluster) startLoad(ctx context.Context) *sync.WaitGroup {
 				if w.do(web, &o) {
 					w.record(i, o, call, time.Since(w.started))
 				}
-				pause(ctx, rand.N(16*time.Millisecond))
+				wait.Sleep(ctx, rand.N(16*time.Millisecond))
 			}
 		})
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
+	"github.com/holdfast-io/holdfast/internal/wait"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
@@ -43,7 +44,7 @@ func (w *testCluster) reuseInOtherCluster() {
 		}
 		handler.ServeHTTP(rw, r)
 	}))
-	pause(w.t.Context(), 300*time.Millisecond)
+	wait.Sleep(w.t.Context(), 300*time.Millisecond)
 	web.CloseClientConnections()
 	web.Close()
 	w.start(id, old)
@@ -55,7 +56,7 @@ func (w *testCluster) reuseInSameCluster() {
 	id := w.any().client.NodeID()
 	old := w.kill(id)
 	w.startAt(old.http.Listener.Addr().String(), id+"-new", nil)
-	pause(w.t.Context(), 300*time.Millisecond)
+	wait.Sleep(w.t.Context(), 300*time.Millisecond)
 	w.start(id, old)
 }
 

@@ -1,5 +1,5 @@
-// Package wait has the two ways in which the programs and tests under scripts wait: for a
-// time, and for a condition.
+// Package wait has the two ways in which tests and the programs under scripts wait with a context: for a
+// time, and for a condition. The product does not use the package.
 package wait
 
 import (
@@ -20,7 +20,7 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
-// Until calls check every 20 ms until it returns nil. When ctx ends first, the error says
+// Until calls check every 20 ms until check returns nil. When ctx ends first, the error says
 // what was expected, and wraps the last error of check and the cause of ctx.
 func Until(ctx context.Context, what string, check func(context.Context) error) error {
 	for {
