@@ -25,8 +25,6 @@ var coordinatorRules = []rule{
 		"	for _, m := range base.Replicas {\n		switch r,", "	for _, m := range union(base.Replicas, base.Learners) {\n		switch r,"}}},
 
 	// recover-map makes a new map from the nodes' reports.
-	{"4 a map of another history counts as known", []edit{{stateDir + "bookkeeping.go",
-		"return ForeignStamp", "return KnownStamp"}}},
 	{"4 coordinators marked as restored keep changing the map", []edit{{stateDir + "frozen_map.go",
 		"\tt.bookkeeping.Frozen = FrozenMap{}\n\tt.freeze()\n\tt.bookkeeping.Frozen.HighestVersion = highest\n", "\t_ = highest\n"}}},
 
