@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"maps"
 	"net/http"
 	"slices"
 
@@ -119,11 +120,16 @@ func (req *batchRequest) runRound(indices []int) {
 	f := req.gateway.acquireForwarder(req.handOverBody())
 	defer f.finish()
 	sent := make([]int, 0, len(indices))
+	large := map[int]replica.Answer{} // these local reads need memory, for which the writes must not wait
 	for n, i := range indices {
 		op := &req.operations[i]
 		if op.Action == replica.Get {
 			if a, ok := req.gateway.backend.Read(op); ok {
-				req.take(i, &routing.Decision{Verdict: routing.Answered, Answer: a})
+				if a.OmittedSize > 0 {
+					large[i] = a
+				} else {
+					req.take(i, &routing.Decision{Verdict: routing.Answered, Answer: a})
+				}
 				continue
 			}
 		}
@@ -134,6 +140,9 @@ func (req *batchRequest) runRound(indices []int) {
 	f.run(req.r.Context(), req.gateway.backend.Now())
 	for n, i := range sent {
 		req.take(i, &f.operations[n].decision)
+	}
+	for _, i := range slices.Sorted(maps.Keys(large)) {
+		req.take(i, &routing.Decision{Verdict: routing.Answered, Answer: large[i]})
 	}
 }
 

@@ -3,13 +3,16 @@ package gateway
 import (
 	"encoding/json"
 	"fmt"
+	"net/http"
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/dataplane/routing"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/access"
 )
 
 const jsonHeader = "application/json"
@@ -217,5 +220,46 @@ func TestValueInJSON(t *testing.T) {
 	}
 	if got := string(marshalJSON("<&>")); got != "\"<&>\"\n" {
 		t.Errorf("got %s, want the same characters", got)
+	}
+}
+
+func TestWritesOfBatchDoNotWaitForMemoryOfItsReads(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeBackend("n2")
+		f.values["big"] = fakeValue{value: make([]byte, 4<<20), sequence: 1}
+		n := serve(t, f, Limits{})
+		memory := &n.gateway.responseMemory
+		other := memory.add(nil)
+		_ = memory.reserve(t.Context(), other, memory.size-1<<20)
+		defer func() { memory.remove(other); memory.release(other.reserved) }()
+		r := n.post("/v1/batch?timeout=1s", `{"operations":[{"op":"put","key":"w","value":"v"},{"op":"get","key":"big"}]}`)
+		if !strings.HasPrefix(string(r.body), `{"results":[{"status":200`) {
+			t.Errorf("got %.300s, want 200 for the write", r.body)
+		}
+	})
+}
+
+// Only the loss of a right ends a response. Close does not.
+func TestAuthorizedBatchGetsResultsAtClose(t *testing.T) {
+	t.Parallel()
+	operations := make([]string, 200)
+	for i := range operations {
+		operations[i] = fmt.Sprintf(`{"op":"put","key":"a/%d","value":"v"}`, i)
+	}
+	for range 10 { // the end of the context races with the response
+		synctest.Test(t, func(t *testing.T) {
+			n := protect(t, access.Read|access.Write)
+			n.send = func(partition.NodeID, replica.Operation, func(replica.Answer, routing.Delivery)) {}
+			r, _ := http.NewRequestWithContext(t.Context(), http.MethodPost, n.url+"/v1/batch", strings.NewReader(`{"operations":[`+strings.Join(operations, ",")+`]}`))
+			r.Header.Set("Authorization", "Bearer "+n.tokens["read-write"])
+			r.Header.Set("Content-Type", jsonHeader)
+			closed := make(chan error)
+			time.AfterFunc(time.Second, func() { closed <- n.gateway.Close() })
+			defer func() { <-closed }()
+			if got := strings.Count(string(n.sendRequest(r).body), `"status":504`); got != len(operations) {
+				t.Errorf("got %d results with 504, want %d", got, len(operations))
+			}
+		})
 	}
 }

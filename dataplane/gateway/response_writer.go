@@ -178,8 +178,9 @@ func earlier(deadline, t time.Time) time.Time {
 }
 
 // finish limits the time for the rest of the response, which net/http sends after the handler's end.
+// Over HTTP/2 no body is left, and a deadline would outlive the stream.
 func (w *responseWriter) finish() {
-	if !w.hasServerDeadline && w.err == nil {
+	if !w.isHTTP2 && !w.hasServerDeadline && w.err == nil {
 		w.setDeadline(time.Now().Add(w.timeout))
 	}
 }

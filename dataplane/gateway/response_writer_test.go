@@ -155,3 +155,26 @@ func TestStalledBodyEndsWatch(t *testing.T) {
 		}
 	})
 }
+
+// deadlineRecorder is a response that remembers its write deadline.
+type deadlineRecorder struct {
+	httptest.ResponseRecorder
+	deadline time.Time
+}
+
+func (r *deadlineRecorder) SetWriteDeadline(t time.Time) error {
+	r.deadline = t
+	return nil
+}
+
+// Such a deadline keeps a finished stream in memory, and resets it a minute later.
+func TestHTTP2ResponseEndsWithoutNewDeadline(t *testing.T) {
+	t.Parallel()
+	for _, isHTTP2 := range []bool{false, true} {
+		r := &deadlineRecorder{}
+		w := responseWriter{ResponseWriter: r, isHTTP2: isHTTP2, timeout: time.Minute}
+		if w.finish(); r.deadline.IsZero() != isHTTP2 {
+			t.Errorf("HTTP/2 %v: got the deadline %v, want one only over HTTP/1.1", isHTTP2, r.deadline)
+		}
+	}
+}

@@ -107,7 +107,12 @@ func (e *exchange) stopWithRight(needed right) (end func()) {
 		return func() {}
 	}
 	unfollow := e.follow(needed)
-	cancel := context.AfterFunc(e.r.Context(), e.w.stop)
+	ctx, w := e.r.Context(), e.w
+	cancel := context.AfterFunc(ctx, func() {
+		if lostRight(ctx) != nil { // after Close, the client still gets its results
+			w.stop()
+		}
+	})
 	return func() {
 		cancel()
 		unfollow()

@@ -127,7 +127,11 @@ func (req *transactionRequest) respond(a *replica.Answer) *problem {
 	req.countServed()
 	result, err := transaction.DecodeResult(encoded)
 	if err != nil {
-		return unavailable.with("the primary sent a result that this node does not understand; run the same version of holdfast everywhere")
+		p := unavailable
+		if a.Outcome == replica.Done { // the transaction has written, so the client must not simply repeat it
+			p = outcomeUnknown
+		}
+		return p.with("the primary sent a result that this node does not understand; run the same version of holdfast everywhere")
 	}
 	name, branch := "then", req.transaction.Then
 	if result.FailedCheck >= 0 {

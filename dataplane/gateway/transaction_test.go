@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"math"
+	"net/http"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -89,5 +90,21 @@ func TestReadOnlyTransactionIsARead(t *testing.T) {
 		n := serve(t, f, Limits{})
 		n.post("/v1/txn?timeout=20ms", `{"then":[{"op":"get","key":"k"}]}`).want(t, 503, "unavailable")
 		n.post("/v1/txn?timeout=20ms", `{"then":[{"op":"delete","key":"k"}]}`).want(t, 504, "outcome-unknown")
+	})
+}
+
+// 503 would tell the client that nothing was applied.
+func TestAppliedTransactionWithMalformedResultHasUnknownOutcome(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeBackend("n4")
+		f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
+			a := replica.Answer{Outcome: replica.Done, Epoch: op.Epoch, Partition: op.Partition}
+			a.Result.Sequence, a.Result.Details = 7, "\xff\xff\xff"
+			done(a, routing.Replied)
+		}
+		if r := serve(t, f, Limits{}).post("/v1/txn", `{"then":[{"op":"put","key":"w","value":"v"}]}`); r.StatusCode != http.StatusGatewayTimeout {
+			t.Errorf("got %d %s, want 504", r.StatusCode, r.body)
+		}
 	})
 }
