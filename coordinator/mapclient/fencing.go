@@ -117,7 +117,7 @@ func (c *Client) fenceIfSuperseded(next *partition.Map) {
 	case c.namesSelf(next):
 		c.accepted.Store(true)
 		c.supersededAt.Store(notSuperseded)
-		if reason := c.fenced.Load(); reason != nil && c.refused.Load() != reason {
+		if reason := c.fenced.Load(); reason != nil && c.refused.Load() != reason && !c.isFinal.Load() {
 			c.fenced.CompareAndSwap(reason, nil) // the coordinators have accepted this incarnation again
 		}
 	}

@@ -123,6 +123,18 @@ func TestNodeIsFencedBeforeLayerTakesMap(t *testing.T) {
 	}
 }
 
+// An ephemeral cluster gives up the data of a node that it has removed. Restored coordinators may name the node again.
+func TestFenceOfLayerOutlastsMapThatNamesNode(t *testing.T) {
+	t.Parallel()
+	c := newNode(t)
+	reason := &RefusedError{Node: "n1", Reason: "removed"}
+	c.Fence(reason)
+	c.publish(mapAtVersion(6))
+	if got := c.Fenced(); got != reason {
+		t.Errorf("got %v, want that the node stays fenced", got)
+	}
+}
+
 type mapTaker struct {
 	Layer
 	take func()
