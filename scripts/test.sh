@@ -60,7 +60,8 @@ case "$kind" in
     # Only then, and only without another failure, the package runs again: those that passed are cached.
     out=$(mktemp)
     trap 'rm -f "$out"' EXIT
-    race() { CGO_ENABLED=1 go_test -race -p 3 -timeout 15m "$@" $list; }
+    # The test of replays takes a minute here, and runs the same code as the other tests of its package.
+    race() { CGO_ENABLED=1 go_test -race -p 3 -timeout 15m -skip '^TestSeedReplaysSchedule$' "$@" $list; }
     if ! race "$@" | tee "$out"; then
       grep -q '^ThreadSanitizer: CHECK failed' "$out" || exit 1
       ! grep -qE '^ *--- FAIL|DATA RACE|^panic:' "$out" || exit 1
