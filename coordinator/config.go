@@ -71,7 +71,7 @@ type Config struct {
 	SnapshotEntries uint64
 
 	// Certificates secure both addresses with TLS. They belong to the coordinator ID, and are closed by
-	// the caller. Without them, all addresses must be loopback addresses, unless Insecure is set.
+	// the caller. One coordinator at a time may use them. Without them, all addresses must be loopback addresses, unless Insecure is set.
 	Certificates *certs.Store
 	Insecure     bool
 

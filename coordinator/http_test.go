@@ -5,6 +5,7 @@ import (
 	"context"
 	"crypto/tls"
 	"encoding/json"
+	"errors"
 	"io"
 	"net"
 	"net/http"
@@ -267,23 +268,7 @@ func (revokedAdmin) Revoked(p *certs.Peer) bool { return p.Subject == "client/ad
 func TestSecureCoordinator(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		a, err := authority.New("shop", time.Hour)
-		if err != nil {
-			t.Fatal(err)
-		}
-		open := func(role certs.Role, name string) *certs.Store {
-			dir := t.TempDir()
-			if _, err := a.Write(dir, certs.Identity{Cluster: "shop", Role: role, Name: name}, nil, time.Hour, false); err != nil {
-				t.Fatal(err)
-			}
-			s, err := certs.Open(certs.Config{Dir: dir, Cluster: "shop", Role: role, Name: name})
-			if err != nil {
-				t.Fatal(err)
-			}
-			t.Cleanup(s.Close)
-			return s
-		}
-		server, client := open(certs.Coordinator, "c1"), open(certs.Client, "admin")
+		server, client := openCertificates(t, "admin")
 		g := coordinatortest.New(t, 1)
 		g.Configure = func(c *coordinator.Config) { c.Certificates = server }
 		g.Start()
@@ -322,5 +307,70 @@ func TestSecureCoordinator(t *testing.T) {
 		if status, body, err := request(http1, ""); err == nil && (status != http.StatusUnauthorized || !strings.Contains(body, `"code":"certificate-refused"`)) {
 			t.Errorf("revoked certificate: got %d %s, want 401", status, body)
 		}
+	})
+}
+
+// openCertificates returns the certificates of coordinator c1 and of a user.
+func openCertificates(t *testing.T, user string) (server, client *certs.Store) {
+	t.Helper()
+	a, err := authority.New("shop", time.Hour)
+	if err != nil {
+		t.Fatal(err)
+	}
+	open := func(role certs.Role, name string) *certs.Store {
+		dir := t.TempDir()
+		if _, err := a.Write(dir, certs.Identity{Cluster: "shop", Role: role, Name: name}, nil, time.Hour, false); err != nil {
+			t.Fatal(err)
+		}
+		s, err := certs.Open(certs.Config{Dir: dir, Cluster: "shop", Role: role, Name: name})
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(s.Close)
+		return s
+	}
+	return open(certs.Coordinator, "c1"), open(certs.Client, user)
+}
+
+// A second Start with the certificates of a running coordinator fails, and leaves the revocations alone.
+func TestSecondStartKeepsRevocations(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		server, client := openCertificates(t, "alice")
+		g := coordinatortest.New(t, 1)
+		g.Configure = func(c *coordinator.Config) { c.Certificates = server }
+		g.Start()
+		leader := g.Leader()
+		isAccepted := func() bool {
+			transport := &http.Transport{DisableKeepAlives: true, DialTLSContext: func(ctx context.Context, _, addr string) (net.Conn, error) {
+				raw, err := memhttp.Dial(ctx, "tcp", addr)
+				if err != nil {
+					return nil, err
+				}
+				return client.ClientHTTP(ctx, raw, addr)
+			}}
+			r, err := http.NewRequestWithContext(t.Context(), http.MethodGet, "https://"+leader.HTTPAddr()+"/livez", http.NoBody)
+			if err != nil {
+				t.Fatal(err)
+			}
+			answer, err := transport.RoundTrip(r)
+			if err != nil {
+				return false
+			}
+			defer answer.Body.Close()
+			return answer.StatusCode == http.StatusOK
+		}
+		if !isAccepted() {
+			t.Fatal("a valid certificate is refused")
+		}
+		changeAccess(t, leader, "/v1/certificates/revoke", `{"subject":"client/alice"}`)
+		if _, err := g.TryStart("c1"); !errors.Is(err, certs.ErrInUse) {
+			t.Errorf("second start: got %v, want %v", err, certs.ErrInUse)
+		}
+		if isAccepted() {
+			t.Error("after the second start, a revoked certificate is accepted")
+		}
+		g.Stop("c1")
+		g.Start() // the first coordinator has released the certificates
 	})
 }

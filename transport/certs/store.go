@@ -51,6 +51,7 @@ type Store struct {
 	config      Config
 	log         *slog.Logger
 	current     atomic.Pointer[set]
+	isReserved  atomic.Bool // see Reserve
 	revocations atomic.Pointer[Revocations]
 	onRefusal   atomic.Pointer[func(Refusal) bool]
 
@@ -168,6 +169,18 @@ func (s *Store) CheckOwner(role Role, name string) error {
 
 // Generation returns a value that differs after each change of the certificates.
 func (s *Store) Generation() any { return s.current.Load() }
+
+// ErrInUse means that another server of this process has reserved the Store.
+var ErrInUse = errors.New("the certificates are in use: another server of this process uses them, or has not stopped yet")
+
+// Reserve gives the Store to one server, until the server calls release. A server reserves the Store before it
+// calls SetRevocations and OnRefusal. Otherwise a second server could replace the revocations of a running one.
+func (s *Store) Reserve() (release func(), err error) {
+	if !s.isReserved.CompareAndSwap(false, true) {
+		return nil, ErrInUse
+	}
+	return sync.OnceFunc(func() { s.isReserved.Store(false) }), nil
+}
 
 // SetRevocations sets what is revoked. Until the first call, nothing is.
 func (s *Store) SetRevocations(r Revocations) { s.revocations.Store(&r) }

@@ -64,7 +64,7 @@ type Server struct {
 	// OnAuditError, if set, counts a line that the audit log has lost.
 	OnAuditError func()
 	// Certificates, if set, refuse the certificates that the access table revokes, and end their
-	// connections, also those between processes.
+	// connections, also those between processes. Only one Authorizer at a time may use them.
 	Certificates *certs.Store
 	Logger       *slog.Logger // if this is nil, there is no log
 }
@@ -103,6 +103,7 @@ type Authorizer struct {
 	table       atomic.Pointer[access.Table]
 	confirmedAt atomic.Int64 // is when a coordinator last confirmed the table, in milliseconds since 1970
 	refusals    refusals
+	release     func() // releases Server.Certificates; is nil without them
 
 	mu       sync.Mutex // is held while long requests are judged
 	sessions map[*longRequest]struct{}
@@ -129,6 +130,11 @@ func New(settings Settings, server Server) (*Authorizer, error) {
 		a.refusals.audit = slog.New(slog.NewJSONHandler(a.refusals.auditFile, nil))
 	}
 	if server.Certificates != nil {
+		var err error
+		if a.release, err = server.Certificates.Reserve(); err != nil {
+			a.Close()
+			return nil, err
+		}
 		server.Certificates.SetRevocations(a)
 		server.Certificates.OnRefusal(func(r certs.Refusal) bool { return a.refusals.noteCertificate(&r) })
 	}
@@ -166,12 +172,16 @@ func (a *Authorizer) checkTableAge(now access.Time) error {
 	return nil
 }
 
-// Close ends the timers and closes the audit log. Requests may still be judged.
+// Close ends the timers, closes the audit log and releases the certificates. Requests may still be judged, and
+// revoked certificates stay revoked until another Authorizer takes the certificates.
 func (a *Authorizer) Close() {
 	if a == nil {
 		return
 	}
 	a.refusals.close()
+	if a.release != nil {
+		a.release()
+	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.oldTable != nil {
