@@ -91,11 +91,8 @@ func New(c Config) *Registrar {
 // Register adds a node's incarnation to the map, as the leader.
 func (r *Registrar) Register(ctx context.Context, m protocol.Register) protocol.Reply {
 	operation := fmt.Sprintf("register node %s", m.Node.ID)
-	if err := partition.ValidateMetadata(m.Node.Metadata); err != nil {
-		return protocol.Reply{Code: protocol.Invalid, Text: fmt.Sprintf("%s: %v", operation, err)}
-	}
 	current := r.fsm.Map()
-	if err := checkReported(current, &m); err != nil {
+	if err := errors.Join(partition.ValidateMetadata(m.Node.Metadata), checkSize(&m), checkReported(current, &m)); err != nil {
 		return protocol.Reply{Code: protocol.Invalid, Text: fmt.Sprintf("%s: %v", operation, err)}
 	}
 	if refusal := checkIdentity(current, &m, operation); refusal != nil {
@@ -169,6 +166,26 @@ func (r *Registrar) checkPreviousIncarnation(node *partition.Node) (silent parti
 	case liveness.ClaimGranted:
 	}
 	return silent, nil
+}
+
+const (
+	// maxRegistrationSize limits a registration as the leader encodes it, in bytes. An honest one is no larger than
+	// its message, which has the same limit. A hostile one omits fields, and would triple in Raft's log.
+	maxRegistrationSize = 16 << 20
+	// maxNodeSize limits the encoding of what a node says about itself, in bytes. That part stays in the map,
+	// and goes to every follower.
+	maxNodeSize = 64 << 10
+)
+
+// checkSize returns an error if a registration is too large for Raft's log or for the map.
+func checkSize(m *protocol.Register) error {
+	if size := len(protocol.Encode(protocol.Register{Node: m.Node})); size > maxNodeSize {
+		return fmt.Errorf("its addresses, zone, services and metadata take %d bytes, want at most %d", size, maxNodeSize)
+	}
+	if size := len(protocol.Encode(*m)); size > maxRegistrationSize {
+		return fmt.Errorf("the registration takes %d bytes, want at most %d", size, maxRegistrationSize)
+	}
+	return nil
 }
 
 // checkReported returns an error if a map version or an epoch cannot be real.

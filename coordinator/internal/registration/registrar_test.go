@@ -2,6 +2,8 @@ package registration
 
 import (
 	"fmt"
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
@@ -93,5 +95,24 @@ func TestImpossibleReportsAreRefused(t *testing.T) {
 		if err := checkReported(m, &test.report); (err == nil) != test.allowed {
 			t.Errorf("%s: got %v, want it allowed: %v", name, err, test.allowed)
 		}
+	}
+}
+
+func TestOversizedRegistrationIsRefused(t *testing.T) {
+	t.Parallel()
+	text := func(size int) string { return strings.Repeat("x", size) }
+	r := New(Config{State: fixedMap{m: &partition.Map{}}}) // the registrar refuses without Raft
+	for name, request := range map[string]protocol.Register{
+		"a service": {Node: partition.Node{Services: map[string]string{"api": text(maxNodeSize)}}},
+		"a replica": {Replicas: []partition.StoredReplica{{Configuration: &partition.Configuration{Primary: partition.NodeID(text(maxRegistrationSize))}}}},
+	} {
+		if reply := r.Register(t.Context(), request); reply.Code != protocol.Invalid {
+			t.Errorf("%s: got reply %+v, want Invalid", name, reply)
+		}
+	}
+	five := slices.Repeat([]partition.Replica{{Node: partition.NodeID(text(100)), Store: 1 << 63}}, 5)
+	replica := partition.StoredReplica{Configuration: &partition.Configuration{Primary: five[0].Node, Replicas: five}}
+	if err := checkSize(&protocol.Register{Replicas: slices.Repeat([]partition.StoredReplica{replica}, partition.MaxPartitions)}); err != nil {
+		t.Errorf("all partitions, with five replicas on nodes with long names: %v", err)
 	}
 }
