@@ -14,6 +14,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
+	"github.com/holdfast-io/holdfast/coordinator/rebalance"
 	"github.com/holdfast-io/holdfast/coordinator/state"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
@@ -124,7 +125,7 @@ func (t Timings) withDefaults() Timings {
 		{&t.TickInterval, 50 * time.Millisecond},
 		{&t.KeepaliveInterval, 250 * time.Millisecond},
 		{&t.RequestTimeout, 5 * time.Second},
-		{&t.ReplaceAfter, 5 * time.Minute},
+		{&t.ReplaceAfter, rebalance.DefaultReplaceAfter},
 		{&t.DiskStallTimeout, time.Second},
 		{&t.HTTPIdleTimeout, 2 * time.Minute},
 		{&t.FoundingDelay, 1500 * time.Millisecond},

@@ -64,7 +64,7 @@ func TestPlanAvoidsSlowAndStuckNodes(t *testing.T) {
 		coordinatortest.Eventually(t, "the first moves", func() bool { return len(leader.Map().Moves) > 0 })
 		<-time.After(2 * time.Second) // a plan is cached for a second
 		wantPlan("further moves while the first ones run", true)
-		<-time.After(time.Minute) // longer than StuckAfter, shorter than CancelAfter
+		<-time.After(time.Minute) // longer than stuckAfter, shorter than cancelAfter
 		wantPlan("no move to the stuck node", false)
 	})
 }

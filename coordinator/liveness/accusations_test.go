@@ -133,7 +133,7 @@ func TestJudgeAccusation(t *testing.T) {
 }
 
 // Two disks of three stall. Neither the detector nor the primary takes the partition below min-in-sync before
-// Config.DiskFailedAfter, and the primary is not blamed.
+// diskFailedAfter, and the primary is not blamed.
 func TestStalledDisksKeepMinInSync(t *testing.T) {
 	t.Parallel()
 	w := newTestDetector(t, 3, 2, "n1 n2 n3")

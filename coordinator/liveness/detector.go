@@ -11,73 +11,44 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Config holds a detector's timings. Zero means the default.
-type Config struct {
-	// SuspectAfter is how long a node may send no heartbeat, have an fsync under way, or not
-	// apply a newer map, before it is suspected. Default 1 s.
-	SuspectAfter time.Duration
-	// DiskFailedAfter is how long an fsync may take before the node's replicas are removed even if fewer
-	// than min-in-sync remain. Default 10 s.
-	DiskFailedAfter time.Duration
-	// MapUnreachedAfter is how long a newer map may not reach a node before the node is suspected.
-	// Default 3 s, in which the node finds a coordinator that has the map.
-	MapUnreachedAfter time.Duration
-	// NeverHeardAfter replaces SuspectAfter for a node that has sent no heartbeat since the
-	// coordinator started. Default 10 s.
-	NeverHeardAfter time.Duration
-	// NotServingAfter is how long a primary may not serve a partition whose replicas are all
-	// live. Default 2 s.
-	NotServingAfter time.Duration
-	// TickInterval is the time between the caller's calls of Tick. Default 100 ms.
-	TickInterval time.Duration
-	// MaxTickDelay is how late a tick may be before all periods restart. Default 500 ms.
-	MaxTickDelay time.Duration
-	// AliveWithin is how recent a heartbeat must be to prove that an accused node is alive.
-	// Default 500 ms, two heartbeats.
-	AliveWithin time.Duration
-	// SettleTime is how long an incarnation must be in the map before it is ready to lead. Default
-	// 2 s, longer than the startup wait (rule L5).
-	SettleTime time.Duration
-	// MapCompareTimeout is how long a new leader waits to hear which map a node has. Default 2 s,
-	// twice the longest pause between two attempts to connect.
-	MapCompareTimeout time.Duration
-	// ConfirmAfter is how long a node must have applied the first placement before its replicas
-	// count as stored. Default 5 s.
-	ConfirmAfter time.Duration
-}
-
-func (c Config) withDefaults() Config {
-	for _, d := range []struct {
-		field *time.Duration
-		value time.Duration
-	}{
-		{&c.SuspectAfter, time.Second},
-		{&c.DiskFailedAfter, 10 * time.Second},
-		{&c.MapUnreachedAfter, 3 * time.Second},
-		{&c.NeverHeardAfter, 10 * time.Second},
-		{&c.NotServingAfter, 2 * time.Second},
-		{&c.TickInterval, 100 * time.Millisecond},
-		{&c.MaxTickDelay, 500 * time.Millisecond},
-		{&c.AliveWithin, 500 * time.Millisecond},
-		{&c.SettleTime, 2 * time.Second},
-		{&c.MapCompareTimeout, 2 * time.Second},
-		{&c.ConfirmAfter, 5 * time.Second},
-	} {
-		if *d.field <= 0 {
-			*d.field = d.value
-		}
-	}
-	return c
-}
+const (
+	// suspectAfter is how long a node may send no heartbeat, have an fsync under way, or not
+	// apply a newer map, before it is suspected.
+	suspectAfter = time.Second
+	// diskFailedAfter is how long an fsync may take before the node's replicas are removed even if fewer
+	// than min-in-sync remain.
+	diskFailedAfter = 10 * time.Second
+	// mapUnreachedAfter is how long a newer map may not reach a node before the node is suspected.
+	// In this time the node finds a coordinator that has the map.
+	mapUnreachedAfter = 3 * time.Second
+	// neverHeardAfter replaces suspectAfter for a node that has sent no heartbeat since the
+	// coordinator started.
+	neverHeardAfter = 10 * time.Second
+	// notServingAfter is how long a primary may not serve a partition whose replicas are all live.
+	notServingAfter = 2 * time.Second
+	// maxTickDelay is how late a tick may be before all periods restart.
+	maxTickDelay = 500 * time.Millisecond
+	// aliveWithin is how recent a heartbeat must be to prove that an accused node is alive: two heartbeats.
+	aliveWithin = 500 * time.Millisecond
+	// settleTime is how long an incarnation must be in the map before it is ready to lead. The time is
+	// longer than the startup wait (rule L5).
+	settleTime = 2 * time.Second
+	// mapCompareTimeout is how long a new leader waits to hear which map a node has: twice the longest
+	// pause between two attempts to connect.
+	mapCompareTimeout = 2 * time.Second
+	// confirmAfter is how long a node must have applied the first placement before its replicas
+	// count as stored.
+	confirmAfter = 5 * time.Second
+)
 
 // Detector remembers what one coordinator has heard from the nodes. All times are readings of
 // that coordinator's monotonic clock, and must not decrease. It is not safe for concurrent use.
 type Detector struct {
-	config    Config
-	isStarted bool
-	startedAt time.Duration // Config.NeverHeardAfter counts from here
-	resetAt   time.Duration // earlier heartbeats do not count
-	lastTick  time.Duration
+	tickInterval time.Duration
+	isStarted    bool
+	startedAt    time.Duration // neverHeardAfter counts from here
+	resetAt      time.Duration // earlier heartbeats do not count
+	lastTick     time.Duration
 
 	incarnations       map[NodeIncarnation]*incarnationState
 	nodes              map[partition.NodeID]*nodeState
@@ -127,9 +98,10 @@ type nodeState struct {
 }
 
 // New returns a detector that has received no heartbeats. It starts with its first call.
-func New(c Config) *Detector {
+// The caller calls Tick after each tickInterval.
+func New(tickInterval time.Duration) *Detector {
 	return &Detector{
-		config: c.withDefaults(), incarnations: map[NodeIncarnation]*incarnationState{}, nodes: map[partition.NodeID]*nodeState{},
+		tickInterval: tickInterval, incarnations: map[NodeIncarnation]*incarnationState{}, nodes: map[partition.NodeID]*nodeState{},
 		unservedPartitions: map[partition.ID]unservedPartition{}, claims: map[NodeIncarnation]*identityClaim{},
 		comparisons: map[partition.NodeID]mapComparison{},
 	}
@@ -159,7 +131,7 @@ func (d *Detector) BecameLeader(now time.Duration) {
 // suspects a node because of the pause.
 func (d *Detector) resetAfterPause(now time.Duration) {
 	d.ensureStarted(now)
-	if now-d.lastTick > d.config.TickInterval+d.config.MaxTickDelay {
+	if now-d.lastTick > d.tickInterval+maxTickDelay {
 		d.reset(now)
 		d.startedAt = now
 	}
@@ -180,7 +152,7 @@ func (d *Detector) Heartbeat(now time.Duration, key NodeIncarnation, r Report) {
 		b = &incarnationState{continuousSince: now}
 		d.incarnations[key] = b
 	}
-	if now-b.lastHeartbeat > d.config.SuspectAfter {
+	if now-b.lastHeartbeat > suspectAfter {
 		b.continuousSince = now
 	}
 	b.lastHeartbeat, b.report = now, r
@@ -247,7 +219,7 @@ func (d *Detector) observeNode(now time.Duration, mapNode *partition.Node) {
 // longer than any limit.
 func (d *Detector) forgetVersions(now time.Duration) {
 	keep := 0
-	for keep < len(d.versions)-1 && now-d.versions[keep+1].observedAt > 2*d.config.MapUnreachedAfter {
+	for keep < len(d.versions)-1 && now-d.versions[keep+1].observedAt > 2*mapUnreachedAfter {
 		keep++
 	}
 	if keep > 64 {
@@ -302,7 +274,7 @@ func (d *Detector) RecordMapComparison(now time.Duration, node partition.NodeID,
 // Until then a new leader must not change the map. Once true, the result stays true until the next
 // call of BecameLeader.
 //
-// A node that is silent for Config.MapCompareTimeout does not delay the result. The silence counts
+// A node that is silent for mapCompareTimeout does not delay the result. The silence counts
 // from the election, so that a live node has time to connect. If the node's last map before the
 // election had the same history, up to a quarter of the timeout may lie before the election. A node
 // that is known to be dead is not waited for.
@@ -315,9 +287,9 @@ func (d *Detector) AllMapsCompared(now time.Duration, m *partition.Map) bool {
 		id := m.Nodes[i].ID
 		c, since := d.comparisons[id], d.electedAt
 		if last := d.previousComparisons[id]; last.sameHistory {
-			since = max(last.at, d.electedAt-d.config.MapCompareTimeout/4)
+			since = max(last.at, d.electedAt-mapCompareTimeout/4)
 		}
-		if !c.sameHistory && now-max(c.at, since) < d.config.MapCompareTimeout && !d.isKnownDead(&m.Nodes[i]) {
+		if !c.sameHistory && now-max(c.at, since) < mapCompareTimeout && !d.isKnownDead(&m.Nodes[i]) {
 			return false
 		}
 	}
@@ -325,7 +297,7 @@ func (d *Detector) AllMapsCompared(now time.Duration, m *partition.Map) bool {
 	return true
 }
 
-// isKnownDead reports whether a node was silent for Config.NeverHeardAfter before the election, while another
+// isKnownDead reports whether a node was silent for neverHeardAfter before the election, while another
 // node was heard. If none was, this coordinator may have been cut off.
 func (d *Detector) isKnownDead(n *partition.Node) bool {
 	if _, isHeard := d.comparisons[n.ID]; isHeard {
@@ -336,7 +308,7 @@ func (d *Detector) isKnownDead(n *partition.Node) bool {
 		silentSince = max(silentSince, b.lastHeartbeat)
 	}
 	for _, other := range d.previousComparisons {
-		if other.at-silentSince >= d.config.NeverHeardAfter {
+		if other.at-silentSince >= neverHeardAfter {
 			return true
 		}
 	}

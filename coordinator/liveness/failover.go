@@ -18,7 +18,7 @@ func (d *Detector) Tick(now time.Duration, m *partition.Map) []state.Command {
 	d.resetAfterPause(now)
 	d.lastTick = now
 	d.forgetIncarnations(now, m)
-	health := d.surveyNodes(now, m)
+	health := d.Survey(now, m)
 	var commands []state.Command
 	if current := situationOf(m, health); !d.idleSituation.equal(current) {
 		commands = d.planner(now, m, health).plan()
@@ -235,7 +235,7 @@ func (d *Detector) proposeConfirmations(now time.Duration, m *partition.Map, hea
 		if b == nil || !b.hasApplied || health[m.Nodes[i].ID].State != Live || n.confirmAttempts == maxConfirmAttempts {
 			continue
 		}
-		if now-b.appliedSince > d.config.ConfirmAfter && now >= n.nextConfirm {
+		if now-b.appliedSince > confirmAfter && now >= n.nextConfirm {
 			ready = append(ready, partition.Replica{Node: m.Nodes[i].ID, Store: m.Nodes[i].Store})
 		}
 	}
@@ -248,7 +248,7 @@ func (d *Detector) proposeConfirmations(now time.Duration, m *partition.Map, hea
 	}
 	for _, r := range ready {
 		n := d.nodes[r.Node]
-		n.confirmAttempts, n.nextConfirm = n.confirmAttempts+1, now+2*d.config.ConfirmAfter
+		n.confirmAttempts, n.nextConfirm = n.confirmAttempts+1, now+2*confirmAfter
 	}
 	return []state.Command{state.ConfirmReplicas{Nodes: ready}}
 }
@@ -288,14 +288,14 @@ func (d *Detector) nodesWithUnserved(m *partition.Map, health map[partition.Node
 // but has sent no heartbeat since the accuser lost it. The caller then commits nothing, and the
 // primary proposes again. Without this wait, two nodes that fail together would count as alive for
 // a second. It is also too early while an accused node waits for its disk, up to
-// Config.DiskFailedAfter.
+// diskFailedAfter.
 func (d *Detector) JudgeAccusation(now time.Duration, m *partition.Map, c partition.Change) (partition.Change, bool) {
 	current, placed := m.Partition(c.Partition)
 	if !placed || c.Proposer == "" || c.Proposer != current.Primary || c.Epoch != current.Epoch || c.Primary != c.Proposer ||
 		len(c.Replicas) >= m.Settings.MinInSync {
 		return c, true
 	}
-	health := d.surveyNodes(now, m)
+	health := d.Survey(now, m)
 	var alive, remaining []partition.Replica
 	for _, r := range current.Replicas {
 		if _, stays := partition.FindReplica(c.Replicas, r.Node); stays {
@@ -340,7 +340,7 @@ type accusedCounts struct {
 }
 
 // accusedState returns a node's state, with Unknown instead of Live if its last heartbeat is older
-// than Config.AliveWithin. A primary needs longer than that to notice a lost replica. So only a
+// than aliveWithin. A primary needs longer than that to notice a lost replica. So only a
 // newer heartbeat proves that the node was alive after the accuser lost it. The state is Unknown too
 // while the node waits for its disk.
 func (d *Detector) accusedState(now time.Duration, m *partition.Map, health map[partition.NodeID]Health, id partition.NodeID) State {
@@ -351,7 +351,7 @@ func (d *Detector) accusedState(now time.Duration, m *partition.Map, health map[
 	if !known || health[id].State != Live {
 		return health[id].State
 	}
-	if b := d.incarnations[IncarnationOf(n)]; max(now-b.lastHeartbeat, b.report.OldestFsync) >= d.config.AliveWithin {
+	if b := d.incarnations[IncarnationOf(n)]; max(now-b.lastHeartbeat, b.report.OldestFsync) >= aliveWithin {
 		return Unknown
 	}
 	return Live

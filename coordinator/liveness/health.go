@@ -45,19 +45,9 @@ type Health struct {
 	isStalled bool
 }
 
-// Health returns the health of one node of the map.
-func (d *Detector) Health(now time.Duration, m *partition.Map, id partition.NodeID) Health {
-	return d.surveyNodes(now, m)[id]
-}
-
-// Survey returns the health of all nodes of the map.
-func (d *Detector) Survey(now time.Duration, m *partition.Map) map[partition.NodeID]Health {
-	return d.surveyNodes(now, m)
-}
-
 // Live returns the live nodes of the map, sorted.
 func (d *Detector) Live(now time.Duration, m *partition.Map) []partition.NodeID {
-	health := d.surveyNodes(now, m)
+	health := d.Survey(now, m)
 	var live []partition.NodeID
 	for i := range m.Nodes {
 		if id := m.Nodes[i].ID; health[id].State == Live {
@@ -67,9 +57,9 @@ func (d *Detector) Live(now time.Duration, m *partition.Map) []partition.NodeID 
 	return live
 }
 
-// surveyNodes computes the health of all nodes of the map. It checks last which primaries do not
+// Survey computes the health of all nodes of the map. It checks last which primaries do not
 // serve, because that depends on the state of the other nodes.
-func (d *Detector) surveyNodes(now time.Duration, m *partition.Map) map[partition.NodeID]Health {
+func (d *Detector) Survey(now time.Duration, m *partition.Map) map[partition.NodeID]Health {
 	d.resetAfterPause(now)
 	d.observe(now, m)
 	health := make(map[partition.NodeID]Health, len(m.Nodes))
@@ -128,13 +118,13 @@ func (d *Detector) judgeHeartbeats(now time.Duration, mapNode *partition.Node) H
 	if b == nil || b.lastHeartbeat < d.resetAt {
 		return d.judgeUnheard(now, n)
 	}
-	if silent := now - b.lastHeartbeat; silent > d.config.SuspectAfter {
-		return Health{State: Suspected, Reason: fmt.Sprintf("no heartbeat for over %v", d.config.SuspectAfter)}
+	if silent := now - b.lastHeartbeat; silent > suspectAfter {
+		return Health{State: Suspected, Reason: fmt.Sprintf("no heartbeat for over %v", suspectAfter)}
 	}
-	if min(b.report.OldestFsync, now-b.continuousSince) > d.config.SuspectAfter {
+	if min(b.report.OldestFsync, now-b.continuousSince) > suspectAfter {
 		return Health{
-			State: Suspected, Reason: fmt.Sprintf("an fsync takes over %v", d.config.SuspectAfter),
-			isStalled: b.report.OldestFsync < d.config.DiskFailedAfter,
+			State: Suspected, Reason: fmt.Sprintf("an fsync takes over %v", suspectAfter),
+			isStalled: b.report.OldestFsync < diskFailedAfter,
 		}
 	}
 	if reason := d.mapLag(b, n); reason != "" {
@@ -149,16 +139,16 @@ func (d *Detector) judgeHeartbeats(now time.Duration, mapNode *partition.Node) H
 // judgeUnheard returns the state of an incarnation without a heartbeat since the periods
 // restarted.
 func (d *Detector) judgeUnheard(now time.Duration, n *nodeState) Health {
-	if now-max(d.resetAt, n.registeredAt) <= d.config.SuspectAfter {
+	if now-max(d.resetAt, n.registeredAt) <= suspectAfter {
 		return Health{State: Unknown, Reason: "no heartbeat yet"}
 	}
 	if n.everHeard {
-		return Health{State: Suspected, Reason: fmt.Sprintf("no heartbeat for over %v", d.config.SuspectAfter)}
+		return Health{State: Suspected, Reason: fmt.Sprintf("no heartbeat for over %v", suspectAfter)}
 	}
-	if now-max(d.startedAt, n.registeredAt) <= d.config.NeverHeardAfter {
+	if now-max(d.startedAt, n.registeredAt) <= neverHeardAfter {
 		return Health{State: Unknown, Reason: "no heartbeat yet"}
 	}
-	return Health{State: Suspected, Reason: fmt.Sprintf("no heartbeat in the first %v", d.config.NeverHeardAfter)}
+	return Health{State: Suspected, Reason: fmt.Sprintf("no heartbeat in the first %v", neverHeardAfter)}
 }
 
 // mapLag returns why a node that has not applied the newest map is suspected, or "".
@@ -171,10 +161,10 @@ func (d *Detector) mapLag(b *incarnationState, n *nodeState) string {
 	switch lag := b.lastHeartbeat - max(since, n.registeredAt); {
 	case !behind:
 		return ""
-	case min(lag, b.report.MapPending) > d.config.SuspectAfter:
-		return fmt.Sprintf("it has not applied the newest map for over %v", d.config.SuspectAfter)
-	case lag > d.config.MapUnreachedAfter:
-		return fmt.Sprintf("no newer map has reached it for over %v", d.config.MapUnreachedAfter)
+	case min(lag, b.report.MapPending) > suspectAfter:
+		return fmt.Sprintf("it has not applied the newest map for over %v", suspectAfter)
+	case lag > mapUnreachedAfter:
+		return fmt.Sprintf("no newer map has reached it for over %v", mapUnreachedAfter)
 	}
 	return ""
 }
@@ -199,8 +189,8 @@ func (d *Detector) notServing(now time.Duration, m *partition.Map, health map[pa
 				unserved = unservedPartition{epoch: s.Epoch, since: now}
 			}
 			current[s.Partition] = unserved
-			if s.For > d.config.NotServingAfter && now-unserved.since > d.config.NotServingAfter {
-				failing[n.ID] = fmt.Sprintf("it has not served %v for over %v", s.Partition, d.config.NotServingAfter)
+			if s.For > notServingAfter && now-unserved.since > notServingAfter {
+				failing[n.ID] = fmt.Sprintf("it has not served %v for over %v", s.Partition, notServingAfter)
 			}
 		}
 	}

@@ -14,10 +14,10 @@ func TestHealthAndReport(t *testing.T) {
 	w.silentNodes["n2"] = true
 	w.reports["n1"] = Report{Load: Load{Operations: 5}}
 	w.mustStayIdle(time.Second)
-	if h := w.d.Health(w.now, w.m.Map(), "n1"); h.State != Live || h.State.String() != "live" {
+	if h := w.d.Survey(w.now, w.m.Map())["n1"]; h.State != Live || h.State.String() != "live" {
 		t.Errorf("n1: got %+v, want live", h)
 	}
-	if h := w.d.Health(w.now, w.m.Map(), "n2"); h.State != Unknown || h.Reason == "" {
+	if h := w.d.Survey(w.now, w.m.Map())["n2"]; h.State != Unknown || h.Reason == "" {
 		t.Errorf("n2: got %+v, want unknown with a reason", h)
 	}
 	if r, ok := w.d.Report(incarnationOn("n1", 1)); !ok || r.Load.Operations != 5 {

@@ -37,7 +37,7 @@ type testDetector struct {
 func newTestDetector(t testing.TB, nodes, minInSync int, partitions ...string) *testDetector {
 	t.Helper()
 	w := &testDetector{
-		t: t, d: New(Config{}), m: state.New(), now: time.Hour,
+		t: t, d: New(100 * time.Millisecond), m: state.New(), now: time.Hour,
 		silentNodes: map[partition.NodeID]bool{}, reports: map[partition.NodeID]Report{},
 	}
 	factor := len(strings.Fields(partitions[0]))

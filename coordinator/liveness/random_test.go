@@ -17,7 +17,7 @@ func TestRandomFailures(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		nodes := rapid.IntRange(3, 6).Draw(t, "nodes")
 		w := &testDetector{
-			t: t, d: New(Config{}), m: state.New(), now: time.Hour,
+			t: t, d: New(100 * time.Millisecond), m: state.New(), now: time.Hour,
 			silentNodes: map[partition.NodeID]bool{}, reports: map[partition.NodeID]Report{},
 		}
 		w.apply(state.CreateCluster{ClusterID: "c", Application: "a", Settings: partition.Settings{
@@ -45,7 +45,7 @@ func TestRandomFailures(t *testing.T) {
 			case 5:
 				w.now += time.Duration(rapid.IntRange(0, 1000).Draw(t, "pause")) * ms
 			}
-			health := func() map[partition.NodeID]Health { return w.d.surveyNodes(w.now, w.m.Map()) }
+			health := func() map[partition.NodeID]Health { return w.d.Survey(w.now, w.m.Map()) }
 			for _, c := range w.runUntilCommands(time.Duration(rapid.IntRange(0, 30).Draw(t, "time")) * 50 * ms) {
 				checkFailure(t, w.m.Map(), health(), c)
 				w.apply(c) // fails the test if the command is refused

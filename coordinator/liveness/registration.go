@@ -12,7 +12,7 @@ type ClaimResult uint8
 
 const (
 	// ClaimGranted means that the map has no other incarnation, or that the other one has ended, or
-	// has been silent for Config.SuspectAfter since the claim.
+	// has been silent for suspectAfter since the claim.
 	ClaimGranted ClaimResult = iota
 	// ClaimPending means that the incarnation in the map may still run. Claim again later.
 	ClaimPending
@@ -62,17 +62,17 @@ func (d *Detector) JudgeClaim(now time.Duration, m *partition.Map, claimant *par
 		delete(d.claims, key)
 		return ClaimRejected, partition.Incarnation{}
 	}
-	if now-silentSince <= d.config.SuspectAfter {
+	if now-silentSince <= suspectAfter {
 		return ClaimPending, partition.Incarnation{}
 	}
 	return ClaimGranted, current.Incarnation()
 }
 
-// isSilent reports whether the last heartbeat of a process is older than Config.SuspectAfter. A
+// isSilent reports whether the last heartbeat of a process is older than suspectAfter. A
 // process without a heartbeat is not silent: it may have connected just now.
 func (d *Detector) isSilent(now time.Duration, p NodeIncarnation) bool {
 	b := d.incarnations[p]
-	return b != nil && now-b.lastHeartbeat > d.config.SuspectAfter
+	return b != nil && now-b.lastHeartbeat > suspectAfter
 }
 
 // ReadyToLead returns the live nodes that may take over the primaries of a node that registers. A
@@ -94,12 +94,12 @@ func (d *Detector) ReadyToLead(now time.Duration, m *partition.Map, registering 
 // would wait for the earlier entries.
 func (d *Detector) isReadyToLead(now time.Duration, id partition.NodeID) bool {
 	report, _ := d.Report(d.nodes[id].incarnation)
-	return d.isSettled(now, id) && report.OldestUnsynced <= d.config.SuspectAfter
+	return d.isSettled(now, id) && report.OldestUnsynced <= suspectAfter
 }
 
 // isSettled reports whether a node's incarnation has been in the map for longer than a startup
 // wait.
 func (d *Detector) isSettled(now time.Duration, id partition.NodeID) bool {
 	n := d.nodes[id]
-	return n.registeredAt == 0 || now-n.registeredAt >= d.config.SettleTime
+	return n.registeredAt == 0 || now-n.registeredAt >= settleTime
 }

@@ -204,7 +204,7 @@ func TestRestartedClusterKeepsPrimaries(t *testing.T) {
 	for _, id := range nodes {
 		w.silentNodes[id] = true
 	}
-	w.d = New(Config{}) // the coordinators restart too
+	w.d = New(100 * time.Millisecond) // the coordinators restart too
 	w.mustStayIdle(250 * ms)
 	for _, id := range nodes {
 		w.silentNodes[id] = false

@@ -31,7 +31,7 @@ type testCluster struct {
 
 func newTestCluster(t rapid.TB, nodes int, s partition.Settings) *testCluster {
 	w := &testCluster{
-		t: t, m: state.New(), r: New(Config{ReplaceAfter: time.Minute, RemoveOutgoingAfter: time.Second}), health: NodeHealth{},
+		t: t, m: state.New(), r: New(time.Minute), health: NodeHealth{},
 		epochs: map[partition.ID]partition.Epoch{}, changedAt: map[partition.ID]time.Duration{},
 	}
 	w.apply(state.CreateCluster{ClusterID: "c", Application: "a", Settings: s})
@@ -197,8 +197,8 @@ func (w *testCluster) tick() (commands int) {
 // checkCooldown checks that no move begins right after another change of its partition.
 func (w *testCluster) checkCooldown(moves []partition.Move) {
 	for _, v := range moves {
-		if at, changed := w.changedAt[v.Partition]; changed && w.now-at < w.r.config.Cooldown {
-			w.t.Fatalf("%v begins %v after the partition's last change, want at least %v", v, w.now-at, w.r.config.Cooldown)
+		if at, changed := w.changedAt[v.Partition]; changed && w.now-at < cooldownTime {
+			w.t.Fatalf("%v begins %v after the partition's last change, want at least %v", v, w.now-at, cooldownTime)
 		}
 	}
 }
@@ -236,14 +236,12 @@ func (w *testCluster) run(d time.Duration) {
 	}
 }
 
-// runUntilIdle runs until the rebalancer returns no commands for 20 ticks, and checks that no
-// moves are left or planned.
+// runUntilIdle runs until the rebalancer returns no commands for a second more than it waits for a primary,
+// and checks that no moves are left or planned.
 func (w *testCluster) runUntilIdle() {
-	for quiet, steps := 0, 0; quiet < 20; steps++ {
+	for busyAt, steps := w.now, 0; w.now-busyAt < removeOutgoingAfter+time.Second; steps++ {
 		if w.tick() > 0 {
-			quiet = 0
-		} else {
-			quiet++
+			busyAt = w.now
 		}
 		w.actAsPrimaries(always)
 		if steps > 5000 {

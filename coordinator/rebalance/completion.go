@@ -40,7 +40,7 @@ func (r *Rebalancer) finishedMoves(now time.Duration, m *partition.Map, health N
 				since = now
 			}
 			removableSince[id] = since
-			if now-since >= r.config.RemoveOutgoingAfter {
+			if now-since >= removeOutgoingAfter {
 				out = append(out, end)
 			}
 		default:
@@ -156,10 +156,10 @@ func countActiveReplicas(m *partition.Map, c *partition.Configuration, health No
 	return count
 }
 
-// isStuck reports whether a move has made no progress for Config.StuckAfter, or its target's disk
+// isStuck reports whether a move has made no progress for stuckAfter, or its target's disk
 // is full.
 func (r *Rebalancer) isStuck(v *partition.Move, health NodeHealth) bool {
-	return health[v.To].DiskFull || r.stalls.withoutProgress(v) >= r.config.StuckAfter
+	return health[v.To].DiskFull || r.stalls.withoutProgress(v) >= stuckAfter
 }
 
 // StuckMoves returns the reason for each stuck move, by partition; nil if there is none.
@@ -186,8 +186,8 @@ func (r *Rebalancer) stuckReason(m *partition.Map, c *partition.Configuration, v
 	switch {
 	case isCopying(c, v) && health[v.To].DiskFull:
 		return fmt.Sprintf("the disk of %s is full", v.To)
-	case r.stalls.withoutAnyProgress(c, v) >= r.config.CancelAfter:
-		return fmt.Sprintf("no progress for %v", r.config.CancelAfter)
+	case r.stalls.withoutAnyProgress(c, v) >= cancelAfter:
+		return fmt.Sprintf("no progress for %v", cancelAfter)
 	case !r.isStuck(v, health):
 	case v.Primary == "" && health[c.Primary].DiskFull:
 		return fmt.Sprintf("it is stuck, and the disk of %s is full: another replica must become primary first", c.Primary)

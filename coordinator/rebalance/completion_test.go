@@ -190,7 +190,7 @@ func TestWatchAvoidsNoNode(t *testing.T) {
 		ends.Moves = append(ends.Moves, state.MoveEnd{Partition: v.Partition, StartVersion: v.StartVersion, Cancel: true, Reason: "test"})
 	}
 	w.apply(ends)
-	w.r = New(Config{})
+	w.r = New(DefaultReplaceAfter)
 	for range 11 * 60 {
 		w.now += time.Second
 		w.r.Watch(w.now, old, w.health)
@@ -248,7 +248,7 @@ func TestStuckMovesAreReported(t *testing.T) {
 	}
 }
 
-// A coordinator is cut off from the nodes for longer than Config.CancelAfter, and then becomes the
+// A coordinator is cut off from the nodes for longer than cancelAfter, and then becomes the
 // leader. It must hear how far the copies are before it cancels one.
 func TestNewLeaderKeepsCopiesWithUnknownProgress(t *testing.T) {
 	t.Parallel()

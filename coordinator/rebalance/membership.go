@@ -16,13 +16,8 @@ import (
 // while the coordinator is stopped, because it could not notice a return meanwhile.
 func (r *Rebalancer) updateReplaced(now time.Duration, m *partition.Map, health NodeHealth) (commands []state.Command) {
 	suspected := make(map[nodeIncarnation]bool, len(m.Nodes))
-	active := 0
+	active := countActiveNodes(m)
 	r.notReplaced = nil
-	for i := range m.Nodes {
-		if m.Nodes[i].Membership == partition.Active {
-			active++
-		}
-	}
 	for i := range m.Nodes {
 		n := &m.Nodes[i]
 		key := nodeIncarnation{n.ID, n.Store, n.IncarnationNumber}
@@ -39,7 +34,7 @@ func (r *Rebalancer) updateReplaced(now time.Duration, m *partition.Map, health 
 			continue
 		}
 		switch {
-		case n.Membership != partition.Active || now-since < r.config.ReplaceAfter || active <= m.Settings.ReplicationFactor:
+		case n.Membership != partition.Active || now-since < r.replaceAfter || active <= m.Settings.ReplicationFactor:
 		case isLargeLoss(m, health, n.Zone):
 			r.notReplaced = append(r.notReplaced, n.ID)
 		default:

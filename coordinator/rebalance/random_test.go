@@ -34,7 +34,7 @@ func TestRandomEventsEndInBalance(t *testing.T) {
 			w.restart(n.ID)
 			w.health[n.ID] = liveness.Health{State: liveness.Live}
 		}
-		w.now += w.r.config.CancelAfter // no node is avoided any more
+		w.now += cancelAfter // no node is avoided any more
 		w.apply(state.SetRebalance{Change: partition.DefaultRebalance.AsChange()})
 		w.runUntilIdle()
 	})

@@ -11,49 +11,25 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Config holds a rebalancer's timings. Zero means the default.
-type Config struct {
-	// ReplaceAfter is how long a node is away before other nodes get its replicas. Default 5 min.
-	ReplaceAfter time.Duration
-	// RemoveOutgoingAfter is how long a primary has to remove the outgoing replica of a move
-	// from the in-sync set, before the leader does it. Default 3 s. Programs that use the library
-	// need not do it themselves.
-	RemoveOutgoingAfter time.Duration
-	// PlanInterval is the shortest time between two plans. Each partition adds a ten-thousandth
-	// of it, because large plans take longer. Default 100 ms.
-	PlanInterval time.Duration
-	// Cooldown is how long a partition must be unchanged before a move of it begins. Default
-	// 250 ms. Its primary learns of the last change in this time.
-	Cooldown time.Duration
-	// StuckAfter is how long a move makes no progress before others begin in its place. Default
-	// 30 s.
-	StuckAfter time.Duration
-	// CancelAfter is how long a move makes no progress before it is cancelled, and then how long
-	// its target gets no other replica. Default 10 min.
-	CancelAfter time.Duration
-}
+const (
+	// removeOutgoingAfter is how long a primary has to remove the outgoing replica of a move from the
+	// in-sync set, before the leader does it. Programs that use the library need not do it themselves.
+	removeOutgoingAfter = 3 * time.Second
+	// planInterval is the shortest time between two plans. Each partition adds a ten-thousandth
+	// of it, because large plans take longer.
+	planInterval = 100 * time.Millisecond
+	// cooldownTime is how long a partition must be unchanged before a move of it begins. Its primary
+	// learns of the last change in this time.
+	cooldownTime = 250 * time.Millisecond
+	// stuckAfter is how long a move makes no progress before others begin in its place.
+	stuckAfter = 30 * time.Second
+	// cancelAfter is how long a move makes no progress before it is cancelled, and then how long
+	// its target gets no other replica.
+	cancelAfter = 10 * time.Minute
+)
 
-func (c Config) withDefaults() Config {
-	if c.ReplaceAfter <= 0 {
-		c.ReplaceAfter = 5 * time.Minute
-	}
-	if c.RemoveOutgoingAfter <= 0 {
-		c.RemoveOutgoingAfter = 3 * time.Second
-	}
-	if c.PlanInterval <= 0 {
-		c.PlanInterval = 100 * time.Millisecond
-	}
-	if c.Cooldown <= 0 {
-		c.Cooldown = 250 * time.Millisecond
-	}
-	if c.StuckAfter <= 0 {
-		c.StuckAfter = 30 * time.Second
-	}
-	if c.CancelAfter <= 0 {
-		c.CancelAfter = 10 * time.Minute
-	}
-	return c
-}
+// DefaultReplaceAfter is how long a node is away by default before other nodes get its replicas.
+const DefaultReplaceAfter = 5 * time.Minute
 
 // NodeHealth is the health of each node in the map, from liveness.Detector.Survey.
 type NodeHealth = map[partition.NodeID]liveness.Health
@@ -61,7 +37,7 @@ type NodeHealth = map[partition.NodeID]liveness.Health
 // Rebalancer decides which moves begin and end. Every coordinator runs one, so that a new leader
 // knows for how long nodes have been away. It is not safe for concurrent use.
 type Rebalancer struct {
-	config         Config
+	replaceAfter   time.Duration
 	suspectedSince map[nodeIncarnation]time.Duration // a value of stalls.watchedTime, like removableSince
 	removableSince map[moveID]time.Duration          // since when the outgoing replica is not needed any more
 	nextPlan       time.Duration                     // no plan is made before
@@ -90,9 +66,13 @@ type moveID struct {
 }
 
 // New returns a rebalancer that has seen no map.
-func New(c Config) *Rebalancer {
+// Other nodes get the replicas of a node that is away for replaceAfter; 0 means DefaultReplaceAfter.
+func New(replaceAfter time.Duration) *Rebalancer {
+	if replaceAfter <= 0 {
+		replaceAfter = DefaultReplaceAfter
+	}
 	return &Rebalancer{
-		config: c.withDefaults(), suspectedSince: map[nodeIncarnation]time.Duration{}, removableSince: map[moveID]time.Duration{},
+		replaceAfter: replaceAfter, suspectedSince: map[nodeIncarnation]time.Duration{}, removableSince: map[moveID]time.Duration{},
 		throttle: newMoveThrottle(), stalls: newStalls(), avoided: newAvoidedNodes(),
 	}
 }
@@ -103,7 +83,7 @@ func New(c Config) *Rebalancer {
 func (r *Rebalancer) Tick(now time.Duration, m *partition.Map, health NodeHealth) []state.Command {
 	commands, failed := r.watch(now, m, health)
 	for _, id := range failed {
-		r.avoided.afterFailure[id] = now + r.config.CancelAfter
+		r.avoided.afterFailure[id] = now + cancelAfter
 	}
 	if len(commands) > 0 || now < r.nextPlan || !m.Placed() {
 		return commands // a plan of this map would soon be outdated
@@ -116,9 +96,8 @@ func (r *Rebalancer) Tick(now time.Duration, m *partition.Map, health NodeHealth
 
 // Watch is Tick without a plan, for coordinators that do not lead. It avoids no node: a
 // coordinator whose log is behind sees no progress of any move.
-func (r *Rebalancer) Watch(now time.Duration, m *partition.Map, health NodeHealth) []state.Command {
-	commands, _ := r.watch(now, m, health)
-	return commands
+func (r *Rebalancer) Watch(now time.Duration, m *partition.Map, health NodeHealth) {
+	r.watch(now, m, health)
 }
 
 // watch updates all periods. It returns the commands that need no plan, and the nodes to which a
@@ -158,7 +137,7 @@ func (r *Rebalancer) beginMoves(now time.Duration, m *partition.Map, health Node
 	if allAccept && r.idleMap == m {
 		return nil
 	}
-	r.nextPlan = now + r.config.PlanInterval + r.config.PlanInterval*time.Duration(len(m.Partitions))/10_000
+	r.nextPlan = now + planInterval + planInterval*time.Duration(len(m.Partitions))/10_000
 	planned := partition.Plan(m, options)
 	if allAccept && len(planned) == 0 {
 		r.idleMap = m
@@ -211,7 +190,7 @@ func (r *Rebalancer) Outlook(now time.Duration, m *partition.Map, health NodeHea
 // chooseMoves returns the planned moves that may begin now, in the order of the plan.
 func (r *Rebalancer) chooseMoves(now time.Duration, m *partition.Map, health NodeHealth, planned []partition.Move, limits *moveLimits) (moves []partition.Move) {
 	for _, v := range planned {
-		if r.cooldown.unchangedSince(v.Partition, now-r.config.Cooldown) && limits.tryBegin(&v) {
+		if r.cooldown.unchangedSince(v.Partition, now-cooldownTime) && limits.tryBegin(&v) {
 			moves = append(moves, v)
 		} else if c, _ := m.Partition(v.Partition); v.Primary != "" && !health[c.Primary].DiskFull {
 			break // moves of primaries keep their order, except those away from full nodes
@@ -231,8 +210,8 @@ func newAvoidedNodes() avoidedNodes {
 	return avoidedNodes{afterFailure: map[partition.NodeID]time.Duration{}, byOperator: map[partition.NodeID]time.Duration{}}
 }
 
-// Avoid keeps new moves away from a node for Config.CancelAfter, because an operator cancelled
+// Avoid keeps new moves away from a node for cancelAfter, because an operator cancelled
 // a move to it. The node still gets a missing replica if no other node can have it.
 func (r *Rebalancer) Avoid(now time.Duration, id partition.NodeID) {
-	r.avoided.byOperator[id] = now + r.config.CancelAfter
+	r.avoided.byOperator[id] = now + cancelAfter
 }

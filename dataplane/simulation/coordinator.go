@@ -49,8 +49,8 @@ func (c *coordinator) start() {
 		return
 	}
 	c.up = true
-	c.detector = liveness.New(liveness.Config{TickInterval: leaderTickInterval})
-	c.rebalancer = rebalance.New(rebalance.Config{ReplaceAfter: c.w.profile.replaceAfter, PlanInterval: 100 * time.Millisecond})
+	c.detector = liveness.New(leaderTickInterval)
+	c.rebalancer = rebalance.New(c.w.profile.replaceAfter)
 	c.committed, c.applyPausedUntil, c.writesDoneAt, c.isVerifying = 0, 0, 0, false
 	c.restoreSnapshot(c.snapshot, c.snapshotIndex)
 	c.resetElectionTimer()

@@ -35,8 +35,8 @@ type coordinator struct {
 func (k *coordinator) restart() {
 	k.leads, k.isCutOff = false, false
 	k.lessor = ownership.NewLessor(k.now() + ownership.Expiry)
-	k.detector = liveness.New(liveness.Config{TickInterval: leaderTick})
-	k.rebalancer = rebalance.New(rebalance.Config{PlanInterval: leaderTick})
+	k.detector = liveness.New(leaderTick)
+	k.rebalancer = rebalance.New(rebalance.DefaultReplaceAfter)
 }
 
 // catchUp gives the committed state to all coordinators that are not cut off. The caller holds mu.

@@ -25,7 +25,7 @@ type Detector struct {
 // NewDetector returns a detector that has received no heartbeat. Loops ticks it at this interval.
 func NewDetector(scope *lifecycle.Scope, f *fsm.FSM, tickInterval time.Duration) *Detector {
 	d := &Detector{scope: scope, fsm: f}
-	d.mu.detector = liveness.New(liveness.Config{TickInterval: tickInterval})
+	d.mu.detector = liveness.New(tickInterval)
 	return d
 }
 

@@ -68,7 +68,7 @@ func New(c Config) *Loops {
 		detector: c.Detector, detectorCommands: make(chan []state.Command), leases: c.Leases,
 	}
 	l.proposals = newProposals(l.commitChanges)
-	l.rebalancing.rebalancer = rebalance.New(rebalance.Config{ReplaceAfter: c.ReplaceAfter})
+	l.rebalancing.rebalancer = rebalance.New(c.ReplaceAfter)
 	l.rebalancing.outlook.Store(&rebalance.Outlook{})
 	return l
 }
