@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -14,7 +15,6 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
-	"github.com/holdfast-io/holdfast/coordinator/rebalance"
 	"github.com/holdfast-io/holdfast/coordinator/state"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
@@ -116,24 +116,14 @@ type Timings struct {
 }
 
 func (t Timings) withDefaults() Timings {
-	for _, f := range []struct {
-		field *time.Duration
-		value time.Duration
-	}{
-		{&t.LeaderTimeout, time.Second},
-		{&t.RaftSnapshotInterval, 30 * time.Second},
-		{&t.TickInterval, 50 * time.Millisecond},
-		{&t.KeepaliveInterval, 250 * time.Millisecond},
-		{&t.RequestTimeout, 5 * time.Second},
-		{&t.ReplaceAfter, rebalance.DefaultReplaceAfter},
-		{&t.DiskStallTimeout, time.Second},
-		{&t.HTTPIdleTimeout, 2 * time.Minute},
-		{&t.FoundingDelay, 1500 * time.Millisecond},
-	} {
-		if *f.field == 0 {
-			*f.field = f.value
-		}
-	}
+	t.LeaderTimeout = cmp.Or(t.LeaderTimeout, time.Second)
+	t.RaftSnapshotInterval = cmp.Or(t.RaftSnapshotInterval, 30*time.Second)
+	t.TickInterval = cmp.Or(t.TickInterval, 50*time.Millisecond)
+	t.KeepaliveInterval = cmp.Or(t.KeepaliveInterval, 250*time.Millisecond)
+	t.RequestTimeout = cmp.Or(t.RequestTimeout, 5*time.Second)
+	t.DiskStallTimeout = cmp.Or(t.DiskStallTimeout, time.Second)
+	t.HTTPIdleTimeout = cmp.Or(t.HTTPIdleTimeout, 2*time.Minute)
+	t.FoundingDelay = cmp.Or(t.FoundingDelay, 1500*time.Millisecond)
 	return t
 }
 
@@ -147,18 +137,14 @@ func (c Config) withDefaults() Config {
 	if c.ListenHTTP == nil {
 		c.ListenHTTP = transport.ListenTCP
 	}
-	if c.SnapshotEntries == 0 {
-		c.SnapshotEntries = 4096
-	}
+	c.SnapshotEntries = cmp.Or(c.SnapshotEntries, 4096)
 	if c.WrapRaftStores == nil {
 		c.WrapRaftStores = func(s RaftStores) RaftStores { return s }
 	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	if c.AdvertisePeerAddr == "" {
-		c.AdvertisePeerAddr = c.InitialCluster[c.ID]
-	}
+	c.AdvertisePeerAddr = cmp.Or(c.AdvertisePeerAddr, c.InitialCluster[c.ID])
 	return c
 }
 

@@ -213,10 +213,8 @@ func ShareOf(ctx context.Context, limit time.Duration) time.Duration {
 // pendingSteps names the steps under way that use the disk. If one of them hangs, the errors of Start
 // and Close say so.
 type pendingSteps struct {
-	mu struct {
-		sync.Mutex
-		steps map[*pendingStep]struct{}
-	}
+	mu    sync.Mutex
+	steps []*pendingStep
 }
 
 type pendingStep struct {
@@ -229,15 +227,12 @@ func (s *Scope) Step(name string, do func() error) error {
 	w := &s.steps
 	step := &pendingStep{name, time.Now()}
 	w.mu.Lock()
-	if w.mu.steps == nil {
-		w.mu.steps = make(map[*pendingStep]struct{})
-	}
-	w.mu.steps[step] = struct{}{}
+	w.steps = append(w.steps, step)
 	w.mu.Unlock()
 	defer func() {
 		w.mu.Lock()
 		defer w.mu.Unlock()
-		delete(w.mu.steps, step)
+		w.steps = slices.DeleteFunc(w.steps, func(other *pendingStep) bool { return other == step })
 	}()
 	return do()
 }
@@ -248,7 +243,7 @@ func (s *Scope) PendingSteps() string {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	var steps []string
-	for step := range w.mu.steps {
+	for _, step := range w.steps {
 		steps = append(steps, fmt.Sprintf("%s (%v)", step.name, now.Sub(step.since).Round(time.Millisecond)))
 	}
 	slices.Sort(steps)

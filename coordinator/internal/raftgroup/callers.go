@@ -133,12 +133,7 @@ func (d *Discovery) errForeignCallers(list []protocol.ForeignNode) error {
 
 // canCreateCluster reports whether this leader may create the cluster. It asks the other members
 // first.
-func (d *Discovery) canCreateCluster() bool {
-	own := d.dir.record()
-	answers := make(map[string]protocol.DiscoveryResponse)
-	d.askPeers(protocol.CoordinatorIdentity{ID: own.ID, Store: own.Store}, answers)
-	return d.canFoundCluster(answers)
-}
+func (d *Discovery) canCreateCluster() bool { return d.canFoundCluster(d.askPeers()) }
 
 // canFoundCluster reports whether a new cluster may be created, from the answers of the other
 // members. No caller may belong to another cluster, and nodes of an existing cluster must have had

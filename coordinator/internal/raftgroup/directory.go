@@ -100,6 +100,11 @@ type memberRecord struct {
 	Settings    partition.Settings `json:"settings,omitzero"`
 }
 
+// identity returns this coordinator with its data directory.
+func (m memberRecord) identity() protocol.CoordinatorIdentity {
+	return protocol.CoordinatorIdentity{ID: m.ID, Store: m.Store}
+}
+
 // isReplacement reports whether this directory replaces a lost one of a founding member.
 func (m memberRecord) isReplacement() bool { return m.Token != 0 }
 

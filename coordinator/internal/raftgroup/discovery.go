@@ -72,14 +72,11 @@ func (d *Discovery) discover(ctx context.Context, timeout time.Duration) error {
 		defer cancel()
 	}
 	own := d.dir.record()
-	self := protocol.CoordinatorIdentity{ID: own.ID, Store: own.Store}
-	answers := make(map[string]protocol.DiscoveryResponse)
 	began, lastWarning := time.Now(), time.Now()
 	for {
-		clear(answers) // a member may have restarted with another directory since
-		d.askPeers(self, answers)
+		answers := d.askPeers() // earlier answers do not count: a member may have restarted with another directory
 		d.requests.addMissing(answers)
-		decision, err := decideGroup(self, d.config.InitialCluster, answers)
+		decision, err := decideGroup(own.identity(), d.config.InitialCluster, answers)
 		if errors.Is(err, ErrDataDirEmptied) && time.Since(began) < removalDelay && ctx.Err() == nil {
 			select {
 			case <-ctx.Done():
@@ -149,9 +146,10 @@ func (d *Discovery) allUnreachable(waiting groupDecision) bool {
 	return true
 }
 
-// askPeers asks all connected members who they are, and adds their answers.
-func (d *Discovery) askPeers(self protocol.CoordinatorIdentity, answers map[string]protocol.DiscoveryResponse) {
-	request := protocol.Encode(protocol.DiscoveryRequest{Self: self, ForeignNodes: d.ForeignCallers()})
+// askPeers asks all connected members who they are, and returns their answers.
+func (d *Discovery) askPeers() map[string]protocol.DiscoveryResponse {
+	answers := make(map[string]protocol.DiscoveryResponse)
+	request := protocol.Encode(protocol.DiscoveryRequest{Self: d.dir.record().identity(), ForeignNodes: d.ForeignCallers()})
 	var wg sync.WaitGroup
 	var mu sync.Mutex
 	for id, p := range d.peers {
@@ -173,6 +171,7 @@ func (d *Discovery) askPeers(self protocol.CoordinatorIdentity, answers map[stri
 		})
 	}
 	wg.Wait()
+	return answers
 }
 
 // discoveryRequests remembers the requests of other members. A member that asks has no group, so its
@@ -222,7 +221,7 @@ func (mb *Member) AnswerDiscovery(request protocol.DiscoveryRequest) protocol.Di
 		mb.discovery.requests.record(request)
 	}
 	a := protocol.DiscoveryResponse{
-		Self: protocol.CoordinatorIdentity{ID: own.ID, Store: own.Store}, Group: own.founderIdentities(),
+		Self: own.identity(), Group: own.founderIdentities(),
 		ClusterID: own.ClusterID, ExistingClusterID: mb.config.ClusterID, ForeignNodes: mb.discovery.ForeignCallers(),
 	}
 	if len(a.Group) == 0 {

@@ -20,79 +20,46 @@ const probeInterval = 500 * time.Millisecond
 // slow.
 const stallResetAfter = time.Minute
 
-// timedStores measures the writes of Raft's log, term and vote. Raft itself does not notice a stalled
+// writeTimer measures the writes of Raft's log, term and vote. Raft itself does not notice a stalled
 // disk: its main loop waits for the write, while other goroutines go on sending heartbeats.
-type timedStores struct {
-	raft.LogStore
-	raft.StableStore
-
-	mu struct {
-		sync.Mutex
-		lastWrite uint64
-		pending   map[uint64]time.Time // when each unfinished write began, by number
-		idleSince time.Time            // when the last write ended
-	}
+type writeTimer struct {
+	mu        sync.Mutex
+	lastWrite uint64
+	pending   map[uint64]time.Time // when each unfinished write began, by number
+	idleSince time.Time            // when the last write ended
 }
 
-func newTimedStores(log raft.LogStore, stable raft.StableStore) *timedStores {
-	l := &timedStores{LogStore: log, StableStore: stable}
-	l.mu.pending, l.mu.idleSince = map[uint64]time.Time{}, time.Now()
-	return l
+func newWriteTimer() *writeTimer {
+	return &writeTimer{pending: map[uint64]time.Time{}, idleSince: time.Now()}
 }
 
-// write runs one write, and measures it.
-func (l *timedStores) write(do func() error) error {
+// begin notes the beginning of a write. The caller calls end after the write.
+func (l *writeTimer) begin() (end func()) {
 	l.mu.Lock()
-	l.mu.lastWrite++
-	number := l.mu.lastWrite
-	l.mu.pending[number] = time.Now()
-	l.mu.Unlock()
-	defer func() {
+	defer l.mu.Unlock()
+	l.lastWrite++
+	number := l.lastWrite
+	l.pending[number] = time.Now()
+	return func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		delete(l.mu.pending, number)
-		l.mu.idleSince = time.Now()
-	}()
-	return do()
+		delete(l.pending, number)
+		l.idleSince = time.Now()
+	}
 }
 
 // writeState returns for how long the oldest unfinished write has been waiting. If there is none, it
 // returns for how long nothing was written.
-func (l *timedStores) writeState(now time.Time) (waiting, idle time.Duration) {
+func (l *writeTimer) writeState(now time.Time) (waiting, idle time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, since := range l.mu.pending {
+	for _, since := range l.pending {
 		waiting = max(waiting, now.Sub(since))
 	}
-	if len(l.mu.pending) == 0 {
-		idle = now.Sub(l.mu.idleSince)
+	if len(l.pending) == 0 {
+		idle = now.Sub(l.idleSince)
 	}
 	return waiting, idle
-}
-
-// StoreLog implements raft.LogStore.
-func (l *timedStores) StoreLog(log *raft.Log) error {
-	return l.write(func() error { return l.LogStore.StoreLog(log) })
-}
-
-// StoreLogs implements raft.LogStore.
-func (l *timedStores) StoreLogs(logs []*raft.Log) error {
-	return l.write(func() error { return l.LogStore.StoreLogs(logs) })
-}
-
-// DeleteRange implements raft.LogStore.
-func (l *timedStores) DeleteRange(first, last uint64) error {
-	return l.write(func() error { return l.LogStore.DeleteRange(first, last) })
-}
-
-// Set implements raft.StableStore.
-func (l *timedStores) Set(key, value []byte) error {
-	return l.write(func() error { return l.StableStore.Set(key, value) })
-}
-
-// SetUint64 implements raft.StableStore.
-func (l *timedStores) SetUint64(key []byte, value uint64) error {
-	return l.write(func() error { return l.StableStore.SetUint64(key, value) })
 }
 
 // diskLoop gives up leadership while the disk of Raft's log does not respond. It also updates which
@@ -105,7 +72,7 @@ func (mb *Member) diskLoop() {
 			continue
 		}
 		mb.updateFollowerLag(g)
-		waiting, idle := g.disk.writeState(time.Now())
+		waiting, idle := g.stores.writes.writeState(time.Now())
 		if idle > probeInterval && g.raft.State() == raft.Leader {
 			mb.scope.Go(g.stores.probe)
 		}
@@ -157,7 +124,7 @@ func (mb *Member) diskStallError() error {
 	if !mb.leadership.diskStalled.Load() {
 		return nil
 	}
-	waiting, _ := mb.running.Load().disk.writeState(time.Now())
+	waiting := mb.DiskWait()
 	if waiting == 0 {
 		return errors.New("the disk of Raft's log has only just responded again")
 	}
@@ -170,7 +137,7 @@ func (mb *Member) DiskWait() time.Duration {
 	if g == nil {
 		return 0
 	}
-	waiting, _ := g.disk.writeState(time.Now())
+	waiting, _ := g.stores.writes.writeState(time.Now())
 	return waiting
 }
 
@@ -205,13 +172,6 @@ func (l *followerLag) update(now time.Time, followers []string, committed uint64
 	l.awaited = awaited
 }
 
-// reset forgets all followers, because this coordinator does not lead.
-func (l *followerLag) reset() {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.awaited = nil
-}
-
 // isLagging reports whether a follower has lacked a committed entry for longer than lagAfter.
 func (l *followerLag) isLagging(id string, now time.Time) bool {
 	l.mu.Lock()
@@ -223,7 +183,7 @@ func (l *followerLag) isLagging(id string, now time.Time) bool {
 // updateFollowerLag updates the followers' lag on the leader.
 func (mb *Member) updateFollowerLag(g *runningRaft) {
 	if g.raft.State() != raft.Leader {
-		mb.leadership.followerLag.reset()
+		mb.leadership.followerLag.update(time.Now(), nil, 0, nil) // only a leader has followers
 		return
 	}
 	var followers []string

@@ -110,11 +110,11 @@ func (d *Discovery) checkClusterOfPeers(leader func() string) {
 // peersWithOtherVoter returns the members that know this coordinator with another data directory. A member
 // whose Raft does not run yet knows only the founding ones, and does not count.
 func (d *Discovery) peersWithOtherVoter() (ids []string) {
-	own, answers := d.dir.record(), map[string]protocol.DiscoveryResponse{}
+	own := d.dir.record()
 	if len(own.Founders) == 0 {
 		return nil // discover asks
 	}
-	d.askPeers(protocol.CoordinatorIdentity{ID: own.ID, Store: own.Store}, answers)
+	answers := d.askPeers()
 	for _, id := range slices.Sorted(maps.Keys(answers)) {
 		if a := answers[id]; a.RaftToken != 0 && !a.VoterVacant && slices.ContainsFunc(a.Group, func(g protocol.CoordinatorIdentity) bool { return g.ID == own.ID && g.Store != own.Store }) {
 			ids = append(ids, id)

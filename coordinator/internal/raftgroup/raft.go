@@ -10,7 +10,6 @@ import (
 	"math"
 	"os"
 	"path/filepath"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -28,38 +27,31 @@ type runningRaft struct {
 	layer     *streamLayer
 	files     io.Closer // the file of the log, the term and the vote
 	stores    *failStop
-	disk      *timedStores // disk measures the writes to files
 	leaderCh  <-chan bool
 
 	unanswered atomic.Int64 // the goroutines that wait for a result of Raft
-	closeOnce  sync.Once
-	closeErr   error
 }
 
 // startRaft starts Raft. If it has never run in the data directory, startRaft first creates its state
 // from the group in member.json.
 func (mb *Member) startRaft() (*runningRaft, error) {
 	m := mb.dir.record()
-	switch {
-	case m.RaftStarted:
-	case m.isReplacement():
-		if err := mb.dir.initReplacementVoter(); err != nil {
-			return nil, fmt.Errorf("join the group with a new data directory: %w", err)
-		}
-	default:
-		if err := mb.dir.bootstrapRaft(m); err != nil {
-			return nil, fmt.Errorf("found the group: %w", err)
-		}
-	}
 	log := newRaftLogger(mb.log)
 	conf := mb.dir.raftConfig(log)
-	files, snapshots, err := openRaftFiles(mb.config.DataDir, conf)
+	if !m.RaftStarted {
+		if err := mb.dir.createRaftFiles(conf); err != nil {
+			return nil, fmt.Errorf("create Raft's files: %w", err)
+		}
+	}
+	files, snapshots, err := openRaftFiles(mb.config.DataDir, log)
 	if err != nil {
 		return nil, err
 	}
 	stores := mb.config.WrapStores(Stores{Log: files, Stable: files, Snapshots: snapshots})
-	timed := newTimedStores(stores.Log, stores.Stable)
-	disk := &failStop{LogStore: timed, StableStore: timed, onFailure: mb.scope.Fail, applied: mb.appliedIndex, stopped: mb.scope.Context().Done()}
+	disk := &failStop{
+		LogStore: stores.Log, StableStore: stores.Stable, writes: newWriteTimer(),
+		onFailure: mb.scope.Fail, applied: mb.appliedIndex, stopped: mb.scope.Context().Done(),
+	}
 	layer := newStreamLayer(mb.config.AdvertisePeerAddr, m.groupToken(), m.Store, mb.config.dialRaft, mb.log)
 	transport := &raftTransport{NetworkTransport: raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
 		ServerAddressProvider: memberAddresses{mb.config.InitialCluster}, Logger: log, Stream: layer,
@@ -75,7 +67,7 @@ func (mb *Member) startRaft() (*runningRaft, error) {
 	if r == nil {
 		return nil, errors.Join(err, transport.Close(), files.Close())
 	}
-	g := &runningRaft{raft: r, transport: transport, log: log, layer: layer, files: files, stores: disk, disk: timed, leaderCh: r.LeaderCh()}
+	g := &runningRaft{raft: r, transport: transport, log: log, layer: layer, files: files, stores: disk, leaderCh: r.LeaderCh()}
 	if err != nil {
 		return nil, errors.Join(err, g.close())
 	}
@@ -118,9 +110,10 @@ func (d *directory) raftConfig(log *raftLogger) *raft.Config {
 	return conf
 }
 
-// bootstrapRaft writes Raft's first configuration, which is the same on all founding members. It
-// first deletes what an interrupted attempt has left: Raft has never run here.
-func (d *directory) bootstrapRaft(m memberRecord) error {
+// createRaftFiles creates Raft's files. It first deletes what an interrupted attempt has left: Raft has never
+// run here. All founding members write the same first configuration. In a replacement data directory the files stay
+// empty, and the leader sends the log and the configuration.
+func (d *directory) createRaftFiles(conf *raft.Config) error {
 	dir := d.config.DataDir
 	if err := os.Remove(filepath.Join(dir, raftFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -128,31 +121,19 @@ func (d *directory) bootstrapRaft(m memberRecord) error {
 	if err := os.RemoveAll(filepath.Join(dir, snapshotsPath)); err != nil {
 		return err
 	}
-	conf := d.raftConfig(newRaftLogger(d.log))
-	store, snapshots, err := openRaftFiles(dir, conf)
+	store, snapshots, err := openRaftFiles(dir, conf.Logger)
 	if err != nil {
 		return err
 	}
-	var servers raft.Configuration
-	for _, g := range m.Founders {
-		servers.Servers = append(servers.Servers, raft.Server{ID: serverID(g.ID, g.Store), Address: raft.ServerAddress(g.Addr)})
+	if m := d.record(); !m.isReplacement() {
+		var servers raft.Configuration
+		for _, g := range m.Founders {
+			servers.Servers = append(servers.Servers, raft.Server{ID: serverID(g.ID, g.Store), Address: raft.ServerAddress(g.Addr)})
+		}
+		_, trans := raft.NewInmemTransport("")
+		err = raft.BootstrapCluster(conf, store, store, snapshots, trans, servers)
 	}
-	_, trans := raft.NewInmemTransport("")
-	err = errors.Join(raft.BootstrapCluster(conf, store, store, snapshots, trans, servers), store.Close(), syncDir(dir))
-	if err != nil {
-		return err
-	}
-	return d.update(func(m *memberRecord) { m.RaftStarted = true })
-}
-
-// initReplacementVoter creates empty Raft state in a replacement data directory. The leader sends the
-// log and the configuration.
-func (d *directory) initReplacementVoter() error {
-	store, _, err := openRaftFiles(d.config.DataDir, d.raftConfig(newRaftLogger(d.log)))
-	if err != nil {
-		return err
-	}
-	if err := errors.Join(store.Close(), syncDir(d.config.DataDir)); err != nil {
+	if err := errors.Join(err, store.Close(), syncDir(dir)); err != nil {
 		return err
 	}
 	return d.update(func(m *memberRecord) { m.RaftStarted = true })
@@ -160,7 +141,7 @@ func (d *directory) initReplacementVoter() error {
 
 // openRaftFiles opens Raft's log and snapshots. The log's file contains its list of free pages. Without
 // that list, bbolt would compute it on a goroutine of its own, where a damaged page ends the process.
-func openRaftFiles(dir string, conf *raft.Config) (*raftboltdb.BoltStore, raft.SnapshotStore, error) {
+func openRaftFiles(dir string, log hclog.Logger) (*raftboltdb.BoltStore, raft.SnapshotStore, error) {
 	var store *raftboltdb.BoltStore
 	err := guardFile(func() (err error) {
 		store, err = raftboltdb.New(raftboltdb.Options{
@@ -172,7 +153,7 @@ func openRaftFiles(dir string, conf *raft.Config) (*raftboltdb.BoltStore, raft.S
 	if err != nil {
 		return nil, nil, fmt.Errorf("open Raft's log %s: %w", filepath.Join(dir, raftFile), err)
 	}
-	snapshots, err := raft.NewFileSnapshotStoreWithLogger(dir, 2, conf.Logger)
+	snapshots, err := raft.NewFileSnapshotStoreWithLogger(dir, 2, log)
 	if err != nil {
 		return nil, nil, errors.Join(fmt.Errorf("open Raft's snapshots in %s: %w", dir, err), store.Close())
 	}
@@ -184,24 +165,21 @@ const answerTimeout = 100 * time.Millisecond
 
 // close stops Raft, and waits for its end. If the disk hangs, that takes until the disk responds.
 func (g *runningRaft) close() error {
-	g.closeOnce.Do(func() {
-		g.log.stopping.Store(true)
-		// Raft never answers a command that it has committed, but not applied, when it stops.
-		ticks := time.NewTicker(time.Millisecond)
-		defer ticks.Stop()
-		for start := time.Now(); g.unanswered.Load() > 0 && time.Since(start) < answerTimeout; {
-			<-ticks.C
-		}
-		ended := g.raft.Shutdown()
-		_ = g.layer.Close() // this ends Raft's requests, which may be waiting for another member
-		err := ended.Error()
-		if err != nil {
-			err = fmt.Errorf("stop Raft: %w", err)
-		}
-		g.transport.stopHeartbeats()
-		g.closeErr = errors.Join(err, g.files.Close())
-	})
-	return g.closeErr
+	g.log.stopping.Store(true)
+	// Raft never answers a command that it has committed, but not applied, when it stops.
+	ticks := time.NewTicker(time.Millisecond)
+	defer ticks.Stop()
+	for start := time.Now(); g.unanswered.Load() > 0 && time.Since(start) < answerTimeout; {
+		<-ticks.C
+	}
+	ended := g.raft.Shutdown()
+	_ = g.layer.Close() // this ends Raft's requests, which may be waiting for another member
+	err := ended.Error()
+	if err != nil {
+		err = fmt.Errorf("stop Raft: %w", err)
+	}
+	g.transport.stopHeartbeats()
+	return errors.Join(err, g.files.Close())
 }
 
 // memberAddresses returns the members' addresses from the configuration. Raft's own configuration

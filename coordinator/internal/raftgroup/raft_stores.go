@@ -24,6 +24,7 @@ type Stores struct {
 type failStop struct {
 	raft.LogStore
 	raft.StableStore
+	writes    *writeTimer
 	onFailure func(err error) // onFailure gets the first failure, and must not block
 	applied   func() uint64   // the index of the last entry that Raft has applied
 	stopped   <-chan struct{} // stopped is closed when the coordinator stops
@@ -50,11 +51,13 @@ func (s *failStop) fail(err error) error {
 	return s.err
 }
 
-// write runs a write, unless an earlier one has failed.
+// write runs and measures a write, unless an earlier one has failed.
 func (s *failStop) write(what string, do func() error) error {
 	if err := s.firstError(); err != nil {
 		return err
 	}
+	end := s.writes.begin()
+	defer end()
 	if err := guardFile(do); err != nil {
 		return s.fail(fmt.Errorf("write Raft's %s: %w", what, err))
 	}

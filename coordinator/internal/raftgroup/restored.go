@@ -4,11 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"log/slog"
 	"os"
 	"path/filepath"
 	"time"
 
+	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
 
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
@@ -60,9 +60,7 @@ func markRestored(dir string) (*memberRecord, error) {
 
 // lastEntry returns the last entry of Raft's log and snapshots in a directory.
 func lastEntry(dir string) (last state.RaftPosition, err error) {
-	conf := raft.DefaultConfig()
-	conf.Logger = newRaftLogger(slog.New(slog.DiscardHandler))
-	store, snapshots, err := openRaftFiles(dir, conf)
+	store, snapshots, err := openRaftFiles(dir, hclog.NewNullLogger())
 	if err != nil {
 		return last, err
 	}
@@ -173,7 +171,7 @@ func (mb *Member) CheckRollback(seen partition.Stamp) {
 	if b := mb.fsm.FrozenMap(); b.IsFrozen() && b.HighestVersion >= seen.Version || !mb.leadership.checkingRollback.CompareAndSwap(false, true) {
 		return
 	}
-	started := mb.scope.Go(func() {
+	mb.scope.Go(func() {
 		defer mb.leadership.checkingRollback.Store(false)
 		if err := mb.barrier(g); err != nil {
 			return
@@ -185,7 +183,4 @@ func (mb *Member) CheckRollback(seen partition.Stamp) {
 		}
 		mb.scope.Sleep(rollbackCheckPause)
 	})
-	if !started {
-		mb.leadership.checkingRollback.Store(false)
-	}
 }

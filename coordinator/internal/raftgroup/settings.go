@@ -1,6 +1,7 @@
 package raftgroup
 
 import (
+	"cmp"
 	"crypto/rand"
 	"encoding/hex"
 	"errors"
@@ -12,34 +13,23 @@ import (
 
 // SettingsWithDefaults returns the settings that a new cluster is created with.
 func SettingsWithDefaults(s partition.Settings) partition.Settings {
-	if s.Partitions == 0 {
-		s.Partitions = 256
-	}
-	if s.ReplicationFactor == 0 {
-		s.ReplicationFactor = 3
-	}
-	if s.MinInSync == 0 {
-		s.MinInSync = s.ReplicationFactor/2 + 1
-	}
-	if s.ExpectNodes == 0 {
-		s.ExpectNodes = s.ReplicationFactor
-	}
+	s.Partitions = cmp.Or(s.Partitions, 256)
+	s.ReplicationFactor = cmp.Or(s.ReplicationFactor, 3)
+	s.MinInSync = cmp.Or(s.MinInSync, s.ReplicationFactor/2+1)
+	s.ExpectNodes = cmp.Or(s.ExpectNodes, s.ReplicationFactor)
 	return s
 }
 
 // createCluster commits the cluster's ID and settings. It returns false if that failed.
 func (mb *Member) createCluster() bool {
 	command := state.CreateCluster{
-		ClusterID: mb.config.ClusterID, Recreated: mb.config.ClusterID != "", Application: mb.config.Application,
-		Settings: SettingsWithDefaults(mb.config.Settings),
+		ClusterID: mb.config.ClusterID, Recreated: mb.config.ClusterID != "",
+		Application: cmp.Or(mb.config.Application, state.DataNodeApplication), Settings: SettingsWithDefaults(mb.config.Settings),
 	}
 	if command.ClusterID == "" {
 		var id [16]byte
 		_, _ = rand.Read(id[:]) // rand.Read never fails
 		command.ClusterID = hex.EncodeToString(id[:])
-	}
-	if command.Application == "" {
-		command.Application = state.DataNodeApplication
 	}
 	if _, err := mb.CommitInternal(command); err != nil {
 		mb.log.Warn("cluster not created; retrying", "err", err)
@@ -60,11 +50,7 @@ func (mb *Member) createCluster() bool {
 // saveClusterSettings waits until this member has applied the cluster's creation, and writes the
 // settings to member.json. It stops the coordinator if the configured settings differ.
 func (mb *Member) saveClusterSettings() {
-	for mb.fsm.Map().ClusterID == "" {
-		next := mb.fsm.NextMap()
-		if mb.fsm.Map().ClusterID != "" {
-			break
-		}
+	for next := mb.fsm.NextMap(); mb.fsm.Map().ClusterID == ""; next = mb.fsm.NextMap() {
 		select {
 		case <-mb.scope.Context().Done():
 			return
