@@ -250,7 +250,7 @@ func TestAccessCommands(t *testing.T) {
 }
 
 // Each route requires the right that the OpenAPI document names. A new route needs it there, and a row in
-// routeRights.
+// admin.routes.
 func TestRightsOfRoutes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

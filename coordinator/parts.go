@@ -69,11 +69,11 @@ func (c *Coordinator) newRouter(detector *loops.Detector, leases *loops.Leases) 
 	config := c.config
 	registrar := registration.New(registration.Config{
 		Network: config.Network, Certificates: config.Certificates, Logger: c.scope.Logger(),
-		State: c.fsm, Committer: c.member, Detector: detector, Leases: leases, Connections: c.streams,
+		State: c.fsm, Member: c.member, Detector: detector, Leases: leases, Connections: c.streams,
 	})
 	commands := admin.NewCommands(admin.CommandsConfig{
 		ID: config.ID, InitialCluster: config.InitialCluster, IsAuthorizing: config.Authorization.Enabled, Certificates: config.Certificates,
-		Scope: c.scope, FSM: c.fsm, Committer: c.member, Voters: c.member.Voters(), Detector: detector, Rebalancer: c.loops, Nodes: c.streams,
+		Scope: c.scope, FSM: c.fsm, Member: c.member, Detector: detector, Rebalancer: c.loops, Nodes: c.streams,
 	})
 	return &router{
 		requestTimeout: config.Timings.RequestTimeout, isAuthorizing: config.Authorization.Enabled,
@@ -87,11 +87,11 @@ func (c *Coordinator) newHTTPServer(rt *router, detector *loops.Detector, author
 		config.Gatherer = c.metrics.Gatherer()
 	}
 	return admin.NewServer(admin.ServerConfig{
-		ID: config.ID, Addr: config.HTTPAddr, AdvertiseAddr: config.AdvertiseHTTPAddr, AllowedHosts: config.AllowedHosts,
+		ID: config.ID, HTTPAddr: config.HTTPAddr, AdvertiseAddr: config.AdvertiseHTTPAddr, AllowedHosts: config.AllowedHosts,
 		IdleTimeout: config.Timings.HTTPIdleTimeout, Certificates: config.Certificates, Insecure: config.Insecure,
-		Gatherer: config.Gatherer, Listen: config.ListenHTTP,
+		Gatherer: config.Gatherer, ListenHTTP: config.ListenHTTP,
 		Scope: c.scope, FSM: c.fsm, Authorizer: authorizer, Router: rt, Commands: rt.commands,
-		Member: c.member, Discovery: c.member.Discovery(), Detector: detector, Rebalancer: c.loops,
+		Member: c.member, Detector: detector, Rebalancer: c.loops,
 	})
 }
 

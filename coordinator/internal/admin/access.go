@@ -52,8 +52,8 @@ func (c *Commands) changeAccess(ctx context.Context, m protocol.ChangeAccessRequ
 	left := lifecycle.TimeLeft(ctx, protocol.MaxRequestTimeout)
 	ctx, cancel := context.WithTimeout(ctx, min(storeAccessTimeout, left-min(left/5, 500*time.Millisecond))) // the rest is for the reply
 	defer cancel()
-	result := AccessResult{Version: c.fsm.Access().Version, Warnings: accessWarnings(m.Change), Operation: op.id}
-	result.MissingNodes = c.nodes.WaitAccessStored(ctx, result.Version, c.judges)
+	result := AccessResult{Version: c.FSM.Access().Version, Warnings: accessWarnings(m.Change), Operation: op.id}
+	result.MissingNodes = c.Nodes.WaitAccessStored(ctx, result.Version, c.judges)
 	c.log.Info("admin command applied", "command", op.name, "operation", op.id)
 	return okReply(recorded.Version, result)
 }
@@ -63,7 +63,7 @@ func (c *Commands) changeAccess(ctx context.Context, m protocol.ChangeAccessRequ
 // could bring back a revoked token for good. Nodes whose certificates are revoked do not count: they cannot connect
 // before a change accepts them again.
 func (c *Commands) checkNodesReported(current *access.Table) error {
-	m, reported := c.fsm.Map(), c.nodes.ReportedNodes()
+	m, reported := c.FSM.Map(), c.Nodes.ReportedNodes()
 	n, all := 0, 0
 	for i := range m.Nodes {
 		id := string(m.Nodes[i].ID)
@@ -84,13 +84,13 @@ func (c *Commands) checkNodesReported(current *access.Table) error {
 // the library do not judge; this coordinator cannot recognise such servers while they are away.
 func (c *Commands) judges() (names []string) {
 	for _, id := range c.memberIDs {
-		if id != c.id && !c.voters.IsVacant(id) {
+		if id != c.ID && !c.voters.IsVacant(id) {
 			names = append(names, id)
 		}
 	}
-	if m := c.fsm.Map(); m.Application == state.DataNodeApplication {
+	if m := c.FSM.Map(); m.Application == state.DataNodeApplication {
 		for i := range m.Nodes {
-			if !c.nodes.IsConnected(&m.Nodes[i]) {
+			if !c.Nodes.IsConnected(&m.Nodes[i]) {
 				names = append(names, string(m.Nodes[i].ID))
 			}
 		}
@@ -101,19 +101,19 @@ func (c *Commands) judges() (names []string) {
 // applyAccessChange applies a new command, or records why it is refused. The error for an unknown role
 // is not recorded: the role may be created next.
 func (c *Commands) applyAccessChange(ctx context.Context, op *operation, m *protocol.ChangeAccessRequest) (state.OperationRecord, error) {
-	current, now := c.fsm.Access(), access.TimeOf(time.Now())
+	current, now := c.FSM.Access(), access.TimeOf(time.Now())
 	switch {
 	case current == nil:
 		return state.OperationRecord{}, state.ErrNoCluster
-	case !c.isAuthorizing:
+	case !c.IsAuthorizing:
 		return state.OperationRecord{}, errAuthorizationOff
-	case c.fsm.IsFrozen() && !state.IsAccessChangeAllowedWhileFrozen(m.Change):
+	case c.FSM.IsFrozen() && !state.IsAccessChangeAllowedWhileFrozen(m.Change):
 		return state.OperationRecord{}, state.ErrMapFrozen
 	}
 	if err := c.checkNodesReported(current); err != nil {
 		return state.OperationRecord{}, err
 	}
-	if node := c.nodes.NodeWithNewerAccess(current.Version); node != "" {
+	if node := c.Nodes.NodeWithNewerAccess(current.Version); node != "" {
 		return state.OperationRecord{}, fmt.Errorf("%w: node %s has a newer access table, which the coordinators take over first", raftgroup.ErrNotApplied, node)
 	}
 	change := withTimes(m.Change, now, m.TTL)
@@ -136,11 +136,11 @@ func (c *Commands) applyAccessChange(ctx context.Context, op *operation, m *prot
 func (c *Commands) checkRevocation(change access.Change) error {
 	revocation, _ := change.(access.RevokeCertificate)
 	subject := revocation.Revocation.Subject
-	if c.certificates != nil && c.certificates.IsAuthority(subject) {
+	if c.Certificates != nil && c.Certificates.IsAuthority(subject) {
 		return fmt.Errorf("%w: %s is the certificate of an authority: remove it from %s of all processes instead", access.ErrInvalid, subject, certs.AuthoritiesFile)
 	}
-	if c.certificates != nil && c.certificates.HasIssuer(subject) {
-		return fmt.Errorf("%w: %s is the certificate of an authority that has signed that of coordinator %s: first give all coordinators certificates of another one", access.ErrInvalid, subject, c.id)
+	if c.Certificates != nil && c.Certificates.HasIssuer(subject) {
+		return fmt.Errorf("%w: %s is the certificate of an authority that has signed that of coordinator %s: first give all coordinators certificates of another one", access.ErrInvalid, subject, c.ID)
 	}
 	id, isCoordinator := strings.CutPrefix(subject, string(certs.Coordinator)+"/")
 	if !isCoordinator || !slices.Contains(c.memberIDs, id) || c.voters.IsVacant(id) {

@@ -1,6 +1,6 @@
 // Package admin is what an operator sees of a coordinator. Server is the HTTP interface, on every
 // coordinator: it answers questions itself, and passes commands to a Router. Commands applies them on
-// the leader, once for each operation ID. The package changes the map only through a Committer.
+// the leader, once for each operation ID. The package changes the map only through raftgroup.Member.Commit.
 package admin
 
 import (
@@ -25,21 +25,6 @@ import (
 	"github.com/holdfast-io/holdfast/transport/access"
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
-
-// Committer commits commands through Raft: see raftgroup.Member.
-type Committer interface {
-	Commit(context.Context, state.Command) (state.Result, error)
-}
-
-// Voters is Raft's configuration: see raftgroup.Voters.
-type Voters interface {
-	Stores() map[string]partition.StoreID
-	IsVacant(id string) bool
-	IsReachable(id string) bool
-	RunningStore(id string) (partition.StoreID, bool)
-	Add(ctx context.Context, id string, store partition.StoreID) error
-	Remove(ctx context.Context, id string, store partition.StoreID) error
-}
 
 // Detector knows the health of the nodes: see loops.Detector.
 type Detector interface {
@@ -74,8 +59,7 @@ type CommandsConfig struct {
 
 	Scope      *lifecycle.Scope
 	FSM        *fsm.FSM
-	Committer  Committer
-	Voters     Voters
+	Member     *raftgroup.Member
 	Detector   Detector
 	Rebalancer Rebalancer
 	Nodes      Nodes
@@ -83,29 +67,17 @@ type CommandsConfig struct {
 
 // Commands applies and previews admin commands, on the leader. Its methods are safe for concurrent use.
 type Commands struct {
-	id            string
-	addrs         map[string]string // the peer address of each member
-	memberIDs     []string          // all members, sorted
-	isAuthorizing bool
-	certificates  *certs.Store
-
-	log        *slog.Logger
-	scope      *lifecycle.Scope
-	fsm        *fsm.FSM
-	member     Committer
-	voters     Voters
-	detector   Detector
-	rebalancer Rebalancer
-	nodes      Nodes
-
+	CommandsConfig
+	log             *slog.Logger
+	voters          *raftgroup.Voters
+	memberIDs       []string      // all members, sorted
 	voterChangeSlot chan struct{} // voterChangeSlot has an element while a coordinator is added or removed
 }
 
 // NewCommands returns the admin commands of a coordinator.
 func NewCommands(c CommandsConfig) *Commands {
 	return &Commands{
-		id: c.ID, addrs: c.InitialCluster, memberIDs: slices.Sorted(maps.Keys(c.InitialCluster)), isAuthorizing: c.IsAuthorizing, certificates: c.Certificates,
-		log: c.Scope.Logger(), scope: c.Scope, fsm: c.FSM, member: c.Committer, voters: c.Voters, detector: c.Detector, rebalancer: c.Rebalancer, nodes: c.Nodes,
+		CommandsConfig: c, log: c.Scope.Logger(), voters: c.Member.Voters(), memberIDs: slices.Sorted(maps.Keys(c.InitialCluster)),
 		voterChangeSlot: make(chan struct{}, 1),
 	}
 }
@@ -153,7 +125,7 @@ func (c *Commands) lookUpOperation(op *operation) (recorded state.OperationRecor
 	if err := state.ValidateOperationID(op.id); err != nil {
 		return state.OperationRecord{}, false, err
 	}
-	recorded, found = c.fsm.Operation(op.id)
+	recorded, found = c.FSM.Operation(op.id)
 	if found && recorded.Fingerprint != op.fingerprint {
 		return state.OperationRecord{}, false, fmt.Errorf("operation ID %q: %w", op.id, state.ErrOperationReused)
 	}
@@ -168,7 +140,7 @@ func (c *Commands) applyOperation(ctx context.Context, op *operation, step state
 	if step.Node == "" {
 		step.Node = op.node
 	}
-	result, err := c.member.Commit(ctx, step)
+	result, err := c.Member.Commit(ctx, step)
 	if err != nil {
 		return state.OperationRecord{}, err
 	}

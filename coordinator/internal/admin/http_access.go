@@ -16,45 +16,52 @@ import (
 // maxTokenTTL is the longest lifetime of a token that expires.
 const maxTokenTTL = 10 * 365 * 24 * time.Hour
 
-// addAccessRoutes adds the routes for users, tokens, roles and revoked certificates.
-func (s *Server) addAccessRoutes(r chi.Router) {
-	r.Get("/v1/users", s.getAccess(func(t *access.Table) any { return map[string]any{"users": append([]access.User{}, t.Users...)} }))
-	r.Get("/v1/tokens", s.getAccess(func(t *access.Table) any { return map[string]any{"tokens": tokensJSON(t.Tokens)} }))
-	r.Get("/v1/roles", s.getAccess(func(t *access.Table) any {
-		return map[string]any{"roles": slices.Concat(access.BuiltInRoles(), t.Roles)}
-	}))
-	r.Get("/v1/certificates", s.getAccess(func(t *access.Table) any {
-		return map[string]any{"revoked": revocationsOf(t)}
-	}))
-	r.Post("/v1/users/{id}", postAccess(s, func(id string, body struct {
+// These types are the bodies of the requests that postAccess serves.
+type (
+	userBody struct {
 		Role string `json:"role"`
-	}) access.Change {
-		return access.SetUser{User: access.User{Name: id, Role: body.Role}}
-	}))
-	r.Post("/v1/users/{id}/delete", postAccess(s, func(id string, _ struct{}) access.Change { return access.DeleteUser{Name: id} }))
-	r.Post("/v1/tokens", s.postToken)
-	r.Post("/v1/tokens/{id}/revoke", postAccess(s, func(id string, _ struct{}) access.Change { return access.RevokeToken{ID: access.TokenID(id)} }))
-	r.Post("/v1/roles/{id}", postAccess(s, func(id string, body struct {
+	}
+	roleBody struct {
 		Capability access.Capability `json:"capability"`
 		Grants     []access.Grant    `json:"grants"`
-	}) access.Change {
-		return access.SetRole{Role: access.Role{Name: id, Capability: body.Capability, Grants: body.Grants}}
-	}))
-	r.Post("/v1/roles/{id}/delete", postAccess(s, func(id string, body struct {
+	}
+	forceBody struct {
 		Force bool `json:"force"`
-	}) access.Change {
-		return access.DeleteRole{Name: id, Force: body.Force}
-	}))
-	type certificate struct {
+	}
+	certificateBody struct {
 		Subject access.CertificateSubject `json:"subject"`
 	}
-	r.Post("/v1/certificates/revoke", postAccess(s, func(_ string, body certificate) access.Change {
-		return access.RevokeCertificate{Revocation: access.Revocation{Subject: string(body.Subject)}}
-	}))
-	r.Post("/v1/certificates/accept", postAccess(s, func(_ string, body certificate) access.Change {
-		return access.AcceptCertificate{Subject: string(body.Subject)}
-	}))
+)
+
+func setUser(id string, body userBody) access.Change {
+	return access.SetUser{User: access.User{Name: id, Role: body.Role}}
 }
+
+func deleteUser(id string, _ struct{}) access.Change { return access.DeleteUser{Name: id} }
+
+func revokeToken(id string, _ struct{}) access.Change {
+	return access.RevokeToken{ID: access.TokenID(id)}
+}
+
+func setRole(id string, body roleBody) access.Change {
+	return access.SetRole{Role: access.Role{Name: id, Capability: body.Capability, Grants: body.Grants}}
+}
+
+func deleteRole(id string, body forceBody) access.Change {
+	return access.DeleteRole{Name: id, Force: body.Force}
+}
+
+func revokeCertificate(_ string, body certificateBody) access.Change {
+	return access.RevokeCertificate{Revocation: access.Revocation{Subject: string(body.Subject)}}
+}
+
+func acceptCertificate(_ string, body certificateBody) access.Change {
+	return access.AcceptCertificate{Subject: string(body.Subject)}
+}
+
+func usersOf(t *access.Table) []access.User { return append([]access.User{}, t.Users...) }
+
+func rolesOf(t *access.Table) []access.Role { return slices.Concat(access.BuiltInRoles(), t.Roles) }
 
 // Revocation is a revocation in the response to GET /v1/certificates.
 type Revocation struct {
@@ -78,35 +85,32 @@ type tokenJSON struct {
 	ExpiresAt access.Time `json:"expires_at,omitzero"`
 }
 
-func tokensJSON(tokens []access.Token) []tokenJSON {
-	out := make([]tokenJSON, len(tokens))
-	for i, t := range tokens {
+func tokensOf(table *access.Table) []tokenJSON {
+	out := make([]tokenJSON, len(table.Tokens))
+	for i, t := range table.Tokens {
 		out[i] = tokenJSON{ID: t.ID, Role: t.Role, CreatedAt: t.CreatedAt, ExpiresAt: t.ExpiresAt}
 	}
 	return out
 }
 
-// getAccess responds with a part of the access table.
-func (s *Server) getAccess(part func(*access.Table) any) http.HandlerFunc {
-	return func(w http.ResponseWriter, _ *http.Request) {
-		t := s.fsm.Access()
+// getAccess responds with a list of the access table, under a name.
+func getAccess[T any](name string, list func(*access.Table) []T) handler {
+	return func(s *Server, w http.ResponseWriter, _ *http.Request) {
+		t := s.FSM.Access()
 		if t == nil {
 			problem(w, http.StatusServiceUnavailable, "unavailable", "the cluster is not created yet")
 			return
 		}
-		writeJSON(w, part(t))
+		writeJSON(w, map[string]any{name: list(t)})
 	}
 }
 
 // postAccess runs a change of the access table. The path may name its subject.
-func postAccess[Body any](s *Server, change func(id string, body Body) access.Change) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
+func postAccess[Body any](change func(id string, body Body) access.Change) handler {
+	return func(s *Server, w http.ResponseWriter, r *http.Request) {
 		var body Body
-		if r.ContentLength != 0 {
-			if err := decodeBody(w, r, &body); err != nil {
-				problem(w, http.StatusBadRequest, "bad-request", err.Error())
-				return
-			}
+		if r.ContentLength != 0 && !readBody(w, r, &body) {
+			return
 		}
 		s.serveAccessChange(w, r, protocol.ChangeAccessRequest{Change: change(chi.URLParam(r, "id"), body)})
 	}
@@ -115,7 +119,7 @@ func postAccess[Body any](s *Server, change func(id string, body Body) access.Ch
 // serveAccessChange refuses changes while authorization is off. The leader checks that too, but this
 // coordinator may have another setting.
 func (s *Server) serveAccessChange(w http.ResponseWriter, r *http.Request, m protocol.ChangeAccessRequest) {
-	if s.authorizer == nil {
+	if s.Authorizer == nil {
 		w.Header()[OperationHeader] = r.Header[OperationHeader] // the header tells the client that this refusal is the result
 		problem(w, http.StatusConflict, "refused", errAuthorizationOff.Error())
 		return

@@ -28,9 +28,9 @@ func (s *Server) serveAdminCommand(w http.ResponseWriter, r *http.Request, comma
 	}
 	w.Header().Set(OperationHeader, operation)
 	_ = http.NewResponseController(w).SetReadDeadline(time.Time{}) // the deadline was for the body, which is read
-	caller, m := s.authorizer.Session(r), command(operation)
+	caller, m := s.Authorizer.Session(r), command(operation)
 	caller.SetCommand(commandName(m))
-	reply, err := s.router.RouteCommand(r.Context(), timeout, m, caller.CheckAgain)
+	reply, err := s.Router.RouteCommand(r.Context(), timeout, m, caller.CheckAgain)
 	if err != nil {
 		caller.Refuse(w, err)
 		return
@@ -102,9 +102,9 @@ func writeAdminReply(w http.ResponseWriter, reply protocol.Reply) {
 	}
 }
 
-// postAdminCommand runs an admin command about a node or a coordinator.
-func (s *Server) postAdminCommand(action protocol.AdminAction) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
+// postAction runs an admin command about a node or a coordinator.
+func postAction(action protocol.AdminAction) handler {
+	return func(s *Server, w http.ResponseWriter, r *http.Request) {
 		var body struct {
 			Lost        bool              `json:"lost"`
 			Confirm     bool              `json:"confirm"`
@@ -112,11 +112,8 @@ func (s *Server) postAdminCommand(action protocol.AdminAction) http.HandlerFunc 
 			Incarnation uint64            `json:"incarnation"` // the incarnation in the preview, for a lost disk
 			Store       partition.StoreID `json:"store_id"`    // the store to accept, for accept-start
 		}
-		if r.ContentLength != 0 {
-			if err := decodeBody(w, r, &body); err != nil {
-				problem(w, http.StatusBadRequest, "bad-request", err.Error())
-				return
-			}
+		if r.ContentLength != 0 && !readBody(w, r, &body) {
+			return
 		}
 		s.serveAdminCommand(w, r, func(operation string) protocol.Message {
 			return protocol.AdminRequest{
@@ -130,8 +127,7 @@ func (s *Server) postAdminCommand(action protocol.AdminAction) http.HandlerFunc 
 // postRebalance changes the rebalancing settings.
 func (s *Server) postRebalance(w http.ResponseWriter, r *http.Request) {
 	var change partition.RebalanceChange
-	if err := decodeBody(w, r, &change); err != nil {
-		problem(w, http.StatusBadRequest, "bad-request", err.Error())
+	if !readBody(w, r, &change) {
 		return
 	}
 	s.serveAdminCommand(w, r, func(operation string) protocol.Message {
@@ -140,16 +136,15 @@ func (s *Server) postRebalance(w http.ResponseWriter, r *http.Request) {
 }
 
 // postRecover recovers a partition.
-func (s *Server) postRecover(unsafe bool) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
+func postRecover(unsafe bool) handler {
+	return func(s *Server, w http.ResponseWriter, r *http.Request) {
 		var body struct {
 			Partition *partition.ID    `json:"partition"`
 			Node      partition.NodeID `json:"node"`
 			Confirm   bool             `json:"confirm"`
 			Epoch     partition.Epoch  `json:"epoch"` // the epoch in the preview
 		}
-		if err := decodeBody(w, r, &body); err != nil {
-			problem(w, http.StatusBadRequest, "bad-request", err.Error())
+		if !readBody(w, r, &body) {
 			return
 		}
 		if body.Partition == nil {
@@ -169,11 +164,8 @@ func (s *Server) postCancelMoves(w http.ResponseWriter, r *http.Request) {
 	var body struct {
 		Partitions []partition.ID `json:"partitions"`
 	}
-	if r.ContentLength != 0 {
-		if err := decodeBody(w, r, &body); err != nil {
-			problem(w, http.StatusBadRequest, "bad-request", err.Error())
-			return
-		}
+	if r.ContentLength != 0 && !readBody(w, r, &body) {
+		return
 	}
 	s.serveAdminCommand(w, r, func(operation string) protocol.Message {
 		return protocol.AdminRequest{Operation: operation, Action: protocol.ActionCancelMoves, Moves: body.Partitions}
@@ -187,11 +179,8 @@ func (s *Server) postRecoverMap(w http.ResponseWriter, r *http.Request) {
 		Lost            []partition.NodeID `json:"lost"`
 		Confirm         bool               `json:"confirm"`
 	}
-	if r.ContentLength != 0 {
-		if err := decodeBody(w, r, &body); err != nil {
-			problem(w, http.StatusBadRequest, "bad-request", err.Error())
-			return
-		}
+	if r.ContentLength != 0 && !readBody(w, r, &body) {
+		return
 	}
 	s.serveAdminCommand(w, r, func(operation string) protocol.Message {
 		return protocol.RecoverMapRequest{Operation: operation, ReportsRevision: body.ReportsRevision, LostNodes: body.Lost, Confirmed: body.Confirm}

@@ -12,18 +12,18 @@ import (
 	"github.com/go-chi/chi/v5"
 
 	"github.com/holdfast-io/holdfast/coordinator/liveness"
-	"github.com/holdfast-io/holdfast/coordinator/state"
 	"github.com/holdfast-io/holdfast/docs"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
+	"github.com/holdfast-io/holdfast/transport/httpprofile"
 )
 
 // maxKeySize is the longest key in bytes, as on the data nodes.
 const maxKeySize = 1024
 
 func (s *Server) getPartitions(w http.ResponseWriter, _ *http.Request) {
-	m := s.fsm.Map()
+	m := s.FSM.Map()
 	writeJSON(w, json.RawMessage(s.responses.partitions.Get(weak.Make(m), func() []byte { return mustMarshal(mapjson.PartitionsOf(m)) })))
 }
 
@@ -33,7 +33,7 @@ func (s *Server) getPartition(w http.ResponseWriter, r *http.Request) {
 		problem(w, http.StatusBadRequest, "bad-partition", err.Error())
 		return
 	}
-	m := s.fsm.Map()
+	m := s.FSM.Map()
 	p, ok := m.Partition(id)
 	switch {
 	case !m.Placed():
@@ -46,8 +46,8 @@ func (s *Server) getPartition(w http.ResponseWriter, r *http.Request) {
 }
 
 func (s *Server) getNodes(w http.ResponseWriter, _ *http.Request) {
-	m := s.fsm.Map()
-	health := s.detector.Health(m)
+	m := s.FSM.Map()
+	health := s.Detector.Health(m)
 	nodes := mapjson.NodesOf(m, func(id partition.NodeID) string {
 		if h := health[id]; h.State != liveness.Live {
 			return h.State.String() + ": " + h.Reason
@@ -57,7 +57,7 @@ func (s *Server) getNodes(w http.ResponseWriter, _ *http.Request) {
 	for i := range nodes.Nodes {
 		n := &nodes.Nodes[i]
 		h := health[n.ID]
-		report := s.detector.Report(&m.Nodes[i])
+		report := s.Detector.Report(&m.Nodes[i])
 		n.CorruptReplicas, n.DiskFree, n.DiskFull = report.CorruptPartitions(), h.FreeBytes, h.DiskFull
 		n.UnreachableFrom, n.ReportedSlowBy = h.UnreachableFrom, h.ReportedSlowBy
 	}
@@ -65,10 +65,12 @@ func (s *Server) getNodes(w http.ResponseWriter, _ *http.Request) {
 }
 
 func (s *Server) getCluster(w http.ResponseWriter, _ *http.Request) {
-	cluster := mapjson.ClusterOf(s.fsm.Map(), s.member.Leader(), s.member.Coordinators())
-	cluster.ForeignNodes = s.foreignCallersJSON()
-	cluster.Security = mapjson.SecurityOf(s.config.Certificates != nil, s.config.Insecure)
-	if err := s.discovery.BootstrapBlocked(); err != nil {
+	cluster := mapjson.ClusterOf(s.FSM.Map(), s.Member.Leader(), s.Member.Coordinators())
+	for _, n := range s.Member.Discovery().ForeignCallers() {
+		cluster.ForeignNodes = append(cluster.ForeignNodes, mapjson.ForeignNode(n))
+	}
+	cluster.Security = mapjson.SecurityOf(s.Certificates != nil, s.Insecure)
+	if err := s.Member.Discovery().BootstrapBlocked(); err != nil {
 		cluster.BootstrapBlocked = err.Error()
 	}
 	writeJSON(w, cluster)
@@ -80,7 +82,7 @@ func (s *Server) getLocation(w http.ResponseWriter, r *http.Request) {
 		problem(w, http.StatusBadRequest, "bad-key", fmt.Sprintf("want a percent-encoded key of 1 to %d bytes after /v1/locate/", maxKeySize))
 		return
 	}
-	m := s.fsm.Map()
+	m := s.FSM.Map()
 	location, placed := mapjson.Locate(m, []byte(key))
 	if !placed {
 		problem(w, http.StatusServiceUnavailable, "unavailable", s.placementStatus(m))
@@ -94,39 +96,43 @@ func (s *Server) placementStatus(m *partition.Map) string {
 	if m.ClusterID == "" {
 		return "the cluster is not created yet"
 	}
-	return "the first placement " + m.PlacementStatus(s.detector.SuspectedNodes(m))
+	return "the first placement " + m.PlacementStatus(s.Detector.SuspectedNodes(m))
 }
 
 // getOpenAPI returns the description of the HTTP interface.
-func getOpenAPI(w http.ResponseWriter, _ *http.Request) {
+func (*Server) getOpenAPI(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Type", "application/yaml")
 	_, _ = w.Write(docs.OpenAPI)
 }
 
 // getOverrides returns the recoveries by operators, and the incarnations that wait for one.
 func (s *Server) getOverrides(w http.ResponseWriter, _ *http.Request) {
-	writeJSON(w, map[string]any{"overrides": s.fsm.Overrides(), "unsettled_incarnations": s.fsm.Unsettled()})
+	writeJSON(w, map[string]any{"overrides": s.FSM.Overrides(), "unsettled_incarnations": s.FSM.Unsettled()})
+}
+
+func (s *Server) getMetrics(w http.ResponseWriter, r *http.Request) { s.metrics.ServeHTTP(w, r) }
+
+func (s *Server) getProfile(w http.ResponseWriter, r *http.Request) {
+	httpprofile.Handler(s.Authorizer == nil, writeRefusal)(w, r)
+}
+
+// getStatus responds with a status that holds whenever the server answers.
+func getStatus(status string) handler {
+	return func(_ *Server, w http.ResponseWriter, _ *http.Request) {
+		writeJSON(w, map[string]string{"status": status})
+	}
 }
 
 func (s *Server) getReady(w http.ResponseWriter, r *http.Request) {
-	if err := s.member.Ready(); err != nil {
+	if err := s.Member.Ready(); err != nil {
 		reason := "the coordinator is not ready"
-		if s.authorizer.Session(r).MayView() {
+		if s.Authorizer.Session(r).MayView() {
 			reason = err.Error()
 		}
 		problem(w, http.StatusServiceUnavailable, "not-ready", reason)
 		return
 	}
 	writeJSON(w, map[string]string{"status": "ready"})
-}
-
-// foreignCallersJSON is foreignCallers for /v1/cluster.
-func (s *Server) foreignCallersJSON() []mapjson.ForeignNode {
-	out := []mapjson.ForeignNode{}
-	for _, s := range s.discovery.ForeignCallers() {
-		out = append(out, mapjson.ForeignNode{Node: s.Node, ClusterID: s.ClusterID})
-	}
-	return out
 }
 
 // cachedResponses are the responses that are expensive to compute for a large map.
@@ -144,17 +150,17 @@ type planKey struct {
 
 // getPlan returns the planned moves, with reasons.
 func (s *Server) getPlan(w http.ResponseWriter, _ *http.Request) {
-	m := s.fsm.Map()
-	key := planKey{weak.Make(m), int64(s.scope.Now() / time.Second)}
+	m := s.FSM.Map()
+	key := planKey{weak.Make(m), int64(s.Scope.Now() / time.Second)}
 	writeJSON(w, json.RawMessage(s.responses.plan.Get(key, func() []byte {
-		return mustMarshal(mapjson.PlanOf(m, partition.Plan(m, s.rebalancer.Outlook().Options)))
+		return mustMarshal(mapjson.PlanOf(m, partition.Plan(m, s.Rebalancer.Outlook().Options)))
 	})))
 }
 
 // getMoves returns the moves under way, with their progress.
 func (s *Server) getMoves(w http.ResponseWriter, _ *http.Request) {
-	moves := mapjson.MovesOf(s.fsm.Map(), s.learnerProgress)
-	outlook := s.rebalancer.Outlook()
+	moves := mapjson.MovesOf(s.FSM.Map(), s.learnerProgress)
+	outlook := s.Rebalancer.Outlook()
 	moves.NoRoom, moves.NotReplaced = outlook.NoRoom, outlook.NotReplaced
 	for i := range moves.Moves {
 		moves.Moves[i].StuckReason = outlook.StuckMoves[moves.Moves[i].Partition]
@@ -164,11 +170,11 @@ func (s *Server) getMoves(w http.ResponseWriter, _ *http.Request) {
 
 // learnerProgress returns the progress that a learner's node has reported.
 func (s *Server) learnerProgress(id partition.ID, node partition.NodeID) mapjson.Progress {
-	n, known := s.fsm.Map().Node(node)
+	n, known := s.FSM.Map().Node(node)
 	if !known {
 		return mapjson.Progress{}
 	}
-	report := s.detector.Report(n)
+	report := s.Detector.Report(n)
 	var p mapjson.Progress
 	for _, l := range report.Learners {
 		if l.Partition == id {
@@ -192,20 +198,16 @@ type ownerJSON struct {
 
 // getOwners returns the partitions that programs own alone.
 func (s *Server) getOwners(w http.ResponseWriter, _ *http.Request) {
-	writeJSON(w, map[string]any{"owners": ownersJSON(s.fsm.Owners())})
-}
-
-func ownersJSON(owners []state.Owner) []ownerJSON {
 	out := []ownerJSON{}
-	for id := range owners {
-		if o := &owners[id]; !o.IsZero() {
+	for id, o := range s.FSM.Owners() {
+		if !o.IsZero() {
 			out = append(out, ownerJSON{Partition: partition.ID(id), Node: o.Session.Node, Incarnation: o.Session.Incarnation, Token: o.Token, Revoked: o.Revoked})
 		}
 	}
-	return out
+	writeJSON(w, map[string]any{"owners": out})
 }
 
 // getRecoverMap returns whether the map is frozen, and previews its recovery.
 func (s *Server) getRecoverMap(w http.ResponseWriter, _ *http.Request) {
-	writeJSON(w, s.commands.previewMapRecovery(nil))
+	writeJSON(w, s.Commands.previewMapRecovery(nil))
 }

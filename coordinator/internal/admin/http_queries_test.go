@@ -28,7 +28,7 @@ func TestPlanIsCached(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := NewServer(ServerConfig{Scope: lifecycle.New(nil, nil), FSM: fsm.New(nil, nil), Rebalancer: idleRebalancer{}})
-		c.responses.plan.Get(planKey{forMap: weak.Make(c.fsm.Map())}, func() []byte { return []byte(`"first"`) })
+		c.responses.plan.Get(planKey{forMap: weak.Make(c.FSM.Map())}, func() []byte { return []byte(`"first"`) })
 		isFirst := func() bool {
 			w := httptest.NewRecorder()
 			c.getPlan(w, httptest.NewRequest(http.MethodGet, "/v1/plan", http.NoBody))

@@ -4,56 +4,22 @@ import (
 	"log/slog"
 	"net/http"
 
-	"github.com/go-chi/chi/v5"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
-
 	"github.com/holdfast-io/holdfast/coordinator/internal/metrics"
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/transport/access"
 	"github.com/holdfast-io/holdfast/transport/certs"
 	"github.com/holdfast-io/holdfast/transport/httpaccess"
-	"github.com/holdfast-io/holdfast/transport/httpguard"
 	"github.com/holdfast-io/holdfast/transport/httpprofile"
 )
 
-// addRoutes adds the routes that docs/http-api.md describes.
-func (s *Server) addRoutes(r chi.Router) {
-	r.Get("/v1/partitions", s.getPartitions)
-	r.Get("/v1/partitions/{id}", s.getPartition)
-	r.Get("/v1/nodes", s.getNodes)
-	r.Get("/v1/cluster", s.getCluster)
-	r.Get("/v1/locate/*", s.getLocation)
-	r.Get("/v1/overrides", s.getOverrides)
-	r.Get("/v1/owners", s.getOwners)
-	r.Get("/v1/plan", s.getPlan)
-	r.Get("/v1/moves", s.getMoves)
-	r.Get("/v1/recover-map", s.getRecoverMap)
-	r.Get("/v1/openapi.yaml", getOpenAPI)
-	r.Get(httpprofile.Route, httpprofile.Handler(s.authorizer == nil, writeRefusal))
-
-	r.Post("/v1/nodes/{id}/drain", s.postAdminCommand(protocol.ActionDrain))
-	r.Post("/v1/nodes/{id}/undrain", s.postAdminCommand(protocol.ActionUndrain))
-	r.Post("/v1/nodes/{id}/remove", s.postAdminCommand(protocol.ActionRemove))
-	r.Post("/v1/nodes/{id}/weight", s.postAdminCommand(protocol.ActionWeight))
-	r.Post("/v1/nodes/{id}/accept-start", s.postAdminCommand(protocol.ActionAcceptStart))
-	r.Post("/v1/rebalance", s.postRebalance)
-	r.Post("/v1/moves/cancel", s.postCancelMoves)
-	r.Post("/v1/coordinators/{id}/add", s.postAdminCommand(protocol.ActionAddCoordinator))
-	r.Post("/v1/coordinators/{id}/remove", s.postAdminCommand(protocol.ActionRemoveCoordinator))
-	r.Post("/v1/new-lineage", s.postAdminCommand(protocol.ActionNewLineage))
-	r.Post("/v1/recover-map", s.postRecoverMap)
-	r.Post("/v1/recover", s.postRecover(false))
-	r.Post("/v1/unsafe-recover", s.postRecover(true))
-
-	s.addAccessRoutes(r)
-
-	r.Get("/livez", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, map[string]string{"status": "live"}) })
-	// A started coordinator has opened its data directory, and has waited up to a second for the
-	// others. The next process may then start.
-	r.Get("/startupz", func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, map[string]string{"status": "started"}) })
-	r.Get("/readyz", s.getReady)
-	r.Method(http.MethodGet, "/metrics", promhttp.HandlerFor(s.config.Gatherer, promhttp.HandlerOpts{MaxRequestsInFlight: httpguard.MaxConcurrentScrapes}))
+// route is an endpoint that docs/http-api.md describes, with the right that it requires.
+type route struct {
+	method, pattern string
+	right           httpaccess.Right
+	serve           handler
 }
+
+type handler func(*Server, http.ResponseWriter, *http.Request)
 
 var (
 	canView    = httpaccess.Capability(access.View)
@@ -61,63 +27,66 @@ var (
 	canAdmin   = httpaccess.Capability(access.Admin)
 )
 
-// routeRights has the right that each route requires, with authorization. A route without a row is
-// refused, and a test fails.
-var routeRights = map[httpaccess.Endpoint]httpaccess.Right{
-	{Method: "GET", Pattern: "/livez"}:    httpaccess.Public,
-	{Method: "GET", Pattern: "/startupz"}: httpaccess.Public,
-	{Method: "GET", Pattern: "/readyz"}:   httpaccess.Public, // the reason needs the capability view
+var routes = []route{
+	{"GET", "/livez", httpaccess.Public, getStatus("live")},
+	// A started coordinator has opened its data directory, and has waited up to a second for the
+	// others. The next process may then start.
+	{"GET", "/startupz", httpaccess.Public, getStatus("started")},
+	{"GET", "/readyz", httpaccess.Public, (*Server).getReady}, // the reason needs the capability view
+	{"GET", "/v1/openapi.yaml", httpaccess.Public, (*Server).getOpenAPI},
 
-	{Method: "GET", Pattern: "/v1/openapi.yaml"}: httpaccess.Public,
+	// Clients find nodes with these routes.
+	{"GET", "/v1/partitions", httpaccess.Identified, (*Server).getPartitions},
+	{"GET", "/v1/partitions/{id}", httpaccess.Identified, (*Server).getPartition},
+	{"GET", "/v1/nodes", httpaccess.Identified, (*Server).getNodes},
+	{"GET", "/v1/cluster", httpaccess.Identified, (*Server).getCluster},
+	{"GET", "/v1/locate/*", httpaccess.Identified, (*Server).getLocation},
 
-	{Method: "GET", Pattern: "/v1/partitions"}:      httpaccess.Identified, // clients find nodes with these
-	{Method: "GET", Pattern: "/v1/partitions/{id}"}: httpaccess.Identified,
-	{Method: "GET", Pattern: "/v1/nodes"}:           httpaccess.Identified,
-	{Method: "GET", Pattern: "/v1/cluster"}:         httpaccess.Identified,
-	{Method: "GET", Pattern: "/v1/locate/*"}:        httpaccess.Identified,
+	{"GET", "/metrics", canView, (*Server).getMetrics},
+	{"GET", "/v1/overrides", canView, (*Server).getOverrides},
+	{"GET", "/v1/owners", canView, (*Server).getOwners},
+	{"GET", "/v1/plan", canView, (*Server).getPlan},
+	{"GET", "/v1/moves", canView, (*Server).getMoves},
+	{"GET", "/v1/recover-map", canView, (*Server).getRecoverMap},
 
-	{Method: "GET", Pattern: "/metrics"}:        canView,
-	{Method: "GET", Pattern: "/v1/overrides"}:   canView,
-	{Method: "GET", Pattern: "/v1/owners"}:      canView,
-	{Method: "GET", Pattern: "/v1/plan"}:        canView,
-	{Method: "GET", Pattern: "/v1/moves"}:       canView,
-	{Method: "GET", Pattern: "/v1/recover-map"}: canView,
+	{"POST", "/v1/nodes/{id}/drain", canOperate, postAction(protocol.ActionDrain)},
+	{"POST", "/v1/nodes/{id}/undrain", canOperate, postAction(protocol.ActionUndrain)},
+	{"POST", "/v1/nodes/{id}/weight", canOperate, postAction(protocol.ActionWeight)},
+	{"POST", "/v1/rebalance", canOperate, (*Server).postRebalance},
+	{"POST", "/v1/moves/cancel", canOperate, (*Server).postCancelMoves},
 
-	{Method: "POST", Pattern: "/v1/nodes/{id}/drain"}:   canOperate,
-	{Method: "POST", Pattern: "/v1/nodes/{id}/undrain"}: canOperate,
-	{Method: "POST", Pattern: "/v1/nodes/{id}/weight"}:  canOperate,
-	{Method: "POST", Pattern: "/v1/rebalance"}:          canOperate,
-	{Method: "POST", Pattern: "/v1/moves/cancel"}:       canOperate,
+	{"POST", "/v1/nodes/{id}/remove", canAdmin, postAction(protocol.ActionRemove)},
+	{"POST", "/v1/nodes/{id}/accept-start", canAdmin, postAction(protocol.ActionAcceptStart)},
+	{"POST", "/v1/coordinators/{id}/add", canAdmin, postAction(protocol.ActionAddCoordinator)},
+	{"POST", "/v1/coordinators/{id}/remove", canAdmin, postAction(protocol.ActionRemoveCoordinator)},
+	{"POST", "/v1/new-lineage", canAdmin, postAction(protocol.ActionNewLineage)},
+	{"POST", "/v1/recover", canAdmin, postRecover(false)},
+	{"POST", "/v1/unsafe-recover", canAdmin, postRecover(true)},
+	{"POST", "/v1/recover-map", canAdmin, (*Server).postRecoverMap},
+	{"GET", httpprofile.Route, canAdmin, (*Server).getProfile},
 
-	{Method: "POST", Pattern: "/v1/nodes/{id}/remove"}:        canAdmin,
-	{Method: "POST", Pattern: "/v1/nodes/{id}/accept-start"}:  canAdmin,
-	{Method: "POST", Pattern: "/v1/coordinators/{id}/add"}:    canAdmin,
-	{Method: "POST", Pattern: "/v1/coordinators/{id}/remove"}: canAdmin,
-	{Method: "POST", Pattern: "/v1/new-lineage"}:              canAdmin,
-	{Method: "POST", Pattern: "/v1/recover"}:                  canAdmin,
-	{Method: "POST", Pattern: "/v1/unsafe-recover"}:           canAdmin,
-	{Method: "POST", Pattern: "/v1/recover-map"}:              canAdmin,
-
-	{Method: "GET", Pattern: httpprofile.Route}: canAdmin,
-
-	{Method: "GET", Pattern: "/v1/users"}:                canAdmin,
-	{Method: "GET", Pattern: "/v1/tokens"}:               canAdmin,
-	{Method: "GET", Pattern: "/v1/roles"}:                canAdmin,
-	{Method: "GET", Pattern: "/v1/certificates"}:         canAdmin,
-	{Method: "POST", Pattern: "/v1/users/{id}"}:          canAdmin,
-	{Method: "POST", Pattern: "/v1/users/{id}/delete"}:   canAdmin,
-	{Method: "POST", Pattern: "/v1/tokens"}:              canAdmin,
-	{Method: "POST", Pattern: "/v1/tokens/{id}/revoke"}:  canAdmin,
-	{Method: "POST", Pattern: "/v1/roles/{id}"}:          canAdmin,
-	{Method: "POST", Pattern: "/v1/roles/{id}/delete"}:   canAdmin,
-	{Method: "POST", Pattern: "/v1/certificates/revoke"}: canAdmin,
-	{Method: "POST", Pattern: "/v1/certificates/accept"}: canAdmin,
+	{"GET", "/v1/users", canAdmin, getAccess("users", usersOf)},
+	{"POST", "/v1/users/{id}", canAdmin, postAccess(setUser)},
+	{"POST", "/v1/users/{id}/delete", canAdmin, postAccess(deleteUser)},
+	{"GET", "/v1/tokens", canAdmin, getAccess("tokens", tokensOf)},
+	{"POST", "/v1/tokens", canAdmin, (*Server).postToken},
+	{"POST", "/v1/tokens/{id}/revoke", canAdmin, postAccess(revokeToken)},
+	{"GET", "/v1/roles", canAdmin, getAccess("roles", rolesOf)},
+	{"POST", "/v1/roles/{id}", canAdmin, postAccess(setRole)},
+	{"POST", "/v1/roles/{id}/delete", canAdmin, postAccess(deleteRole)},
+	{"GET", "/v1/certificates", canAdmin, getAccess("revoked", revocationsOf)},
+	{"POST", "/v1/certificates/revoke", canAdmin, postAccess(revokeCertificate)},
+	{"POST", "/v1/certificates/accept", canAdmin, postAccess(acceptCertificate)},
 }
 
 // NewAuthorizer returns the judge of these rights, or nil if authorization is off.
 func NewAuthorizer(settings httpaccess.Settings, certificates *certs.Store, log *slog.Logger, m *metrics.Set) (*httpaccess.Authorizer, error) {
+	rights := map[httpaccess.Endpoint]httpaccess.Right{}
+	for _, r := range routes {
+		rights[httpaccess.Endpoint{Method: r.method, Pattern: r.pattern}] = r.right
+	}
 	return httpaccess.New(settings, httpaccess.Server{
-		Rights: routeRights, Certificates: certificates, Logger: log, OnRefused: func(code string) { m.Refused.WithLabelValues(code).Inc() },
+		Rights: rights, Certificates: certificates, Logger: log, OnRefused: func(code string) { m.Refused.WithLabelValues(code).Inc() },
 		Refuse: writeRefusal, OnAuditError: m.AuditErrors.WithLabelValues().Inc,
 	})
 }

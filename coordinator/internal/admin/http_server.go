@@ -17,11 +17,12 @@ import (
 	"github.com/go-chi/chi/v5"
 	"github.com/go-chi/chi/v5/middleware"
 	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/holdfast-io/holdfast/coordinator/internal/fsm"
 	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
+	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
-	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/transport/certs"
 	"github.com/holdfast-io/holdfast/transport/httpaccess"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
@@ -34,38 +35,24 @@ type Router interface {
 	RouteCommand(ctx context.Context, timeout time.Duration, m protocol.Message, check func() error) (protocol.Reply, error)
 }
 
-// Member is this coordinator as a member of the Raft group: see raftgroup.Member.
-type Member interface {
-	Ready() error
-	Leader() string
-	Coordinators() []mapjson.Coordinator
-}
-
-// Discovery knows of nodes that belong to another cluster: see raftgroup.Discovery.
-type Discovery interface {
-	ForeignCallers() []protocol.ForeignNode
-	BootstrapBlocked() error
-}
-
-// ServerConfig configures the HTTP interface. The fields up to Listen are those of coordinator.Config.
+// ServerConfig configures the HTTP interface. The fields up to ListenHTTP are those of coordinator.Config.
 type ServerConfig struct {
 	ID            string
-	Addr          string
+	HTTPAddr      string
 	AdvertiseAddr string
 	AllowedHosts  []string
 	IdleTimeout   time.Duration
 	Certificates  *certs.Store
 	Insecure      bool
 	Gatherer      prometheus.Gatherer
-	Listen        func(addr string) (net.Listener, error)
+	ListenHTTP    func(addr string) (net.Listener, error)
 
 	Scope      *lifecycle.Scope
 	FSM        *fsm.FSM
 	Authorizer *httpaccess.Authorizer // Authorizer is nil if authorization is off
 	Router     Router
 	Commands   *Commands
-	Member     Member
-	Discovery  Discovery
+	Member     *raftgroup.Member
 	Detector   Detector
 	Rebalancer Rebalancer
 }
@@ -73,18 +60,10 @@ type ServerConfig struct {
 // Server is a coordinator's HTTP interface. Call Listen and then Start. The other methods are safe for
 // concurrent use after Listen.
 type Server struct {
-	config     ServerConfig
-	log        *slog.Logger
-	scope      *lifecycle.Scope
-	fsm        *fsm.FSM
-	authorizer *httpaccess.Authorizer
-	router     Router
-	commands   *Commands
-	member     Member
-	discovery  Discovery
-	detector   Detector
-	rebalancer Rebalancer
+	ServerConfig
+	log *slog.Logger
 
+	metrics   http.Handler
 	responses cachedResponses
 
 	// Listen sets the fields below, if an address is configured.
@@ -96,8 +75,8 @@ type Server struct {
 // NewServer returns a server that does not listen yet.
 func NewServer(c ServerConfig) *Server {
 	return &Server{
-		config: c, log: c.Scope.Logger(), scope: c.Scope, fsm: c.FSM, authorizer: c.Authorizer, router: c.Router, commands: c.Commands,
-		member: c.Member, discovery: c.Discovery, detector: c.Detector, rebalancer: c.Rebalancer,
+		ServerConfig: c, log: c.Scope.Logger(),
+		metrics: promhttp.HandlerFor(c.Gatherer, promhttp.HandlerOpts{MaxRequestsInFlight: httpguard.MaxConcurrentScrapes}),
 	}
 }
 
@@ -106,29 +85,29 @@ const maxHTTPConns = 1000
 
 // Listen opens the HTTP address, if one is configured.
 func (s *Server) Listen() error {
-	if s.config.Addr == "" {
+	if s.HTTPAddr == "" {
 		return nil
 	}
-	l, err := s.config.Listen(s.config.Addr)
+	l, err := s.ListenHTTP(s.HTTPAddr)
 	if err != nil {
 		return fmt.Errorf("listen for HTTP: %w", err)
 	}
-	clients := httpguard.Secure(httpguard.NewListener(l, maxHTTPConns, s.scope.Now, s.log), httpguard.SecureOptions{
-		Certificates: s.config.Certificates, Timeout: 5 * time.Second, Header: "Holdfast-Coordinator: " + s.config.ID, Logger: s.log,
+	clients := httpguard.Secure(httpguard.NewListener(l, maxHTTPConns, s.Scope.Now, s.log), httpguard.SecureOptions{
+		Certificates: s.Certificates, Timeout: 5 * time.Second, Header: "Holdfast-Coordinator: " + s.ID, Logger: s.log,
 	})
 	s.addr, s.listener = l.Addr().String(), clients
 	s.server = &http.Server{
 		Handler: s.checkClient(s.Handler()), ConnContext: httpguard.ConnContext, ReadHeaderTimeout: 5 * time.Second, ReadTimeout: 10 * time.Second,
-		WriteTimeout: protocol.MaxRequestTimeout + 5*time.Second, IdleTimeout: s.config.IdleTimeout, MaxHeaderBytes: 16 << 10,
+		WriteTimeout: protocol.MaxRequestTimeout + 5*time.Second, IdleTimeout: s.IdleTimeout, MaxHeaderBytes: 16 << 10,
 		ErrorLog: slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
 	}
-	return s.scope.CloseOnStop(s.close)
+	return s.Scope.CloseOnStop(s.close)
 }
 
 // Start answers requests until the coordinator stops, if Listen has opened an address.
 func (s *Server) Start() {
 	if s.server != nil {
-		s.scope.Go(func() { _ = s.server.Serve(s.listener) })
+		s.Scope.Go(func() { _ = s.server.Serve(s.listener) })
 	}
 }
 
@@ -136,7 +115,7 @@ func (s *Server) Start() {
 func (s *Server) Addr() string { return s.addr }
 
 // AdvertisedAddr returns the HTTP address that others use, or "".
-func (s *Server) AdvertisedAddr() string { return cmp.Or(s.config.AdvertiseAddr, s.addr) }
+func (s *Server) AdvertisedAddr() string { return cmp.Or(s.AdvertiseAddr, s.addr) }
 
 // close gives requests under way one second to end.
 func (s *Server) close() error {
@@ -149,7 +128,7 @@ func (s *Server) close() error {
 // checkClient refuses requests with another server's name in Host, those with a certificate that is
 // not valid any more, and those beyond the limit of connections.
 func (s *Server) checkClient(next http.Handler) http.Handler {
-	guard := httpguard.New(slices.Concat(s.config.AllowedHosts, []string{s.config.Addr, s.config.AdvertiseAddr})...)
+	guard := httpguard.New(slices.Concat(s.AllowedHosts, []string{s.HTTPAddr, s.AdvertiseAddr})...)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		refusal := guard.CheckHost(r.Host)
 		if refusal == nil {
@@ -157,7 +136,7 @@ func (s *Server) checkClient(next http.Handler) http.Handler {
 		}
 		s.setCommonHeaders(w)
 		if refusal != nil {
-			s.authorizer.NoteRefusal(r, refusal)
+			s.Authorizer.NoteRefusal(r, refusal)
 			writeRefusal(w, refusal)
 			return
 		}
@@ -171,7 +150,7 @@ func (s *Server) checkClient(next http.Handler) http.Handler {
 func (s *Server) setCommonHeaders(w http.ResponseWriter) {
 	h := w.Header()
 	h.Set("Cache-Control", "no-store")
-	h.Set("Holdfast-Coordinator", s.config.ID)
+	h.Set("Holdfast-Coordinator", s.ID)
 	h.Set("X-Content-Type-Options", "nosniff")
 	h.Set("Content-Security-Policy", "sandbox; default-src 'none'")
 	h.Set("Cross-Origin-Resource-Policy", "same-origin")
@@ -186,7 +165,7 @@ func (s *Server) Handler() http.Handler {
 			s.setCommonHeaders(w)
 			refusal := guard.CheckOrigin(q)
 			if refusal != nil {
-				s.authorizer.NoteRefusal(q, refusal)
+				s.Authorizer.NoteRefusal(q, refusal)
 			} else {
 				refusal = httpguard.CheckExpectation(q)
 			}
@@ -206,12 +185,23 @@ func (s *Server) Handler() http.Handler {
 		}))
 		problem(w, http.StatusMethodNotAllowed, "method-not-allowed", q.Method+" is not allowed for "+q.URL.Path)
 	})
-	s.addRoutes(r.With(s.authorizer.Middleware)) // see routeRights
+	for _, route := range routes {
+		r.With(s.Authorizer.Middleware).MethodFunc(route.method, route.pattern, func(w http.ResponseWriter, q *http.Request) { route.serve(s, w, q) })
+	}
 	return r
 }
 
 // maxBodySize limits the body of an admin command, in bytes.
 const maxBodySize = 64 << 10
+
+// readBody decodes the body. If that fails, it responds with the reason and returns false.
+func readBody(w http.ResponseWriter, r *http.Request, into any) bool {
+	err := decodeBody(w, r, into)
+	if err != nil {
+		problem(w, http.StatusBadRequest, "bad-request", err.Error())
+	}
+	return err == nil
+}
 
 // decodeBody reads a body of one JSON object without unknown fields. It requires the content type of
 // JSON, which a web page cannot send to another origin without permission.

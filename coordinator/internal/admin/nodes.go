@@ -39,11 +39,11 @@ func (c *Commands) runAdminCommand(ctx context.Context, o protocol.AdminRequest)
 		recorded, err = c.changeVoters(ctx, &op, o.Action)
 		return operationReply(&op, recorded, err, answer)
 	}
-	m := c.fsm.Map()
+	m := c.FSM.Map()
 	if m.ClusterID == "" {
 		return raftgroup.ErrorReply(op.name, state.ErrNoCluster)
 	}
-	if c.fsm.IsFrozen() && o.Action != protocol.ActionAcceptStart {
+	if c.FSM.IsFrozen() && o.Action != protocol.ActionAcceptStart {
 		return raftgroup.ErrorReply(op.name, state.ErrMapFrozen)
 	}
 	preview := Result{Node: o.Node, Operation: o.Operation, Version: m.Version, Rebalance: m.Rebalance}
@@ -132,11 +132,11 @@ func (c *Commands) planDiskRemoval(m *partition.Map, n *partition.Node, o *proto
 		return nil, fmt.Errorf("%w: the node was restarted: it has incarnation %d, and the preview had %d", state.ErrStale, n.IncarnationNumber, o.IncarnationNumber)
 	}
 	preview.MayLose, preview.Incarnation = lossWithoutNode(m, n.ID), n.IncarnationNumber
-	if c.detector.Health(m)[n.ID].State == liveness.Live {
+	if c.Detector.Health(m)[n.ID].State == liveness.Live {
 		preview.MayLose += "; the node is live: without --lost its replicas move away first"
 	}
 	return state.RemoveNode{
-		Node: n.ID, Store: n.Store, IncarnationNumber: n.IncarnationNumber, Membership: n.Membership, DiskLost: true, LiveNodes: c.detector.LiveNodes(),
+		Node: n.ID, Store: n.Store, IncarnationNumber: n.IncarnationNumber, Membership: n.Membership, DiskLost: true, LiveNodes: c.Detector.LiveNodes(),
 	}, nil
 }
 
@@ -181,7 +181,7 @@ func validateRebalance(m *partition.Map, change *partition.RebalanceChange) erro
 // partition and runs at a new address.
 func (c *Commands) chooseIncarnation(o *protocol.AdminRequest) (state.Command, error) {
 	var command *state.AcceptIncarnation
-	for _, u := range c.fsm.Unsettled() {
+	for _, u := range c.FSM.Unsettled() {
 		if !u.Conflicting && !u.AddressChanged || u.Node != o.Node || o.Store != partition.NoStore && u.Store != o.Store {
 			continue
 		}
@@ -229,7 +229,7 @@ func (c *Commands) avoidCancelledTargets(m *partition.Map, command state.Command
 	}
 	for _, e := range end.Moves {
 		if v, moving := m.Move(e.Partition); moving && v.To != "" {
-			c.rebalancer.Avoid(v.To)
+			c.Rebalancer.Avoid(v.To)
 		}
 	}
 }

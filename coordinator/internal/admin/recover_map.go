@@ -51,7 +51,7 @@ type MapRecoveryPartition struct {
 
 // previewMapRecovery returns what recover-map would do if these nodes are lost.
 func (c *Commands) previewMapRecovery(lost []partition.NodeID) MapRecovery {
-	m, frozen := c.fsm.Map(), c.fsm.FrozenMap()
+	m, frozen := c.FSM.Map(), c.FSM.FrozenMap()
 	out := MapRecovery{
 		Behind: frozen.IsFrozen(), Version: m.Version,
 		Reported: []partition.NodeID{}, Missing: []partition.NodeID{}, UnapprovedNodes: []partition.NodeID{}, Waiting: []partition.NodeID{},
@@ -60,7 +60,7 @@ func (c *Commands) previewMapRecovery(lost []partition.NodeID) MapRecovery {
 	if !out.Behind {
 		return out
 	}
-	revoked := c.fsm.Access()
+	revoked := c.FSM.Access()
 	for i := range frozen.Reports {
 		n := &frozen.Reports[i].Node
 		if revoked != nil && revoked.IsRevoked(access.NodeSubject(string(n.ID)), "") {
@@ -71,8 +71,8 @@ func (c *Commands) previewMapRecovery(lost []partition.NodeID) MapRecovery {
 			out.Waiting = append(out.Waiting, n.ID)
 		}
 	}
-	_, out.AccessFrom = c.nodes.ChooseAccess(out.Reported, lost)
-	plan, err := c.fsm.PlanRecovery(lost)
+	_, out.AccessFrom = c.Nodes.ChooseAccess(out.Reported, lost)
+	plan, err := c.FSM.PlanRecovery(lost)
 	if err != nil {
 		out.Problem = err.Error()
 		return out
@@ -100,7 +100,7 @@ func (c *Commands) previewMapRecovery(lost []partition.NodeID) MapRecovery {
 func (c *Commands) recoverMap(ctx context.Context, m protocol.RecoverMapRequest) protocol.Reply {
 	op := operation{name: "recover-map", id: m.Operation, fingerprint: fingerprintOf(protocol.RecoverMapRequest{LostNodes: m.LostNodes})}
 	recorded, found, err := c.lookUpOperation(&op)
-	c.nodes.WaitForOffers(ctx)
+	c.Nodes.WaitForOffers(ctx)
 	done := c.previewMapRecovery(m.LostNodes)
 	answer := func(recorded state.OperationRecord) any {
 		done.Done, done.Behind, done.Version, done.Operation = true, false, recorded.Version, recorded.ID
@@ -145,7 +145,7 @@ func (c *Commands) planMapRecovery(m *protocol.RecoverMapRequest, preview *MapRe
 		return nil, fmt.Errorf("%w: %s; if its earlier process is stopped for good, and this is its data directory and not a copy, run holdfast accept-start; otherwise start the node at its known address, or name it with --lost",
 			state.ErrOnlyReplica, joinIDs(preview.UnapprovedNodes))
 	}
-	table, _ := c.nodes.ChooseAccess(preview.Reported, m.LostNodes)
+	table, _ := c.Nodes.ChooseAccess(preview.Reported, m.LostNodes)
 	return state.RecoverMap{ReportsRevision: preview.ReportsRevision, LostNodes: m.LostNodes, Access: table}, nil
 }
 
@@ -156,7 +156,7 @@ func (c *Commands) unknownNodes(lost []partition.NodeID) []partition.NodeID {
 		return nil // the backup is older than the first placement, and names no nodes with replicas
 	}
 	return slices.DeleteFunc(slices.Clone(lost), func(id partition.NodeID) bool {
-		_, known := c.fsm.Map().Node(id)
+		_, known := c.FSM.Map().Node(id)
 		return known || slices.Contains(all.Reported, id) || slices.Contains(all.Missing, id)
 	})
 }

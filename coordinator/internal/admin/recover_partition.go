@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/binary"
@@ -41,10 +42,10 @@ func (c *Commands) recoverPartition(ctx context.Context, m protocol.RecoverParti
 	if err != nil || found {
 		return operationReply(&op, recorded, err, answer)
 	}
-	if c.fsm.IsFrozen() {
+	if c.FSM.IsFrozen() {
 		return raftgroup.ErrorReply(op.name, state.ErrMapFrozen)
 	}
-	current := c.fsm.Map()
+	current := c.FSM.Map()
 	command, preview, err := c.planPartitionRecovery(current, &m)
 	preview.Operation = op.id
 	switch previewOnly := m.AllowDataLoss && !m.Confirmed; {
@@ -97,7 +98,7 @@ func (c *Commands) planPartitionRecovery(current *partition.Map, m *protocol.Rec
 		return nil, preview, fmt.Errorf("%w: the cluster is ephemeral: the partition starts empty by itself, some 4 s after its last server has ended", state.ErrInvalid)
 	}
 	preview.Epoch = config.Epoch
-	health := c.detector.Health(current)
+	health := c.Detector.Health(current)
 	if config.Primary != "" && health[config.Primary].State == liveness.Live && config.Primary != m.Node {
 		return nil, preview, errNothingToRecover
 	}
@@ -203,12 +204,7 @@ func (c *Commands) recoveryCandidates(config *partition.Configuration, health ma
 		return 1
 	}
 	slices.SortStableFunc(out, func(a, b candidate) int {
-		for _, v := range []int{prefer(a.live, b.live), prefer(a.inSync, b.inSync), prefer(a.eligible, b.eligible), prefer(a.entries > b.entries, b.entries > a.entries)} {
-			if v != 0 {
-				return v
-			}
-		}
-		return 0
+		return cmp.Or(prefer(a.live, b.live), prefer(a.inSync, b.inSync), prefer(a.eligible, b.eligible), cmp.Compare(b.entries, a.entries))
 	})
 	return out
 }
@@ -226,11 +222,11 @@ func unreportedCandidates(candidates []candidate) []candidate {
 // learnerEntries returns how many log entries a node's learner has, and knows to be committed, in the
 // partition's present epoch.
 func (c *Commands) learnerEntries(config *partition.Configuration, node partition.NodeID) (have, want uint64, reported bool) {
-	n, ok := c.fsm.Map().Node(node)
+	n, ok := c.FSM.Map().Node(node)
 	if !ok {
 		return 0, 0, false
 	}
-	report := c.detector.Report(n)
+	report := c.Detector.Report(n)
 	for _, l := range report.Learners {
 		if l.Partition == config.ID && l.Epoch == config.Epoch {
 			return l.DurableSequence, l.CommittedSequence, true

@@ -87,7 +87,7 @@ func (c *Commands) checkRemoval(voters []string, id string) error {
 	switch {
 	case !slices.Contains(c.memberIDs, id):
 		return refused("there is no coordinator %s; want one of %v", id, c.memberIDs)
-	case id == c.id:
+	case id == c.ID:
 		return refused("it leads: stop it first, so that another one leads")
 	case !slices.Contains(voters, id):
 		return refused("it was already removed; %s lets it vote again with a new data directory", raftgroup.AddCoordinatorCommand(id))
@@ -136,13 +136,13 @@ func (c *Commands) addCoordinator(ctx context.Context, op *operation, progress s
 
 // checkAddition returns the data directory of the coordinator that waits for a vacant vote.
 func (c *Commands) checkAddition(ctx context.Context, id string) (partition.StoreID, error) {
-	addr, known := c.addrs[id]
-	if !known || id == c.id || !c.voters.IsVacant(id) {
+	addr, known := c.InitialCluster[id]
+	if !known || id == c.ID || !c.voters.IsVacant(id) {
 		return 0, refused("it is not a vacant coordinator: %v of %v vote", slices.Sorted(maps.Keys(c.voters.Stores())), c.memberIDs)
 	}
 	wait := lifecycle.TimeLeft(ctx, 2*connectTimeout) / 2 // the rest is for the commit
-	for started := c.scope.Now(); !c.voters.IsReachable(id) && c.scope.Now()-started < wait && ctx.Err() == nil; {
-		c.scope.Sleep(raftgroup.RetryInterval)
+	for started := c.Scope.Now(); !c.voters.IsReachable(id) && c.Scope.Now()-started < wait && ctx.Err() == nil; {
+		c.Scope.Sleep(raftgroup.RetryInterval)
 	}
 	if err := ctx.Err(); err != nil {
 		return 0, fmt.Errorf("%w: %s cannot be reached: %w", raftgroup.ErrNotApplied, id, err)

@@ -66,13 +66,10 @@ func (d *Detector) ReadyToLead(node *partition.Node) []partition.NodeID {
 
 // SuspectedNodes returns the nodes of the map that are not live, in the map's order.
 func (d *Detector) SuspectedNodes(m *partition.Map) []partition.NodeID {
-	live := make(map[partition.NodeID]bool, len(m.Nodes))
-	for _, id := range d.LiveNodes() {
-		live[id] = true
-	}
+	health := d.Health(m)
 	var out []partition.NodeID
 	for i := range m.Nodes {
-		if !live[m.Nodes[i].ID] {
+		if health[m.Nodes[i].ID].State != liveness.Live {
 			out = append(out, m.Nodes[i].ID)
 		}
 	}

@@ -12,20 +12,20 @@ import (
 // HandleHeartbeat feeds the detector with a node's heartbeat. Every coordinator gets all heartbeats,
 // so a new leader knows which nodes are alive.
 func (l *Loops) HandleHeartbeat(sender protocol.Handshake, report protocol.Report) {
-	l.metrics.Heartbeats.Inc()
+	l.Metrics.Heartbeats.Inc()
 	process := liveness.NodeIncarnation{Node: partition.NodeID(sender.Name), Store: sender.Store, Incarnation: sender.Incarnation}
 	nodeMap := partition.Stamp{Version: report.MapVersion, History: report.MapHistory}
-	known := l.fsm.CompareStamp(nodeMap) == state.KnownStamp
+	known := l.FSM.CompareStamp(nodeMap) == state.KnownStamp
 	if !known {
-		l.member.CheckRollback(nodeMap) // the node may follow another coordinator's map stream
+		l.Member.CheckRollback(nodeMap) // the node may follow another coordinator's map stream
 	}
-	previous := l.detector.heartbeat(process, report, known)
+	previous := l.Detector.heartbeat(process, report, known)
 	l.logCorruptReplicas(process.Node, &previous, &report)
 }
 
 // logCorruptReplicas logs a change of a node's corrupt replicas, on the leader.
 func (l *Loops) logCorruptReplicas(node partition.NodeID, previous, current *protocol.Report) {
-	if !l.member.Leading() || slices.Equal(previous.CorruptReplicas, current.CorruptReplicas) {
+	if !l.Member.Leading() || slices.Equal(previous.CorruptReplicas, current.CorruptReplicas) {
 		return
 	}
 	if len(current.CorruptReplicas) == 0 {
@@ -38,9 +38,9 @@ func (l *Loops) logCorruptReplicas(node partition.NodeID, previous, current *pro
 // livenessLoop ticks the detector. Only the leader's commands are committed, by detectorCommitLoop.
 // This loop never waits for Raft, because a late tick restarts all periods of the detector.
 func (l *Loops) livenessLoop() {
-	for range l.scope.Ticks(l.tickInterval) {
-		m := l.fsm.Map()
-		commands := l.detector.tick(m)
+	for range l.Scope.Ticks(l.TickInterval) {
+		m := l.FSM.Map()
+		commands := l.Detector.tick(m)
 		if !l.mayChangeMap() {
 			continue
 		}
@@ -62,7 +62,7 @@ func (l *Loops) detectorCommitLoop() {
 	for {
 		var commands []state.Command
 		select {
-		case <-l.scope.Context().Done():
+		case <-l.Scope.Context().Done():
 			return
 		case commands = <-l.detectorCommands:
 		}
@@ -73,14 +73,14 @@ func (l *Loops) detectorCommitLoop() {
 }
 
 func (l *Loops) commitDetectorCommand(command state.Command) {
-	result, err := l.member.CommitInternal(command)
+	result, err := l.Member.CommitInternal(command)
 	switch v := command.(type) {
 	case state.FailNode:
 		if err != nil {
 			l.log.Warn("failed node not removed from its partitions; retrying", "node", v.Node, "err", err)
 			return
 		}
-		l.metrics.Failovers.Inc()
+		l.Metrics.Failovers.Inc()
 		l.log.Warn("failed node removed from its partitions", "node", v.Node, "incarnation_number", v.IncarnationNumber, "partitions", len(v.Changes), "reason", v.Changes[0].Reason)
 		l.logChangeResults(v.Changes, result)
 	case state.ChangePartitions:
@@ -105,21 +105,13 @@ func (l *Loops) initialPlacement(m *partition.Map) state.Command {
 	if m.ClusterID == "" || m.Placed() || len(m.Nodes) < m.Settings.ExpectNodes {
 		return nil
 	}
-	suspected := make(map[partition.NodeID]bool)
-	for _, id := range l.detector.SuspectedNodes(m) {
-		suspected[id] = true
-	}
-	var nodes []partition.Node
-	for _, n := range m.Nodes {
-		if !suspected[n.ID] {
-			nodes = append(nodes, n)
-		}
-	}
+	suspected := l.Detector.SuspectedNodes(m)
+	nodes := slices.DeleteFunc(slices.Clone(m.Nodes), func(n partition.Node) bool { return slices.Contains(suspected, n.ID) })
 	if len(nodes) < m.Settings.ExpectNodes {
 		return nil
 	}
 	// Full nodes get replicas only if there are too few others.
-	health := l.detector.Health(m)
+	health := l.Detector.Health(m)
 	withSpace := slices.DeleteFunc(slices.Clone(nodes), func(n partition.Node) bool { return health[n.ID].DiskFull })
 	if len(withSpace) >= m.Settings.ReplicationFactor {
 		nodes = withSpace

@@ -61,20 +61,20 @@ func (o *Leases) Registered(m *partition.Map, n *partition.Node) bool {
 
 // RenewOwnership answers a node's renewal, as the leader.
 func (l *Loops) RenewOwnership(ctx context.Context, r *ownership.Renewal) protocol.Reply {
-	changes, term := l.leases.changes(r)
+	changes, term := l.Leases.changes(r)
 	var failed error
-	if needed, any := l.fsm.NeededOwnerChanges(changes); any {
-		_, failed = l.member.Commit(ctx, needed)
+	if needed, any := l.FSM.NeededOwnerChanges(changes); any {
+		_, failed = l.Member.Commit(ctx, needed)
 	}
-	if !l.member.ConfirmTerm(ctx, term) {
-		return l.member.NotLeaderReply()
+	if !l.Member.ConfirmTerm(ctx, term) {
+		return l.Member.NotLeaderReply()
 	}
-	l.leases.mu.Lock()
-	defer l.leases.mu.Unlock()
-	if l.leases.lessor.Term() != term {
-		return l.member.NotLeaderReply()
+	l.Leases.mu.Lock()
+	defer l.Leases.mu.Unlock()
+	if l.Leases.lessor.Term() != term {
+		return l.Member.NotLeaderReply()
 	}
-	reply := protocol.Reply{Code: protocol.OK, Ownership: l.leases.lessor.Answer(l.scope.Now(), l.fsm.Map(), l.fsm.Owners(), r)}
+	reply := protocol.Reply{Code: protocol.OK, Ownership: l.Leases.lessor.Answer(l.Scope.Now(), l.FSM.Map(), l.FSM.Owners(), r)}
 	if reply.Ownership.Changed = failed == nil; failed != nil {
 		reply.Text = fmt.Sprintf("change owners: %v", failed)
 	}
@@ -83,12 +83,12 @@ func (l *Loops) RenewOwnership(ctx context.Context, r *ownership.Renewal) protoc
 
 // ownersLoop ends the ownerships whose leases have run out, as the leader.
 func (l *Loops) ownersLoop() {
-	for range l.scope.Ticks(ownersInterval) {
-		if m := l.fsm.Map(); l.fsm.Owners() == nil && !m.Settings.Ephemeral || !l.mayChangeMap() {
+	for range l.Scope.Ticks(ownersInterval) {
+		if m := l.FSM.Map(); l.FSM.Owners() == nil && !m.Settings.Ephemeral || !l.mayChangeMap() {
 			continue
 		}
 		for _, command := range l.expiredLeases() {
-			if _, err := l.member.CommitInternal(command); err != nil {
+			if _, err := l.Member.CommitInternal(command); err != nil {
 				l.log.Warn("leases that ran out are not removed; retrying", "command", fmt.Sprintf("%T", command), "err", err)
 			}
 		}
@@ -98,11 +98,11 @@ func (l *Loops) ownersLoop() {
 // expiredLeases returns the commands for owners and nodes whose leases have run out, and for the
 // partitions that were lost with them.
 func (l *Loops) expiredLeases() (commands []state.Command) {
-	live := l.detector.LiveNodes()
-	l.leases.mu.Lock()
-	defer l.leases.mu.Unlock()
-	lessor, now, m := l.leases.lessor, l.scope.Now(), l.fsm.Map()
-	if command, any := lessor.Expired(now, l.fsm.Owners()); any {
+	live := l.Detector.LiveNodes()
+	l.Leases.mu.Lock()
+	defer l.Leases.mu.Unlock()
+	lessor, now, m := l.Leases.lessor, l.Scope.Now(), l.FSM.Map()
+	if command, any := lessor.Expired(now, l.FSM.Owners()); any {
 		l.log.Info("leases of owners have run out", "partitions", len(command.Tokens))
 		commands = append(commands, command)
 	}

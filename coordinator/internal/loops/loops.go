@@ -5,7 +5,6 @@
 package loops
 
 import (
-	"context"
 	"crypto/rand"
 	"encoding/binary"
 	"log/slog"
@@ -14,22 +13,10 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/internal/fsm"
 	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
 	"github.com/holdfast-io/holdfast/coordinator/internal/metrics"
-	"github.com/holdfast-io/holdfast/coordinator/protocol"
+	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
 	"github.com/holdfast-io/holdfast/coordinator/rebalance"
 	"github.com/holdfast-io/holdfast/coordinator/state"
-	"github.com/holdfast-io/holdfast/partition"
 )
-
-// Member is this coordinator as a member of the Raft group: see raftgroup.Member.
-type Member interface {
-	Leading() bool
-	CanChangeMap() bool
-	Commit(context.Context, state.Command) (state.Result, error)
-	CommitInternal(state.Command) (state.Result, error)
-	CheckRollback(seen partition.Stamp)
-	ConfirmTerm(ctx context.Context, term uint64) bool
-	NotLeaderReply() protocol.Reply
-}
 
 // Config has what the loops need. The durations are those of coordinator.Timings.
 type Config struct {
@@ -39,7 +26,7 @@ type Config struct {
 	Scope    *lifecycle.Scope
 	FSM      *fsm.FSM
 	Metrics  *metrics.Set
-	Member   Member
+	Member   *raftgroup.Member
 	Detector *Detector
 	Leases   *Leases
 }
@@ -47,26 +34,17 @@ type Config struct {
 // Loops runs the failure detector, the rebalancer and the expiry of leases, and commits what they and the
 // nodes propose. Its methods are safe for concurrent use.
 type Loops struct {
-	log          *slog.Logger
-	scope        *lifecycle.Scope
-	fsm          *fsm.FSM
-	metrics      *metrics.Set
-	member       Member
-	tickInterval time.Duration
+	Config
+	log *slog.Logger
 
-	detector         *Detector
 	detectorCommands chan []state.Command // livenessLoop sends, detectorCommitLoop receives
 	proposals        *proposals
 	rebalancing      rebalancing
-	leases           *Leases
 }
 
 // New returns loops that do not run yet.
 func New(c Config) *Loops {
-	l := &Loops{
-		log: c.Scope.Logger(), scope: c.Scope, fsm: c.FSM, metrics: c.Metrics, member: c.Member, tickInterval: c.TickInterval,
-		detector: c.Detector, detectorCommands: make(chan []state.Command), leases: c.Leases,
-	}
+	l := &Loops{Config: c, log: c.Scope.Logger(), detectorCommands: make(chan []state.Command)}
 	l.proposals = newProposals(l.commitChanges)
 	l.rebalancing.rebalancer = rebalance.New(c.ReplaceAfter)
 	l.rebalancing.outlook.Store(&rebalance.Outlook{})
@@ -75,15 +53,15 @@ func New(c Config) *Loops {
 
 // Start starts the loops. They run until the coordinator stops.
 func (l *Loops) Start() {
-	l.scope.Go(l.livenessLoop)
-	l.scope.Go(l.detectorCommitLoop)
-	l.scope.Go(l.rebalanceLoop)
-	l.scope.Go(l.ownersLoop)
-	l.scope.Go(func() { l.proposals.run(l.scope.Context()) })
+	l.Scope.Go(l.livenessLoop)
+	l.Scope.Go(l.detectorCommitLoop)
+	l.Scope.Go(l.rebalanceLoop)
+	l.Scope.Go(l.ownersLoop)
+	l.Scope.Go(func() { l.proposals.run(l.Scope.Context()) })
 }
 
 // mayChangeMap reports whether this coordinator leads, and the map is known to be the newest one.
-func (l *Loops) mayChangeMap() bool { return l.member.CanChangeMap() && !l.fsm.IsFrozen() }
+func (l *Loops) mayChangeMap() bool { return l.Member.CanChangeMap() && !l.FSM.IsFrozen() }
 
 // randomLineage returns a random number for the lineage of a partition.
 func randomLineage() uint32 {

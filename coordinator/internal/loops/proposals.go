@@ -23,17 +23,17 @@ func (l *Loops) Propose(ctx context.Context, m protocol.ProposeChanges) protocol
 	if err := l.proposals.commit(ctx, m.Changes); err != nil {
 		return raftgroup.ErrorReply("propose", err)
 	}
-	return protocol.Reply{Code: protocol.OK, Version: l.fsm.Map().Version}
+	return protocol.Reply{Code: protocol.OK, Version: l.FSM.Map().Version}
 }
 
 // commitChanges commits changes that nodes propose as one entry. The detector first applies rule C4
 // to each.
 func (l *Loops) commitChanges(changes []partition.Change) error {
-	judged := l.detector.judgeChanges(changes)
+	judged := l.Detector.judgeChanges(changes)
 	if len(judged) == 0 {
 		return nil
 	}
-	result, err := l.member.CommitInternal(state.ChangePartitions{Changes: judged})
+	result, err := l.Member.CommitInternal(state.ChangePartitions{Changes: judged})
 	if err != nil {
 		return err
 	}
@@ -47,14 +47,14 @@ func (l *Loops) logChangeResults(changes []partition.Change, result state.Result
 	for i, v := range result.Partitions {
 		switch {
 		case v.Err == nil && i < len(changes):
-			l.metrics.Changes.WithLabelValues("accepted").Inc()
+			l.Metrics.Changes.WithLabelValues("accepted").Inc()
 			l.log.Info("partition changed", "partition", v.Partition.String(), "epoch", epochOf(v.Current),
 				"primary", changes[i].Primary, "replicas", partition.NodeIDs(changes[i].Replicas),
 				"node", changes[i].Proposer, "reason", changes[i].Reason)
 		case errors.Is(v.Err, state.ErrStale):
-			l.metrics.Changes.WithLabelValues("stale").Inc()
+			l.Metrics.Changes.WithLabelValues("stale").Inc()
 		case v.Err != nil:
-			l.metrics.Changes.WithLabelValues("refused").Inc()
+			l.Metrics.Changes.WithLabelValues("refused").Inc()
 			l.log.Warn("change of a partition refused", "partition", v.Partition.String(), "epoch", epochOf(v.Current), "err", v.Err)
 		}
 	}

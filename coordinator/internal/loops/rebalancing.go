@@ -51,27 +51,27 @@ func (l *Loops) Outlook() *rebalance.Outlook { return l.rebalancing.outlook.Load
 // only watch, so that each knows for how long nodes have been away.
 func (l *Loops) rebalanceLoop() {
 	rebalancer := l.rebalancing.rebalancer
-	previous := l.fsm.Map()
-	for range l.scope.Ticks(rebalanceInterval) {
-		m := l.fsm.Map()
-		if l.member.Leading() {
+	previous := l.FSM.Map()
+	for range l.Scope.Ticks(rebalanceInterval) {
+		m := l.FSM.Map()
+		if l.Member.Leading() {
 			l.logMoves(previous, m)
 		}
 		previous = m
 		if !l.mayChangeMap() {
-			health := l.detector.Health(m)
-			rebalancer.Watch(l.scope.Now(), m, health)
-			l.rebalancing.outlook.Store(new(rebalancer.Outlook(l.scope.Now(), m, health)))
+			health := l.Detector.Health(m)
+			rebalancer.Watch(l.Scope.Now(), m, health)
+			l.rebalancing.outlook.Store(new(rebalancer.Outlook(l.Scope.Now(), m, health)))
 			continue
 		}
 		for _, id := range l.rebalancing.cancelledTargets.take() {
-			rebalancer.Avoid(l.scope.Now(), id)
+			rebalancer.Avoid(l.Scope.Now(), id)
 		}
-		health := l.detector.Health(m)
-		commands := rebalancer.Tick(l.scope.Now(), m, health)
-		l.rebalancing.outlook.Store(new(rebalancer.Outlook(l.scope.Now(), m, health)))
+		health := l.Detector.Health(m)
+		commands := rebalancer.Tick(l.Scope.Now(), m, health)
+		l.rebalancing.outlook.Store(new(rebalancer.Outlook(l.Scope.Now(), m, health)))
 		for _, command := range commands {
-			result, err := l.member.CommitInternal(command)
+			result, err := l.Member.CommitInternal(command)
 			l.logRebalanceCommand(m, command, result, err)
 		}
 	}
@@ -85,11 +85,11 @@ func (l *Loops) logMoves(before, after *partition.Map) {
 	}
 	for _, d := range partition.Diff(&partition.Map{Moves: before.Moves}, &partition.Map{Moves: after.Moves}).Moves {
 		if d.Old != nil {
-			l.metrics.Moves.WithLabelValues("ended", moveKind(d.Old)).Inc()
+			l.Metrics.Moves.WithLabelValues("ended", moveKind(d.Old)).Inc()
 			l.log.Info("move ended", "move", d.Old.String())
 		}
 		if d.New != nil {
-			l.metrics.Moves.WithLabelValues("begun", moveKind(d.New)).Inc()
+			l.Metrics.Moves.WithLabelValues("begun", moveKind(d.New)).Inc()
 			l.log.Info("move began", "move", d.New.String(), "reason", d.New.Reason)
 		}
 	}
@@ -131,7 +131,7 @@ func (l *Loops) logRebalanceCommand(m *partition.Map, command state.Command, res
 		for i, e := range v.Moves {
 			known, ok := m.Move(e.Partition)
 			if ok && e.Cancel && result.Partitions[i].Err == nil {
-				l.metrics.Moves.WithLabelValues("cancelled", moveKind(known)).Inc()
+				l.Metrics.Moves.WithLabelValues("cancelled", moveKind(known)).Inc()
 				l.log.Info("move cancelled", "move", known.String(), "reason", e.Reason)
 			}
 		}

@@ -47,9 +47,9 @@ func (r *Registrar) checkAddresses(ctx context.Context, current *partition.Map, 
 		}
 	}
 	if known == nil || known.HTTPAddr != n.HTTPAddr {
-		err := checkHTTPAddr(ctx, n, r.certificates)
+		err := checkHTTPAddr(ctx, n, r.Certificates)
 		if err != nil && !sharesHTTPAddr(current, n) {
-			r.log.Warn("coordinator cannot reach the HTTP address of a registering node; accepting it, because clients may", "node", n.ID, "addr", n.HTTPAddr, "err", err)
+			r.Logger.Warn("coordinator cannot reach the HTTP address of a registering node; accepting it, because clients may", "node", n.ID, "addr", n.HTTPAddr, "err", err)
 		} else if err != nil {
 			return fmt.Errorf("its HTTP address %s does not lead to it: %w. Correct --advertise-http-addr, or the network", n.HTTPAddr, err)
 		}
@@ -69,7 +69,7 @@ func sharesHTTPAddr(m *partition.Map, n *partition.Node) bool {
 
 // checkPeerAddr returns an error if another process, or none, listens at the node's peer address.
 func (r *Registrar) checkPeerAddr(ctx context.Context, n *partition.Node) error {
-	conn, err := r.network.DialStream(ctx, n.PeerAddr, protocol.AddressCheckStream, r.certificates,
+	conn, err := r.Network.DialStream(ctx, n.PeerAddr, protocol.AddressCheckStream, r.Certificates,
 		func(p *certs.Peer) error { return p.Check(certs.Node, string(n.ID)) })
 	if err != nil {
 		return dialCause(err)

@@ -31,11 +31,6 @@ type State interface {
 	CheckLease(*state.RegisterNode) error
 }
 
-// Committer commits commands through Raft: see raftgroup.Member.
-type Committer interface {
-	Commit(context.Context, state.Command) (state.Result, error)
-}
-
 // Detector knows which incarnations still run: see loops.Detector.
 type Detector interface {
 	JudgeClaim(m *partition.Map, claimant *partition.Node, connected bool) (liveness.ClaimResult, partition.Incarnation)
@@ -59,7 +54,7 @@ type Config struct {
 	Logger       *slog.Logger
 
 	State       State
-	Committer   Committer
+	Member      *raftgroup.Member
 	Detector    Detector
 	Leases      Leases
 	Connections Connections
@@ -67,31 +62,18 @@ type Config struct {
 
 // Registrar answers registrations on the leader. Its methods are safe for concurrent use.
 type Registrar struct {
-	network      transport.Network
-	certificates *certs.Store
-	log          *slog.Logger
-	fsm          State
-	member       Committer
-	detector     Detector
-	leases       Leases
-	conns        Connections
-
+	Config
 	slowAddressChecks slowAddressChecks
 	refusals          refusals
 }
 
 // New returns a registrar that remembers no registration.
-func New(c Config) *Registrar {
-	return &Registrar{
-		network: c.Network, certificates: c.Certificates, log: c.Logger,
-		fsm: c.State, member: c.Committer, detector: c.Detector, leases: c.Leases, conns: c.Connections,
-	}
-}
+func New(c Config) *Registrar { return &Registrar{Config: c} }
 
 // Register adds a node's incarnation to the map, as the leader.
 func (r *Registrar) Register(ctx context.Context, m protocol.Register) protocol.Reply {
 	operation := fmt.Sprintf("register node %s", m.Node.ID)
-	current := r.fsm.Map()
+	current := r.State.Map()
 	if err := errors.Join(partition.ValidateMetadata(m.Node.Metadata), checkSize(&m), checkReported(current, &m)); err != nil {
 		return protocol.Reply{Code: protocol.Invalid, Text: fmt.Sprintf("%s: %v", operation, err)}
 	}
@@ -103,7 +85,7 @@ func (r *Registrar) Register(ctx context.Context, m protocol.Register) protocol.
 		return *refusal
 	}
 	// A removed node learns that it was removed, also if its certificate is already revoked, and no address check reaches the node.
-	if !r.fsm.IsFrozen() && !r.fsm.IsRemoved(m.Node.ID, m.Node.Store) {
+	if !r.State.IsFrozen() && !r.State.IsRemoved(m.Node.ID, m.Node.Store) {
 		if err := r.checkAddresses(ctx, current, &m); err != nil {
 			return protocol.Reply{Code: r.slowAddressChecks.replyCode(m.Node.Incarnation(), err), Text: fmt.Sprintf("%s: %v", operation, err)}
 		}
@@ -112,20 +94,20 @@ func (r *Registrar) Register(ctx context.Context, m protocol.Register) protocol.
 		}
 	}
 	command := state.RegisterNode{
-		Node: m.Node, Replicas: m.Replicas, LiveNodes: r.detector.ReadyToLead(&m.Node),
+		Node: m.Node, Replicas: m.Replicas, LiveNodes: r.Detector.ReadyToLead(&m.Node),
 		AcceptedIncarnation: m.AcceptedIncarnation, AcceptedMapVersion: m.AcceptedMapVersion, LaterIncarnations: m.LaterIncarnations,
 		SilentIncarnation: silent, Stateless: m.Stateless, MapStamp: m.MapStamp, Settings: m.Settings, StartsEmpty: m.StartsEmpty,
 	}
-	if err := r.fsm.CheckLease(&command); err != nil {
+	if err := r.State.CheckLease(&command); err != nil {
 		return protocol.Reply{Code: registrationCode(err), Text: fmt.Sprintf("%s: %v", operation, err)}
 	}
 	situation := r.situationOf(command)
 	if reply, isRepeated := r.refusals.get(m.Node.Store, situation); isRepeated {
 		return reply
 	}
-	result, err := r.member.Commit(ctx, command)
+	result, err := r.Member.Commit(ctx, command)
 	if errors.Is(err, state.ErrMapFrozen) {
-		r.log.Warn("node has reported its replicas, and waits for holdfast recover-map",
+		r.Logger.Warn("node has reported its replicas, and waits for holdfast recover-map",
 			"node", m.Node.ID, "store", m.Node.Store.String(), "incarnation", m.Node.Incarnation().String(), "err", err)
 	}
 	if err != nil {
@@ -137,25 +119,25 @@ func (r *Registrar) Register(ctx context.Context, m protocol.Register) protocol.
 	}
 	for _, v := range result.Partitions {
 		if v.Err != nil {
-			r.log.Warn("replica of a registered node not accepted", "node", m.Node.ID, "partition", v.Partition.String(), "err", v.Err)
+			r.Logger.Warn("replica of a registered node not accepted", "node", m.Node.ID, "partition", v.Partition.String(), "err", v.Err)
 		}
 	}
-	if !r.leases.Registered(r.fsm.Map(), &m.Node) {
+	if !r.Leases.Registered(r.State.Map(), &m.Node) {
 		return protocol.Reply{Code: protocol.Retry, Text: fmt.Sprintf("%s: its lease has run out; the coordinators are removing it", operation)}
 	}
-	r.log.Info("node registered", "node", m.Node.ID, "store", m.Node.Store.String(), "incarnation", m.Node.Incarnation().String(), "addr", m.Node.PeerAddr)
-	return protocol.Reply{Code: protocol.OK, Version: r.fsm.Map().Version}
+	r.Logger.Info("node registered", "node", m.Node.ID, "store", m.Node.Store.String(), "incarnation", m.Node.Incarnation().String(), "addr", m.Node.PeerAddr)
+	return protocol.Reply{Code: protocol.OK, Version: r.State.Map().Version}
 }
 
 // checkPreviousIncarnation decides whether a registering incarnation may replace the one in the map.
 // It returns a reply if not. Otherwise it returns the incarnation in the map if that was found
 // silent, and may still run.
 func (r *Registrar) checkPreviousIncarnation(node *partition.Node) (silent partition.Incarnation, refusal *protocol.Reply) {
-	frozen := r.fsm.FrozenMap()
-	m := frozen.WithReported(r.fsm.Map(), node)
+	frozen := r.State.FrozenMap()
+	m := frozen.WithReported(r.State.Map(), node)
 	previous, found := m.Node(node.ID)
-	connected := found && r.conns.IsConnected(previous)
-	verdict, silent := r.detector.JudgeClaim(m, node, connected)
+	connected := found && r.Connections.IsConnected(previous)
+	verdict, silent := r.Detector.JudgeClaim(m, node, connected)
 	switch verdict {
 	case liveness.ClaimPending:
 		return silent, &protocol.Reply{Code: protocol.Retry, Text: fmt.Sprintf(
@@ -262,10 +244,10 @@ func (r *Registrar) SetMetadata(ctx context.Context, m protocol.SetMetadataReque
 		return protocol.Reply{Code: protocol.Invalid, Text: fmt.Sprintf("%s: %v", operation, err)}
 	}
 	command := state.SetMetadata{Node: m.Sender.Node, Store: m.Sender.Store, Incarnation: m.Sender.Incarnation, Metadata: m.Metadata, Revision: m.Revision}
-	if _, err := r.member.Commit(ctx, command); err != nil {
+	if _, err := r.Member.Commit(ctx, command); err != nil {
 		return protocol.Reply{Code: registrationCode(err), Text: fmt.Sprintf("%s: %v", operation, err)}
 	}
-	return protocol.Reply{Code: protocol.OK, Version: r.fsm.Map().Version}
+	return protocol.Reply{Code: protocol.OK, Version: r.State.Map().Version}
 }
 
 // refusals remembers the last registration of each store that must wait for an operator. The node registers
@@ -289,7 +271,7 @@ func (r *Registrar) situationOf(command state.RegisterNode) uint64 {
 	raw, _ := state.Encode(command) // Commit returns the error
 	h := xxhash.New()
 	_, _ = h.Write(raw)
-	fmt.Fprint(h, r.fsm.Map().Stamp(), r.fsm.FrozenMap().Since, r.fsm.Unsettled())
+	fmt.Fprint(h, r.State.Map().Stamp(), r.State.FrozenMap().Since, r.State.Unsettled())
 	return h.Sum64()
 }
 

@@ -33,24 +33,21 @@ func (s *Streams) HandleAccess(conn transport.Conn, sender protocol.Handshake, m
 
 // adoptAccess takes a newer table back from a node, as the leader.
 func (s *Streams) adoptAccess(node string, t *access.Table) {
-	if s.member.Leading() && s.fsm.HasLostAccess() {
+	if s.Member.Leading() && s.FSM.HasLostAccess() {
 		s.accessOffers.add(partition.NodeID(node), t) // recover-map decides
 		return
 	}
-	if !s.member.Leading() || s.fsm.CheckAdoptAccess(t) != nil || !s.adoptingAccess.CompareAndSwap(false, true) {
+	if !s.Member.Leading() || s.FSM.CheckAdoptAccess(t) != nil || !s.adoptingAccess.CompareAndSwap(false, true) {
 		return
 	}
-	started := s.scope.Go(func() {
+	s.Scope.Go(func() {
 		defer s.adoptingAccess.Store(false)
-		if _, err := s.member.CommitInternal(state.AdoptAccess{Table: t}); err != nil {
+		if _, err := s.Member.CommitInternal(state.AdoptAccess{Table: t}); err != nil {
 			s.log.Warn("newer access table of a node not adopted; retrying", "node", node, "err", err)
 			return
 		}
 		s.log.Warn("users, tokens and roles taken back from a node: the coordinators had an older table", "node", node, "version", t.Version)
 	})
-	if !started {
-		s.adoptingAccess.Store(false)
-	}
 }
 
 // confirmAccess tells the other coordinators which access table this one judges by, so that a change is
@@ -59,14 +56,14 @@ func (s *Streams) confirmAccess() {
 	ticks := time.NewTicker(accessRetryInterval)
 	defer ticks.Stop()
 	for {
-		if s.member.Ready() == nil {
-			s.authorizer.ConfirmTable(time.Now())
+		if s.Member.Ready() == nil {
+			s.Authorizer.ConfirmTable(time.Now())
 		}
-		if t := s.fsm.Access(); t != nil {
-			s.member.SendToPeers(protocol.AccessVersion{Version: t.Version}) // the message is repeated every second
+		if t := s.FSM.Access(); t != nil {
+			s.Member.SendToPeers(protocol.AccessVersion{Version: t.Version}) // the message is repeated every second
 		}
 		select {
-		case <-s.scope.Context().Done():
+		case <-s.Scope.Context().Done():
 			return
 		case <-s.access.published:
 		case <-ticks.C:
@@ -153,7 +150,7 @@ func (o *accessOffers) lacks(nodes []string) bool {
 // leader has none yet, and without one, recover-map would end all users and tokens. The wait is short, because a
 // node with a stolen key may never send its table.
 func (s *Streams) WaitForOffers(ctx context.Context) {
-	if !s.fsm.HasLostAccess() {
+	if !s.FSM.HasLostAccess() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, min(2*accessRetryInterval, lifecycle.TimeLeft(ctx, protocol.MaxRequestTimeout)/2))
@@ -172,7 +169,7 @@ func (s *Streams) WaitForOffers(ctx context.Context) {
 // ChooseAccess returns the access table that recover-map brings back, and the nodes that have it. The table is nil if the
 // coordinators have not lost theirs.
 func (s *Streams) ChooseAccess(reported, lost []partition.NodeID) (*access.Table, []partition.NodeID) {
-	if !s.fsm.HasLostAccess() {
+	if !s.FSM.HasLostAccess() {
 		return nil, nil
 	}
 	return s.accessOffers.choose(slices.DeleteFunc(slices.Clone(reported), func(id partition.NodeID) bool { return slices.Contains(lost, id) }))

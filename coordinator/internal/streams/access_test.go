@@ -51,14 +51,14 @@ func TestRecoverMapWaitsForAccessTables(t *testing.T) {
 		"an honest node": {500 * time.Millisecond, 500 * time.Millisecond}, "a stolen key": {time.Hour, 2 * accessRetryInterval},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			c := &Streams{fsm: fsm.New(func(err error) { t.Error(err) }, func(*access.Table) {})}
+			c := &Streams{Config: Config{FSM: fsm.New(func(err error) { t.Error(err) }, func(*access.Table) {})}}
 			settings := partition.Settings{Partitions: 1, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 1}
 			entry, err := state.Encode(state.CreateCluster{ClusterID: "c", Application: "holdfast", Settings: settings, Recreated: true})
 			if err != nil {
 				t.Fatal(err)
 			}
-			c.fsm.Apply(&raft.Log{Index: 1, Data: entry})
-			c.access = newAccessStream(c.fsm.Access, func() bool { return true })
+			c.FSM.Apply(&raft.Log{Index: 1, Data: entry})
+			c.access = newAccessStream(c.FSM.Access, func() bool { return true })
 			c.access.setStored(&accessConn{}, protocol.Handshake{Role: protocol.RoleNode, Name: "n1"}, 7)
 			sent := time.AfterFunc(test.sentAfter, func() { c.accessOffers.add("n1", &access.Table{Version: 7}) })
 			defer sent.Stop()

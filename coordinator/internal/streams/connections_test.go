@@ -32,11 +32,11 @@ func TestHintsReachTheirIncarnation(t *testing.T) {
 			Role: protocol.RoleNode, Name: id, Store: 7, Incarnation: partition.Incarnation{Number: 1, ID: incarnation},
 		}}
 	}
-	r := newHintRelay()
+	r := newNodeConns()
 	sender, receiver, other, follower := connect("n1", 1), connect("n2", 1), connect("n2", 2), connect("n2", 3)
 	follower.handshake.Role = protocol.RoleFollower
 	for _, c := range []*nodeConn{sender, receiver, other, follower} {
-		r.addConn(c)
+		r.add(c)
 	}
 	hintsTo := func(to *nodeConn) protocol.CopyHints { // with a wrong sender
 		return protocol.CopyHints{From: other.handshake.NodeIncarnation(), To: to.handshake.NodeIncarnation(), List: []protocol.CopyHint{{Kind: protocol.CopyRequested}}}
@@ -49,10 +49,10 @@ func TestHintsReachTheirIncarnation(t *testing.T) {
 
 	// The node connects again before its old connection ends.
 	reconnected := connect("n2", 1)
-	r.addConn(reconnected)
-	r.removeConn(receiver)
+	r.add(reconnected)
+	r.remove(receiver)
 	r.forward(sender.handshake, hintsTo(reconnected))
-	r.removeConn(reconnected)
+	r.remove(reconnected)
 	r.forward(sender.handshake, hintsTo(reconnected))
 	if len(reconnected.sent) != 1 || len(receiver.sent) != 1 {
 		t.Errorf("got %d hints on the new connection and %d on the old, want 1 and 1", len(reconnected.sent), len(receiver.sent))

@@ -10,25 +10,12 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/internal/fsm"
 	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
+	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
-	"github.com/holdfast-io/holdfast/coordinator/state"
 	"github.com/holdfast-io/holdfast/partition"
-	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/httpaccess"
 )
-
-// Member is this coordinator as a member of the Raft group: see raftgroup.Member.
-type Member interface {
-	Ready() error
-	Leader() string
-	Leading() bool
-	Coordinators() []mapjson.Coordinator
-	MapMayBeStale() bool
-	CheckRollback(seen partition.Stamp)
-	CommitInternal(state.Command) (state.Result, error)
-	SendToPeers(protocol.Message)
-}
 
 // Detector knows which nodes are not live.
 type Detector interface {
@@ -41,7 +28,7 @@ type Config struct {
 
 	Scope      *lifecycle.Scope
 	FSM        *fsm.FSM
-	Member     Member
+	Member     *raftgroup.Member
 	Detector   Detector
 	Authorizer *httpaccess.Authorizer // Authorizer is nil if authorization is off
 }
@@ -49,28 +36,19 @@ type Config struct {
 // Streams sends to the nodes and followers that are connected to this coordinator. Its methods are safe
 // for concurrent use.
 type Streams struct {
-	log               *slog.Logger
-	scope             *lifecycle.Scope
-	fsm               *fsm.FSM
-	member            Member
-	detector          Detector
-	authorizer        *httpaccess.Authorizer
-	keepaliveInterval time.Duration
+	Config
+	log *slog.Logger
 
 	maps           *mapStream
 	access         *accessStream
 	accessOffers   accessOffers
 	adoptingAccess atomic.Bool // adoptAccess is running
-	hints          *hintRelay
-	conns          nodeConns
+	conns          *nodeConns
 }
 
 // New returns streams without connections.
 func New(c Config) *Streams {
-	s := &Streams{
-		log: c.Scope.Logger(), scope: c.Scope, fsm: c.FSM, member: c.Member, detector: c.Detector, authorizer: c.Authorizer,
-		keepaliveInterval: c.KeepaliveInterval, access: newAccessStream(c.FSM.Access, c.Member.Leading), hints: newHintRelay(),
-	}
+	s := &Streams{Config: c, log: c.Scope.Logger(), access: newAccessStream(c.FSM.Access, c.Member.Leading), conns: newNodeConns()}
 	s.maps = newMapStream(mapSource{
 		current: c.FSM.Map, compareStamp: c.FSM.CompareStamp, keepalive: s.keepalive, onUnknownMap: s.checkFollowerMap, mayBeStale: c.Member.MapMayBeStale,
 	})
@@ -79,23 +57,19 @@ func New(c Config) *Streams {
 
 // Start starts the goroutines that send. They run until the coordinator stops.
 func (s *Streams) Start() {
-	s.scope.Go(func() { s.maps.run(s.scope.Context(), s.fsm.MapChanged(), s.keepaliveInterval) })
-	s.scope.Go(func() { s.access.run(s.scope.Context(), s.fsm.AccessChanged()) })
-	s.scope.Go(s.removedNodesLoop)
-	if s.authorizer != nil {
-		s.scope.Go(s.confirmAccess)
+	s.Scope.Go(func() { s.maps.run(s.Scope.Context(), s.FSM.MapChanged(), s.KeepaliveInterval) })
+	s.Scope.Go(func() { s.access.run(s.Scope.Context(), s.FSM.AccessChanged()) })
+	s.Scope.Go(s.removedNodesLoop)
+	if s.Authorizer != nil {
+		s.Scope.Go(s.confirmAccess)
 	}
 }
 
 // Add notes a new connection of the peer port.
-func (s *Streams) Add(conn transport.Conn) {
-	s.hints.addConn(conn)
-	s.conns.add(conn)
-}
+func (s *Streams) Add(conn transport.Conn) { s.conns.add(conn) }
 
 // Remove forgets a connection that has ended.
 func (s *Streams) Remove(conn transport.Conn) {
-	s.hints.removeConn(conn)
 	s.conns.remove(conn)
 	s.maps.unfollow(conn)
 	s.access.remove(conn)
@@ -115,11 +89,11 @@ func (s *Streams) SendKeepalives(conn transport.Conn) { s.maps.addKeepaliveOnly(
 
 // ForwardHints passes copy hints on to the node that they are for.
 func (s *Streams) ForwardHints(sender protocol.Handshake, m protocol.CopyHints) {
-	s.hints.forward(sender, m)
+	s.conns.forward(sender, m)
 }
 
 // IsConnected reports whether a node's incarnation is connected to this coordinator.
-func (s *Streams) IsConnected(n *partition.Node) bool { return s.hints.isConnected(n) }
+func (s *Streams) IsConnected(n *partition.Node) bool { return s.conns.isConnected(n) }
 
 // Followers returns the number of connections that get the map.
 func (s *Streams) Followers() int { return s.maps.count() }
@@ -127,11 +101,11 @@ func (s *Streams) Followers() int { return s.maps.count() }
 // keepalive returns the message that tells followers that the map stream works. It names the leader
 // only if this coordinator is ready. Otherwise followers look for another coordinator.
 func (s *Streams) keepalive(m *partition.Map) protocol.Keepalive {
-	b := protocol.Keepalive{Version: m.Version, SuspectedNodes: s.detector.SuspectedNodes(m), FrozenSince: s.fsm.FrozenMap().Since}
-	if s.member.Ready() == nil {
-		b.Leader = s.member.Leader()
+	b := protocol.Keepalive{Version: m.Version, SuspectedNodes: s.Detector.SuspectedNodes(m), FrozenSince: s.FSM.FrozenMap().Since}
+	if s.Member.Ready() == nil {
+		b.Leader = s.Member.Leader()
 	}
-	for _, v := range s.member.Coordinators() {
+	for _, v := range s.Member.Coordinators() {
 		b.Coordinators = append(b.Coordinators, protocol.CoordinatorAddrs{ID: v.ID, PeerAddr: v.PeerAddr, HTTPAddr: v.HTTPAddr})
 	}
 	return b
@@ -140,7 +114,7 @@ func (s *Streams) keepalive(m *partition.Map) protocol.Keepalive {
 // checkFollowerMap calls Member.CheckRollback for the map of a node. Programs that only follow the map may change
 // nothing, so they must not be able to freeze it.
 func (s *Streams) checkFollowerMap(from transport.Conn, have partition.Stamp) {
-	if sender, _ := from.Identity().(protocol.Handshake); sender.Role == protocol.RoleNode && protocol.IsPlausible(have.Version, s.fsm.Map().Version) {
-		s.member.CheckRollback(have)
+	if sender, _ := from.Identity().(protocol.Handshake); sender.Role == protocol.RoleNode && protocol.IsPlausible(have.Version, s.FSM.Map().Version) {
+		s.Member.CheckRollback(have)
 	}
 }
