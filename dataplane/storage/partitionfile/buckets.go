@@ -1,14 +1,16 @@
 package partitionfile
 
 import (
-	"encoding/binary"
 	"fmt"
 	"math/bits"
 
 	"github.com/cespare/xxhash/v2"
 	"go.etcd.io/bbolt"
 
+	"github.com/holdfast-io/holdfast/dataplane/codec"
+	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 // The buckets of a partition's file. The last three are created for the first value that expires,
@@ -16,10 +18,10 @@ import (
 var (
 	dataBucket           = []byte("data")        // key → stored value (value.go)
 	requestBucket        = []byte("requests")    // origin → session (results.go)
-	metaBucket           = []byte("meta")        // metaKey → meta record (meta.go)
-	expiryBucket         = []byte("expiry")      // expiry and key → index value (expiry.go)
+	metaBucket           = []byte("meta")        // metaKey → meta record
+	expiryBucket         = []byte("expiry")      // expiry and key → index value (index.go)
 	idempotencyBucket    = []byte("keyed")       // idempotency ID → result (results.go)
-	idempotencyAgeBucket = []byte("keyed-since") // logged time and idempotency ID → index value (results.go)
+	idempotencyAgeBucket = []byte("keyed-since") // logged time and idempotency ID → index value (index.go)
 )
 
 // bucketKind numbers the buckets that bucketSums covers: all but the meta bucket. Scrub and
@@ -65,30 +67,15 @@ func checkItem(kind bucketKind, key, stored []byte) (err error) {
 	switch kind {
 	case dataKind:
 		_, _, err = decodeValue(key, stored)
-	case expiryKind:
-		_, _, err = decodeExpiryItem(key, stored)
+	case expiryKind, idempotencyAgeKind:
+		_, err = decodeIndexItem(kind, key, stored)
 	case dedupKind:
 		_, _, err = decodeSessionItem(key, stored)
 	case idempotencyKind:
 		_, _, err = decodeIdempotency(key, stored)
-	case idempotencyAgeKind:
-		_, _, err = decodeIdempotencyAge(key, stored)
 	case numBuckets:
 	}
 	return err
-}
-
-// indexValue returns the value of an item in an index, where all information is in the key: the
-// key's checksum, 4 bytes.
-func indexValue(key []byte) []byte {
-	return binary.LittleEndian.AppendUint32(make([]byte, 0, 4), disk.Checksum(key))
-}
-
-func checkIndexValue(key, stored []byte, what string) error {
-	if len(stored) != 4 || binary.LittleEndian.Uint32(stored) != disk.Checksum(key) {
-		return fmt.Errorf("%s %x: %w: wrong checksum", what, key, disk.ErrCorrupt)
-	}
-	return nil
 }
 
 // sumChange is the change of one key, and how much that change adds to the sum of the bucket.
@@ -183,4 +170,88 @@ func (w *bucketWriter) addChange(kind bucketKind, key []byte, delta uint64) {
 	if w.recordChanges {
 		w.changes = append(w.changes, sumChange{kind, string(key), delta})
 	}
+}
+
+var metaKey = []byte("meta")
+
+// Meta is the meta record of a partition's file. Its encoding:
+//
+//	version      1        metaVersion
+//	store        8        store ID
+//	partition    uvarint
+//	lineage      4
+//	generation   uvarint
+//	applied      uvarint  sequence
+//	             uvarint  epoch
+//	logged time  uvarint
+//	hash         8
+//	log end      uvarint
+//	sums         5 × 8    in the order of bucketKind
+//	keys, bytes  uvarint each
+//	checksum     4        of everything before it
+type Meta struct {
+	Store      partition.StoreID
+	Partition  partition.ID
+	Lineage    uint32
+	Generation uint64
+	Applied    entry.Position   // the last entry in the file
+	LoggedTime entry.LoggedTime // the partition's logged time as of Applied
+	Hash       uint64           // rolling hash of the entries up to Applied
+	LogEnd     uint64           // index of a batch that the shared log had reached
+	Stats      DataStats        // the file counts these itself
+	sums       bucketSums
+}
+
+const metaVersion = 5
+
+func (m *Meta) encode() []byte {
+	w := codec.Walker{Out: []byte{metaVersion}}
+	m.walk(&w)
+	return disk.AppendChecksum(w.Out, 0)
+}
+
+func decodeMeta(b []byte) (m Meta, err error) {
+	const what = "partition file's meta record"
+	body, err := disk.VerifyChecksum(b, what)
+	if err != nil {
+		return m, err
+	}
+	var w codec.Walker
+	w.Decode(what, disk.ErrCorrupt, body)
+	if v := w.Byte("version"); w.Err() == nil && v != metaVersion {
+		return m, fmt.Errorf("%s: %w: it has version %d, this program knows %d; start the version that wrote it, or start the node with an empty directory, and the other nodes fill it",
+			what, disk.ErrUnsupportedFormat, v, metaVersion)
+	}
+	m.walk(&w)
+	return m, w.End()
+}
+
+// walk visits the fields between the version and the checksum.
+func (m *Meta) walk(w *codec.Walker) {
+	codec.Fixed64(w, &m.Store, "store")
+	codec.Uint(w, &m.Partition, "partition")
+	codec.Fixed32(w, &m.Lineage, "lineage")
+	codec.Uint(w, &m.Generation, "generation")
+	codec.Uint(w, &m.Applied.Sequence, "sequence")
+	codec.Uint(w, &m.Applied.Epoch, "epoch")
+	codec.Uint(w, &m.LoggedTime, "logged time")
+	codec.Fixed64(w, &m.Hash, "hash")
+	codec.Uint(w, &m.LogEnd, "log end")
+	for kind := range m.sums {
+		codec.Fixed64(w, &m.sums[kind], "sum")
+	}
+	keys, size := uint64(m.Stats.Keys), uint64(m.Stats.Bytes)
+	codec.Uint(w, &keys, "keys")
+	codec.Uint(w, &size, "bytes")
+	if w.IsDecoding {
+		m.Stats = DataStats{Keys: int64(keys), Bytes: int64(size)}
+	}
+}
+
+func putMeta(tx *bbolt.Tx, m *Meta) error {
+	b, err := tx.CreateBucketIfNotExists(metaBucket)
+	if err != nil {
+		return err
+	}
+	return b.Put(metaKey, m.encode())
 }

@@ -12,16 +12,11 @@ import (
 
 // Lookup returns the version of a key's value.
 func (f *File) Lookup(key []byte) (version entry.Version, found bool, err error) {
-	err = f.view(func(tx *bbolt.Tx) error {
-		stored, err := f.findValue(tx, key)
-		if stored == nil || err != nil {
-			return err
-		}
-		found = true
+	found, err = f.find(dataKind, key, func(stored []byte) (err error) {
 		version, err = decodeVersion(key, stored)
 		return err
 	})
-	return version, found && err == nil, err
+	return version, found, err
 }
 
 // AnySize is the maxSize of a read without a limit.
@@ -30,19 +25,36 @@ const AnySize = 0
 // Get returns a copy of a key's value, and its version. Of a value of more than maxSize bytes, Get
 // returns only the size.
 func (f *File) Get(key []byte, maxSize int) (value []byte, size int, version entry.Version, found bool, err error) {
-	err = f.view(func(tx *bbolt.Tx) error {
-		stored, err := f.findValue(tx, key)
-		if stored == nil || err != nil {
-			return err
-		}
-		found = true
+	found, err = f.find(dataKind, key, func(stored []byte) (err error) {
 		if value, version, err = decodeValue(key, stored); maxSize != AnySize && len(value) > maxSize {
 			value, size = nil, len(value)
 		}
 		value = bytes.Clone(value)
 		return err
 	})
-	return value, size, version, found && err == nil, err
+	return value, size, version, found, err
+}
+
+// find passes the item of a key to decode, if the bucket has the key. In a file that is known to be corrupt,
+// find reports no key as absent: several corrupt keys, or an item that a flush has moved to another page, can
+// hide a key from findItem.
+func (f *File) find(kind bucketKind, key []byte, decode func(stored []byte) error) (found bool, err error) {
+	err = f.view(func(tx *bbolt.Tx) (err error) {
+		var stored []byte
+		if b := tx.Bucket(bucketNames[kind]); b != nil {
+			stored, err = findItem(b, kind, key)
+		} else if kind == dataKind {
+			err = fmt.Errorf("%w: bucket %s is missing", disk.ErrCorrupt, dataBucket)
+		}
+		if found = stored != nil; found {
+			return decode(stored)
+		}
+		if err == nil && f.corrupt.Load() {
+			return fmt.Errorf("%w: key %q of bucket %s may be hidden by the corruption", disk.ErrCorrupt, key, bucketNames[kind])
+		}
+		return err
+	})
+	return found && err == nil, err
 }
 
 // findItem returns the value of a key in a bucket; nil if there is none. findItem reports a key as
@@ -51,7 +63,7 @@ func (f *File) Get(key []byte, maxSize int) (value []byte, size int, version ent
 //
 // The offsets in bbolt's pages have no checksum. Corruption there can hide a key until the scrub
 // finds the corruption.
-func findItem(b *bbolt.Bucket, key []byte, check func(key, stored []byte) error) ([]byte, error) {
+func findItem(b *bbolt.Bucket, kind bucketKind, key []byte) ([]byte, error) {
 	c := b.Cursor()
 	k, stored := c.Seek(key)
 	if bytes.Equal(k, key) && k != nil {
@@ -63,12 +75,12 @@ func findItem(b *bbolt.Bucket, key []byte, check func(key, stored []byte) error)
 	previous := c.Prev
 	if k == nil {
 		previous = c.Last
-	} else if err := check(k, stored); err != nil {
+	} else if err := checkNeighbour(kind, k, stored); err != nil {
 		return nil, fmt.Errorf("key %q cannot be ruled out: %w", key, err)
 	}
 	left, stored := previous()
 	if left != nil {
-		if err := check(left, stored); err != nil {
+		if err := checkNeighbour(kind, left, stored); err != nil {
 			return nil, fmt.Errorf("key %q cannot be ruled out: %w", key, err)
 		}
 	}
@@ -78,18 +90,14 @@ func findItem(b *bbolt.Bucket, key []byte, check func(key, stored []byte) error)
 	return nil, nil
 }
 
-// findValue is findItem for the data bucket. In a file that is known to be corrupt, findValue reports no
-// key as absent: several corrupt keys, or an item that a flush has moved to another page, can
-// hide a key from findItem.
-func (f *File) findValue(tx *bbolt.Tx, key []byte) ([]byte, error) {
-	stored, err := findItem(tx.Bucket(dataBucket), key, func(k, stored []byte) error {
-		_, err := decodeVersion(k, stored)
-		return err
-	})
-	if stored == nil && err == nil && f.corrupt.Load() {
-		return nil, fmt.Errorf("%w: key %q may be hidden by the corruption", disk.ErrCorrupt, key)
+// checkNeighbour verifies an item beside an absent key. Of a value, which may be large, checkNeighbour
+// reads only the header.
+func checkNeighbour(kind bucketKind, key, stored []byte) error {
+	if kind != dataKind {
+		return checkItem(kind, key, stored)
 	}
-	return stored, err
+	_, err := decodeVersion(key, stored)
+	return err
 }
 
 // Iterator reads the values of a file in key order, in one read transaction. The zero value is an
@@ -119,27 +127,19 @@ type ScanItem struct {
 // meanwhile.
 func (c *Iterator) Begin(f *File) error {
 	c.file = f
-	if c.file.corrupt.Load() {
-		return fmt.Errorf("%s: %w: keys may be hidden by the corruption", c.file.path, disk.ErrCorrupt)
+	if f.corrupt.Load() {
+		return fmt.Errorf("%s: %w: keys may be hidden by the corruption", f.path, disk.ErrCorrupt)
 	}
-	return recoverFault(c.file.path, func() error {
-		committed := c.file.committedTx.Load()
-		tx, err := c.file.db.Begin(false)
-		if err != nil {
-			return err
+	err := recoverFault(f.path, func() (err error) {
+		if c.tx, err = f.beginRead(); err == nil {
+			c.cursor = c.tx.Bucket(dataBucket).Cursor()
 		}
-		defer func() {
-			if c.tx == nil { // an error has occurred, or bbolt has panicked
-				_ = tx.Rollback() // a read transaction has nothing to lose
-			}
-		}()
-		if err := c.file.checkCurrent(tx, committed); err != nil {
-			return err
-		}
-		c.cursor = tx.Bucket(dataBucket).Cursor()
-		c.tx = tx
-		return nil
+		return err
 	})
+	if err != nil {
+		c.Close()
+	}
+	return err
 }
 
 // Close ends the transaction.

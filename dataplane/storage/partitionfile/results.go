@@ -25,18 +25,11 @@ import (
 //	value: logged time uvarint, fingerprint 16, result (appendResult), checksum 4 of the key and
 //	       everything before it
 //
-// An item of the age index:
-//
-//	key:   logged time 8 (big-endian), idempotency ID 16
-//	value: checksum 4 of the key (indexValue)
+// The age index has the ID of each result under its logged time (index.go).
 
-const (
-	// maxForgottenPerFlush limits how many forgotten results one step of a flush deletes, unless the
-	// step adds more than half as many.
-	maxForgottenPerFlush = 20_000
-	// ageKeySize is the size of a key in the age index.
-	ageKeySize = 8 + 16
-)
+// maxForgottenPerFlush limits how many forgotten results one step of a flush deletes, unless the
+// step adds more than half as many.
+const maxForgottenPerFlush = 20_000
 
 func encodeIdempotency(id entry.IdempotencyID, r *entry.IdempotencyResult) []byte {
 	b := append(make([]byte, 0, 64), id[:]...) // the ID is only for the checksum
@@ -66,42 +59,14 @@ func decodeIdempotency(key, b []byte) (id entry.IdempotencyID, m entry.Idempoten
 	return id, m, r.End()
 }
 
-func idempotencyAgeKey(id entry.IdempotencyID, at entry.LoggedTime) []byte {
-	return append(binary.BigEndian.AppendUint64(make([]byte, 0, ageKeySize), uint64(at)), id[:]...)
-}
-
 // IdempotencyResult returns a result from the file. In a file that is known to be corrupt,
 // IdempotencyResult reports no result as absent.
 func (f *File) IdempotencyResult(id entry.IdempotencyID) (m entry.IdempotencyResult, found bool, err error) {
-	err = f.view(func(tx *bbolt.Tx) error {
-		var stored []byte
-		var err error
-		if b := tx.Bucket(idempotencyBucket); b != nil {
-			stored, err = findItem(b, id[:], func(k, stored []byte) error { return checkItem(idempotencyKind, k, stored) })
-		}
-		if stored == nil && err == nil && f.corrupt.Load() {
-			return fmt.Errorf("%w: the result of idempotency key %x may be hidden by the corruption", disk.ErrCorrupt, id[:])
-		}
-		if stored == nil || err != nil {
-			return err
-		}
-		found = true
+	found, err = f.find(idempotencyKind, id[:], func(stored []byte) (err error) {
 		_, m, err = decodeIdempotency(id[:], stored)
 		return err
 	})
-	return m, found && err == nil, err
-}
-
-// decodeIdempotencyAge decodes an item of the age index.
-func decodeIdempotencyAge(k, stored []byte) (at entry.LoggedTime, id []byte, err error) {
-	const what = "age of an idempotency key"
-	if err := checkIndexValue(k, stored, what); err != nil {
-		return 0, nil, err
-	}
-	if len(k) != ageKeySize {
-		return 0, nil, fmt.Errorf("%s: %w: its key has %d bytes, want %d", what, disk.ErrCorrupt, len(k), ageKeySize)
-	}
-	return entry.LoggedTime(binary.BigEndian.Uint64(k)), k[8:], nil
+	return m, found, err
 }
 
 // putIdempotency stores results, and deletes those that are forgotten at the logged time now.
@@ -116,7 +81,7 @@ func putIdempotency(w *bucketWriter, results IdempotencyResults, now entry.Logge
 		if err := w.put(idempotencyKind, key, w.get(idempotencyKind, key), encodeIdempotency(id, &r)); err != nil {
 			return err
 		}
-		ages = append(ages, idempotencyAgeKey(id, r.LoggedAt))
+		ages = append(ages, indexKey(r.LoggedAt, id[:]))
 	}
 	slices.SortFunc(ages, bytes.Compare)
 	for _, age := range ages {
@@ -128,7 +93,10 @@ func putIdempotency(w *bucketWriter, results IdempotencyResults, now entry.Logge
 }
 
 func forgetIdempotency(w *bucketWriter, now entry.LoggedTime, limit int) error {
-	forgotten, err := forgottenAges(w, now, limit)
+	if w.bucket(idempotencyAgeKind) == nil {
+		return fmt.Errorf("%w: bucket %s is missing", disk.ErrCorrupt, idempotencyAgeBucket)
+	}
+	forgotten, _, err := scanIndex(w.tx, idempotencyAgeKind, nil, limit, func(at entry.LoggedTime) bool { return at+entry.IdempotencyRetention <= now })
 	if err != nil {
 		return err
 	}
@@ -152,26 +120,6 @@ func forgetIdempotency(w *bucketWriter, now entry.LoggedTime, limit int) error {
 		}
 	}
 	return nil
-}
-
-// forgottenAges returns the keys of the forgotten results in the age index, the oldest first.
-func forgottenAges(w *bucketWriter, now entry.LoggedTime, limit int) (forgotten [][]byte, err error) {
-	ages := w.bucket(idempotencyAgeKind)
-	if ages == nil {
-		return nil, fmt.Errorf("%w: bucket %s is missing", disk.ErrCorrupt, idempotencyAgeBucket)
-	}
-	cursor := ages.Cursor()
-	for k, stored := cursor.First(); k != nil && len(forgotten) < limit; k, stored = cursor.Next() {
-		at, _, err := decodeIdempotencyAge(k, stored)
-		if err != nil {
-			return nil, err
-		}
-		if at+entry.IdempotencyRetention > now {
-			break
-		}
-		forgotten = append(forgotten, append([]byte(nil), k...))
-	}
-	return forgotten, nil
 }
 
 // A session is stored in the requests bucket. The key is the origin's store ID, 8 bytes big-endian. The

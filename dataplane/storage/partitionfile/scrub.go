@@ -95,9 +95,8 @@ func (s *Scrub) Step(batch int64) (read int64, done bool, err error) {
 func (s *Scrub) scrubBatch() (done bool, err error) {
 	err = recoverFault(s.file.path, func() error {
 		var tx *bbolt.Tx
-		committed := s.file.committedTx.Load()
 		at, sums, err := s.scan.begin(func() (txID int, err error) {
-			if tx, err = s.file.db.Begin(false); err != nil {
+			if tx, err = s.file.beginRead(); err != nil {
 				return 0, err
 			}
 			return tx.ID(), nil
@@ -106,20 +105,11 @@ func (s *Scrub) scrubBatch() (done bool, err error) {
 			return err
 		}
 		defer tx.Rollback() //nolint:errcheck // a read transaction has nothing to lose
-		to := at
-		defer func() {
-			if err == nil {
-				at = to
-			}
-			s.scan.end(at, sums)
-		}()
-		if err = s.file.checkCurrent(tx, committed); err != nil {
-			return err
-		}
+		defer func() { s.scan.end(at, sums) }()
 		read := sums
-		if to, err = s.readFrom(tx.ID(), at, &read); err == nil {
-			sums = read
-			done = to.kind == numBuckets
+		to, err := s.readFrom(tx.ID(), at, &read)
+		if err == nil {
+			at, sums, done = to, read, to.kind == numBuckets
 		}
 		return err
 	})
