@@ -153,7 +153,7 @@ func BenchmarkGetRandom(b *testing.B) {
 		}
 	}
 	b.ReportMetric(float64((processorTime()-before).Nanoseconds())/float64(b.N), "cpu-ns/op")
-	b.ReportMetric(float64(e.storedBytes(e.partitionIDs())>>20), "MiB-stored")
+	b.ReportMetric(float64((e.measureFiles()+e.retention.bytes())>>20), "MiB-stored")
 }
 
 func BenchmarkApply(b *testing.B) {

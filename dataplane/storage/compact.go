@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/storage/partitionfile"
 	"github.com/holdfast-io/holdfast/partition"
@@ -117,14 +116,9 @@ func (e *Engine) closeCompacted(f *partitionfile.File, id partition.ID) {
 		return
 	}
 	e.tasks.Go(func() {
-		tick := time.NewTicker(replacedFilePollInterval)
-		defer tick.Stop()
 		for f.HasSnapshots() {
-			select {
-			case <-tick.C:
-			case <-e.flusher.quit:
-				e.closeReplaced(f, id)
-				return
+			if !sleep(e.flusher.quit, replacedFilePollInterval) {
+				break
 			}
 		}
 		e.closeReplaced(f, id)

@@ -239,14 +239,7 @@ func (c *compactor) compact(id partition.ID, candidate *compactionCandidate, req
 // throttle waits until writing bytes since began keeps the rate. It returns false if the engine
 // closes.
 func (c *compactor) throttle(began time.Time, bytes, rate int64) bool {
-	timer := time.NewTimer(time.Duration(float64(bytes)/float64(rate)*float64(time.Second)) - time.Since(began))
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-c.quit:
-		return false
-	}
+	return sleep(c.quit, time.Duration(float64(bytes)/float64(rate)*float64(time.Second))-time.Since(began))
 }
 
 // compactionThreshold is how much a compaction must free: both in bytes and as a

@@ -28,30 +28,20 @@ const (
 
 // diskMonitor has the measured state of the data directory's disk.
 type diskMonitor struct {
-	space        diskSpace                 // Open uses space, and then watchDisk does
 	free         atomic.Int64              // free bytes
 	files        atomic.Int64              // bytes of all partition files
-	full         atomic.Bool               // the last result of space
+	full         atomic.Bool               // measureDisk has found too little free space
 	lastNoSpace  atomic.Pointer[time.Time] // when a write last failed for lack of space
 	reserveMu    sync.Mutex                // the engine holds reserveMu while it creates or removes the reserve file
 	watchedPaths []watchedPath
 }
 
-// diskSpace decides whether the disk is nearly full: from below reserve until resume is free
-// again. Without the gap, a temporary file could switch writes on and off.
-type diskSpace struct {
-	reserve, resume int64 // both thresholds are bytes
-	full            bool
-}
-
-// update takes the free bytes and reports whether the disk is nearly full.
-func (s *diskSpace) update(free int64) bool {
-	if s.full {
-		s.full = free < s.resume
-	} else {
-		s.full = free < s.reserve
-	}
-	return s.full
+// DiskFull reports whether the disk has less free space than Options.DiskReserve. The caller
+// should refuse writes. The caller may accept deletes, which take little space, and compactions then free
+// more.
+func (e *Engine) DiskFull() bool {
+	lastNoSpace := e.disk.lastNoSpace.Load()
+	return e.disk.full.Load() || lastNoSpace != nil && time.Since(*lastNoSpace) < noSpaceDuration
 }
 
 // FreeSpace returns the bytes that an unprivileged process can still write to the disk of dir. It
@@ -98,7 +88,7 @@ func (e *Engine) watchDisk(quit <-chan struct{}) {
 		case now := <-tick.C:
 			if now.Sub(filesMeasured) >= fileBytesInterval {
 				filesMeasured = now
-				e.disk.files.Store(max(0, e.storedBytes(e.partitionIDs())-e.retention.bytes()))
+				e.disk.files.Store(e.measureFiles())
 			}
 			if !e.DiskFull() && now.After(reserveRetry) && e.ensureReserve() != nil {
 				reserveRetry = now.Add(noSpaceDuration)
@@ -161,13 +151,17 @@ func (e *Engine) measureDisk() {
 		return // a disk that does not work fails the next write
 	}
 	e.disk.free.Store(free)
+	needed := e.options.DiskReserve
+	if e.disk.full.Load() {
+		needed = e.options.DiskResume // without this gap, a temporary file could switch writes on and off
+	}
 	// An unfinished compaction frees at least as much space as it takes.
-	full := e.disk.space.update(free + e.compactor.unfinishedBytes.Load())
+	full := free+e.compactor.unfinishedBytes.Load() < needed
 	if full == e.disk.full.Swap(full) {
 		return
 	}
 	if full {
-		e.options.Logger.Warn("disk nearly full, or out of inodes; writes are refused until enough space is free", "free", free, "reserve", e.disk.space.reserve, "resume", e.disk.space.resume)
+		e.options.Logger.Warn("disk nearly full, or out of inodes; writes are refused until enough space is free", "free", free, "reserve", e.options.DiskReserve, "resume", e.options.DiskResume)
 	} else {
 		e.options.Logger.Info("disk has free space again; writes are accepted", "free", free)
 	}

@@ -169,12 +169,14 @@ func (e *Engine) Close() error {
 	return errors.Join(append(errs, e.log.Close(), e.lock.Unlock())...)
 }
 
-// DiskFull reports whether the disk has less free space than Options.DiskReserve. The caller
-// should refuse writes. The caller may accept deletes, which take little space, and compactions then free
-// more.
-func (e *Engine) DiskFull() bool {
-	lastNoSpace := e.disk.lastNoSpace.Load()
-	return e.disk.full.Load() || lastNoSpace != nil && time.Since(*lastNoSpace) < noSpaceDuration
+// sleep waits for a time. It returns false if quit is closed first.
+func sleep(quit <-chan struct{}, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+		return true
+	case <-quit:
+		return false
+	}
 }
 
 // backpressure decides when to refuse writes because of unflushed entries in memory. Large values

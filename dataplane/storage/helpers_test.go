@@ -218,9 +218,7 @@ func copyFile(t *testing.T, from, to string) {
 
 // scrubber returns a scrubber that the test steps, and that hardly rests.
 func (f *fixture) scrubber() *scrubber {
-	timer := time.NewTimer(time.Hour)
-	timer.Stop()
-	return &scrubber{engine: f.Engine, rate: 1 << 40, quit: f.flusher.quit, timer: timer}
+	return &scrubber{engine: f.Engine, rate: 1 << 40, quit: f.flusher.quit}
 }
 
 // fullOrShort returns short with the flag -short, else full. Under the race detector a case takes ten times
@@ -267,3 +265,6 @@ func writeByte(t *testing.T, path string, at int, b byte) {
 		t.Fatal(err)
 	}
 }
+
+// Drop ends the partition's replica and removes its file. It waits for the disk.
+func (e *Engine) Drop(id partition.ID) error { return e.BeginDrop(id)() }

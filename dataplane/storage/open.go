@@ -68,7 +68,6 @@ func (e *Engine) load() (err error) {
 	e.writer.onBlocked = e.onLogBlocked
 	e.flusher = newFlusher(e)
 	e.compactor = newCompactor(e)
-	e.disk.space = diskSpace{reserve: o.DiskReserve, resume: o.DiskResume}
 	e.backpressure.setLimit(max(o.MemtableSize, o.LogRetention))
 	if err := e.recordWatchedPaths(); err != nil {
 		return err

@@ -314,25 +314,3 @@ func (p *Partition) IdempotencyResult(id entry.IdempotencyID) (r entry.Idempoten
 		return r, found && r.LoggedAt+entry.IdempotencyRetention > logged, nil
 	}
 }
-
-// NextExpiry returns a logged time before which no value expires, or partitionfile.Never.
-func (p *Partition) NextExpiry() entry.LoggedTime {
-	p.mu.RLock()
-	defer p.mu.RUnlock()
-	return earliest(earliest(p.mutable.expiries.earliest(), p.immutable.expiries.earliest()), p.fileExpiries.Next)
-}
-
-func earliest(a, b entry.LoggedTime) entry.LoggedTime {
-	if a == partitionfile.Never || b != partitionfile.Never && b < a {
-		return b
-	}
-	return a
-}
-
-// earliest returns the earliest expiry, or Never if the heap is empty.
-func (h expiryHeap) earliest() entry.LoggedTime {
-	if len(h) == 0 {
-		return partitionfile.Never
-	}
-	return h[0].Expires
-}

@@ -122,38 +122,35 @@ func (e *Engine) partitionIDs() []partition.ID {
 	return ids
 }
 
-// dataStats returns the sum over all partition files.
-func (e *Engine) dataStats() (all partitionfile.DataStats) {
+// currentFiles returns the files of all replicas that have one.
+func (e *Engine) currentFiles() (files []*partitionfile.File) {
 	for _, id := range e.partitionIDs() {
 		if _, p, err := e.lookup(id); err == nil {
 			if f := p.currentFile(); f != nil {
-				stats := f.Meta().Stats
-				all.Keys, all.Bytes = all.Keys+stats.Keys, all.Bytes+stats.Bytes
+				files = append(files, f)
 			}
 		}
+	}
+	return files
+}
+
+// dataStats returns the sum over all partition files.
+func (e *Engine) dataStats() (all partitionfile.DataStats) {
+	for _, f := range e.currentFiles() {
+		stats := f.Meta().Stats
+		all.Keys, all.Bytes = all.Keys+stats.Keys, all.Bytes+stats.Bytes
 	}
 	return all
 }
 
-// storedBytes returns the size of the log and of the partitions' files.
-func (e *Engine) storedBytes(ids []partition.ID) int64 {
-	sum := e.retention.bytes()
-	for _, id := range ids {
-		_, p, err := e.lookup(id)
-		if err != nil {
-			continue
-		}
-		if f := p.currentFile(); f != nil {
-			if size, err := f.Size(); err == nil {
-				sum += size
-			}
-		}
+// measureFiles returns the size of all partition files.
+func (e *Engine) measureFiles() (sum int64) {
+	for _, f := range e.currentFiles() {
+		size, _ := f.Size() // a file that was closed meanwhile counts as 0
+		sum += size
 	}
 	return sum
 }
-
-// Drop ends the partition's replica and removes its file. It waits for the disk.
-func (e *Engine) Drop(id partition.ID) error { return e.BeginDrop(id)() }
 
 // BeginDrop ends the partition's replica and returns at once. finish waits until the drop is durable,
 // and removes the file. If the process crashes before finish returns, the next Open may recover the

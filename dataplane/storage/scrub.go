@@ -28,13 +28,9 @@ type scrubber struct {
 	readTime time.Duration               // how long reading those bytes took
 	due      time.Time                   // start of the pass, plus the time that the bytes read since then take at the rate
 	pass     struct{ read, total int64 } // bytes read in the running pass, and an estimate of all bytes
-	timer    *time.Timer
 }
 
 func (s *scrubber) run() {
-	s.timer = time.NewTimer(0)
-	defer s.timer.Stop()
-	<-s.timer.C
 	for {
 		began := time.Now()
 		if !s.runPass() {
@@ -42,7 +38,7 @@ func (s *scrubber) run() {
 		}
 		took := time.Since(began)
 		s.engine.metrics.scrubPassDone(took, time.Now())
-		if !s.wait(max(0, minScrubPass-took)) {
+		if !sleep(s.quit, max(0, minScrubPass-took)) {
 			return
 		}
 	}
@@ -51,24 +47,13 @@ func (s *scrubber) run() {
 // runPass reads everything once: partition files, the log, store.json. It returns false if the
 // engine closes, as do the other methods below.
 func (s *scrubber) runPass() bool {
-	ids := s.engine.partitionIDs()
-	s.due, s.owedRest, s.readTime, s.pass.read, s.pass.total = time.Now(), 0, 0, 0, s.engine.storedBytes(ids)
-	for _, id := range ids {
+	s.due, s.owedRest, s.readTime, s.pass.read, s.pass.total = time.Now(), 0, 0, 0, s.engine.measureFiles()+s.engine.retention.bytes()
+	for _, id := range s.engine.partitionIDs() {
 		if !s.scrubPartition(id) {
 			return false
 		}
 	}
 	return s.scrubLog() && s.scrubIdentity()
-}
-
-func (s *scrubber) wait(d time.Duration) bool {
-	s.timer.Reset(d)
-	select {
-	case <-s.timer.C:
-		return true
-	case <-s.quit:
-		return false
-	}
 }
 
 // throttle rests so that reading keeps the rate. If reading was slow or waited for a flush, later
@@ -84,7 +69,7 @@ func (s *scrubber) throttle(bytes int64, took time.Duration) bool {
 	}
 	d := max(s.readTime, min(s.owedRest, max(s.owedRest/2, time.Until(s.due))))
 	s.owedRest, s.readTime = 0, 0
-	return s.wait(d)
+	return sleep(s.quit, d)
 }
 
 // scrubPartition verifies a partition's file. It starts over if a compaction replaces the file.
@@ -131,6 +116,9 @@ func (s *scrubber) scrubFile(id partition.ID) (compacted, running bool) {
 	return compacted, true
 }
 
+// reportCorruption marks a partition's file as corrupt, and calls Options.OnCorruption. The scrub changes no
+// such file, and continues with the next one. The data node then quarantines the file, and a snapshot
+// replaces the replica once enough others are in sync.
 func (s *scrubber) reportCorruption(p *Partition, err error) {
 	if partitionfile.IsClosed(err) {
 		return // the replica was replaced

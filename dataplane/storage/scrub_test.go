@@ -139,8 +139,7 @@ func TestScrubRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		e := &Engine{}
 		e.metrics = newMetrics(prometheus.NewRegistry())
-		s := scrubber{engine: e, rate: 1 << 20, timer: time.NewTimer(time.Hour), due: time.Now()}
-		s.timer.Stop()
+		s := scrubber{engine: e, rate: 1 << 20, due: time.Now()}
 		read := func(bytes int64, waits, reads time.Duration) time.Duration {
 			began := time.Now()
 			for range bytes / 4096 {
