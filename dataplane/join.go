@@ -89,7 +89,7 @@ func (n *DataNode) currentReplicas(recovered []partition.StoredReplica, frozenUp
 	if !running {
 		return recovered
 	}
-	return n.executors.Replicas(frozenUpTo, n.ctx.Done())
+	return n.executors.Replicas(frozenUpTo)
 }
 
 // loadAccessTable reads the access table from the data directory. So the node can judge requests before

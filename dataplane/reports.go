@@ -42,18 +42,12 @@ func (n *DataNode) heartbeat() mapclient.Report {
 
 // reportStatus adds the pending takeovers and the learners of an executor.
 func (n *DataNode) reportStatus(r *mapclient.Report, s *executor.Status, now replica.Time) {
-	first := len(r.NotServing)
-	r.NotServing = slices.Grow(r.NotServing, len(s.PendingTakeovers))[:first+len(s.PendingTakeovers)]
-	for i, t := range s.PendingTakeovers {
-		to := &r.NotServing[first+i]
-		to.Partition, to.Epoch, to.For = t.Partition, t.Epoch, now.Sub(t.Since)
+	for _, t := range s.PendingTakeovers {
+		r.NotServing = append(r.NotServing, mapclient.NotServing{Partition: t.Partition, Epoch: t.Epoch, For: now.Sub(t.Since)})
 	}
-	first = len(r.Learners)
-	r.Learners = slices.Grow(r.Learners, len(s.CatchingUp))[:first+len(s.CatchingUp)]
-	for i, c := range s.CatchingUp {
-		to := &r.Learners[first+i]
-		to.Partition, to.Epoch, to.DurableSequence, to.CommittedSequence = c.Partition, c.Epoch, c.Durable, c.Committed
-		to.CopiedBytes, to.TotalBytes = n.snapshots.receiver.Progress(c.Partition)
+	for _, l := range s.CatchingUp {
+		l.CopiedBytes, l.TotalBytes = n.snapshots.receiver.Progress(l.Partition)
+		r.Learners = append(r.Learners, l)
 	}
 }
 

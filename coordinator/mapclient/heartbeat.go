@@ -13,6 +13,12 @@ type Report = protocol.Report
 // CorruptReplica is a replica that a heartbeat reports as corrupt.
 type CorruptReplica = liveness.CorruptReplica
 
+// Learner is the progress of a learner in a heartbeat.
+type Learner = liveness.Learner
+
+// NotServing is a partition that a heartbeat reports as not served yet.
+type NotServing = liveness.NotServing
+
 // heartbeatInterval is the time between heartbeats. The coordinators suspect a node that
 // misses four heartbeats.
 const heartbeatInterval = 250 * time.Millisecond

@@ -86,9 +86,10 @@ type Throttle interface {
 // meantime share one write to the log, and one frame to each node.
 type Executor struct {
 	Config
-	inbox  *inbox
-	outbox *outbox
-	shards []*ownedShard // the index is the shard's number; the shards of other executors are nil
+	inbox    *inbox
+	outbox   *outbox
+	shards   []*ownedShard
+	byNumber [replica.Shards]*ownedShard // the shards of other executors are nil
 
 	held     atomic.Int64 // bytes of operations that are accepted and not answered
 	answered atomic.Uint64
@@ -112,7 +113,7 @@ type ownedShard struct {
 
 // New returns an executor without shards.
 func New(c Config) *Executor {
-	e := &Executor{Config: c, inbox: newInbox(c.InboxBytes), shards: make([]*ownedShard, replica.Shards), outbox: newOutbox(&c)}
+	e := &Executor{Config: c, inbox: newInbox(c.InboxBytes), outbox: newOutbox(&c)}
 	e.requests.init()
 	e.status.Store(&Status{})
 	return e
@@ -120,15 +121,12 @@ func New(c Config) *Executor {
 
 // AddShard gives a shard to the executor. It must be called before Run.
 func (e *Executor) AddShard(number int, shard *replica.Shard) {
-	e.shards[number] = &ownedShard{Shard: shard, number: number}
+	e.byNumber[number] = &ownedShard{Shard: shard, number: number}
+	e.shards = append(e.shards, e.byNumber[number])
 }
 
 // Load adds a replica that storage recovered. It must be called before Run.
-func (e *Executor) Load(c replica.Copy) { e.shardOf(c.Partition).Load(c) }
-
-func (e *Executor) shardOf(id partition.ID) *replica.Shard {
-	return e.shards[replica.ShardOf(id)].Shard
-}
+func (e *Executor) Load(c replica.Copy) { e.byNumber[replica.ShardOf(c.Partition)].Load(c) }
 
 // Run handles inputs until stop is closed. Then Run ends all waiting operations.
 func (e *Executor) Run(stop <-chan struct{}) {
@@ -167,16 +165,6 @@ func (e *Executor) shutDown(b batch) {
 	}
 	e.requests.drain((*request).abandon)
 }
-
-// Set has all executors of a node. Its methods pass an input to every executor, and wait for the
-// executors only if the method's comment says so. Executors that have stopped ignore the input.
-type Set []*Executor
-
-// Index returns the index of the executor that owns a shard.
-func (s Set) Index(shard int) int { return shard % len(s) }
-
-// Of returns the executor that owns a partition.
-func (s Set) Of(id partition.ID) *Executor { return s[s.Index(replica.ShardOf(id))] }
 
 // step passes one batch to the shards, and carries out their output.
 //
@@ -233,7 +221,7 @@ func (e *Executor) propose(t replica.Time, op *replica.Operation) {
 
 // touch returns a shard for an input. The shard's output is handled after this batch.
 func (e *Executor) touch(number int) *replica.Shard {
-	s := e.shards[number]
+	s := e.byNumber[number]
 	if !s.touched {
 		s.touched = true
 		e.touched = append(e.touched, s)
@@ -243,10 +231,8 @@ func (e *Executor) touch(number int) *replica.Shard {
 
 // each calls f with every shard of the executor.
 func (e *Executor) each(f func(*replica.Shard)) {
-	for i, s := range e.shards {
-		if s != nil {
-			f(e.touch(i))
-		}
+	for _, s := range e.shards {
+		f(e.touch(s.number))
 	}
 }
 
@@ -303,7 +289,7 @@ func (e *Executor) answer(t replica.Time, a *replica.Answer) {
 	e.requests.remove(r)
 	if r.reserved > 0 {
 		e.large.release(r)
-		e.inbox.notify() // the next large write may begin
+		e.inbox.signal() // the next large write may begin
 	}
 	e.held.Add(-r.size)
 	switch a.Outcome {
@@ -322,7 +308,9 @@ func (e *Executor) passOn(o *replica.Output) {
 		e.Host.Report(f)
 	}
 	for _, change := range o.Changes {
-		e.Coordinators.ProposeNotify(change, func() { e.changeNotSent(change) })
+		e.Coordinators.ProposeNotify(change, func() { // no coordinator has received the proposal (C1)
+			e.tell(change.Partition, func(shard *replica.Shard, t replica.Time) { shard.ChangeNotSent(t, change) })
+		})
 	}
 	for _, s := range o.SnapshotRequests {
 		e.Snapshots.Send(s)

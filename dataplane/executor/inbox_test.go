@@ -41,11 +41,11 @@ func TestInboxLimitsMessagesUntilTaken(t *testing.T) {
 	in := newInbox(100)
 	one := []peer.Message{{}}
 	for i, want := range []bool{true, true, false} { // the message that passes the limit is accepted
-		if got := in.addMessages(one, 90); got != want {
+		if got := in.addMessages(peer.Data, one, 90); got != want {
 			t.Errorf("message %d accepted: got %t, want %t", i, got, want)
 		}
 	}
-	if !in.addBeacons(one, 90) {
+	if !in.addMessages(peer.Beacon, one, 90) {
 		t.Error("beacon refused because of other messages, want it accepted")
 	}
 	b := in.take(batch{})
@@ -53,7 +53,7 @@ func TestInboxLimitsMessagesUntilTaken(t *testing.T) {
 		t.Errorf("took %d messages and %d beacons, want 2 and 1", len(b.messages.list), len(b.beacons.list))
 	}
 	for range 2 { // the second round reuses the batch that was full
-		if !in.addMessages(one, 90) {
+		if !in.addMessages(peer.Data, one, 90) {
 			t.Error("message refused after the others were taken, want it accepted")
 		}
 		b = in.take(b)
@@ -64,7 +64,7 @@ func TestClosedInboxRefusesInputs(t *testing.T) {
 	t.Parallel()
 	in := newInbox(100)
 	in.close()
-	if in.addEvent(nil) || in.addMessages([]peer.Message{{}}, 1) || in.addOperation(&replica.Operation{}) {
+	if in.addEvent(nil) || in.addMessages(peer.Data, []peer.Message{{}}, 1) || in.addOperation(&replica.Operation{}) {
 		t.Error("closed inbox accepted an input")
 	}
 	in.addSynced(0, 0, 1)

@@ -1,9 +1,13 @@
 package executor
 
 import (
+	"errors"
+	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/dataplane/listing"
 	"github.com/holdfast-io/holdfast/dataplane/metrics"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/dataplane/storage"
@@ -21,6 +25,14 @@ type Published []atomic.Pointer[publishedReplica]
 type publishedReplica struct {
 	state *storage.Partition
 	view  *replica.View // nil: only stale reads are allowed
+}
+
+// load returns a partition's replica; nil if there is none, or no such partition.
+func (p Published) load(id partition.ID) *publishedReplica {
+	if int(id) >= len(p) {
+		return nil
+	}
+	return p[id].Load()
 }
 
 // Install publishes the state of a new replica. Its view follows with the next Publish.
@@ -69,10 +81,7 @@ func (p Published) Serves(c *partition.Configuration, self partition.NodeID, now
 // Step 4 is for a reader that was paused after step 3. Another node may have been primary in the
 // meantime, and this node may be primary again.
 func (p Published) Read(op *replica.Operation, now func() replica.Time) (replica.Answer, metrics.Read) {
-	if int(op.Partition) >= len(p) {
-		return replica.Answer{}, metrics.ReadForwarded
-	}
-	before := p[op.Partition].Load()
+	before := p.load(op.Partition)
 	if before == nil || before.view == nil {
 		return replica.Answer{}, metrics.ReadForwarded
 	}
@@ -112,10 +121,7 @@ func (p *publishedReplica) validAfter(after *publishedReplica, now func() replic
 // ReadStale answers from this node's replica without a lease, so the value may be old. It returns
 // false if there is no replica.
 func (p Published) ReadStale(op *replica.Operation) (replica.Answer, bool) {
-	if int(op.Partition) >= len(p) {
-		return replica.Answer{}, false
-	}
-	at := p[op.Partition].Load()
+	at := p.load(op.Partition)
 	if at == nil {
 		return replica.Answer{}, false
 	}
@@ -149,11 +155,8 @@ func lookup(state *storage.Partition, op *replica.Operation) (a replica.Answer, 
 // Changes returns what this node's replica knows of a followed partition; false if there is none. Applied
 // entries are committed, so no lease is needed.
 func (p Published) Changes(f watch.Followed, now func() replica.Time) (watch.Batch, bool) {
-	if int(f.Partition) >= len(p) {
-		return watch.Batch{}, false
-	}
 	for {
-		before := p[f.Partition].Load()
+		before := p.load(f.Partition)
 		if before == nil || before.view == nil {
 			return watch.Batch{}, false
 		}
@@ -176,4 +179,135 @@ func (p Published) HasNews(f *watch.Followed) bool {
 	}
 	at := p[f.Partition].Load()
 	return at == nil || at.view == nil || !f.IsKnown || f.At.Lineage != at.view.Lineage || at.state.History().Last() > f.At.Sequence
+}
+
+// List returns a linearizable page of the partitions that this node's replicas may serve now, and the
+// other partitions. It takes the steps of Read for each partition. Instead of one key, all keys of a
+// secondary must be clean when its scan begins.
+func (p Published) List(q *listing.Query, partitions []partition.ID, now func() replica.Time) (page listing.Page, others []partition.ID) {
+	// Scans that begin in another order can deadlock with flushes: see storage.Scan.
+	partitions = slices.Compact(slices.Sorted(slices.Values(partitions)))
+	for len(partitions) > 0 {
+		sources := make([]listing.Source, 0, len(partitions))
+		for _, id := range partitions {
+			if s := p.scan(id, q.Stale); s != nil {
+				sources = append(sources, s)
+			} else {
+				others = append(others, id)
+			}
+		}
+		page, err := listing.Merge(q, sources)
+		for _, s := range sources {
+			s.(*replicaScan).Close()
+		}
+		var failed *listing.SourceError
+		errors.As(err, &failed) // storage has reported the error
+		valid := partitions[:0:0]
+		isValid := p.validAfter(sources, now)
+		for i, s := range sources {
+			s := s.(*replicaScan)
+			if failed != nil && failed.Source == s || !q.Stale && !isValid[i] {
+				others = append(others, s.id)
+			} else {
+				valid = append(valid, s.id)
+			}
+		}
+		if len(valid) == len(sources) {
+			if q.Offsets {
+				page.Offsets = offsetsOf(sources)
+			}
+			return page, others
+		}
+		partitions = valid // the page is made again, because it has keys of the other partitions
+	}
+	return listing.Page{}, others
+}
+
+// validAfter reports for each source whether its keys are a linearizable answer. It reads the clock
+// only once, because each reading is a system call.
+func (p Published) validAfter(sources []listing.Source, now func() replica.Time) []bool {
+	after := make([]*publishedReplica, len(sources))
+	for i, s := range sources {
+		after[i] = p[s.(*replicaScan).id].Load()
+	}
+	t, valid := now(), make([]bool, len(sources))
+	for i, s := range sources {
+		valid[i] = s.(*replicaScan).published.validAfter(after[i], func() replica.Time { return t })
+	}
+	return valid
+}
+
+func offsetsOf(sources []listing.Source) []listing.PartitionOffset {
+	offsets := make([]listing.PartitionOffset, len(sources))
+	for i, s := range sources {
+		s := s.(*replicaScan)
+		offsets[i] = listing.PartitionOffset{Partition: s.id, Lineage: s.lineage, Sequence: s.Applied()}
+	}
+	return offsets
+}
+
+// scan begins a scan of a replica; nil if this node may not serve the partition.
+func (p Published) scan(id partition.ID, stale bool) *replicaScan {
+	at := p.load(id)
+	if at == nil || !stale && (at.view == nil || !at.view.Serving && (at.view.GrantUntil == replica.NoTime || !at.view.DirtyKeys.AllClean())) {
+		return nil
+	}
+	s, err := at.state.Scan()
+	if err != nil {
+		return nil
+	}
+	out := &replicaScan{Scan: s, id: id, published: at, logged: at.state.LoggedNow()}
+	if at.view != nil {
+		out.lineage = at.view.Lineage
+	}
+	return out
+}
+
+// replicaScan is the scan of a replica as a source of a page.
+type replicaScan struct {
+	*storage.Scan
+	id        partition.ID
+	published *publishedReplica
+	lineage   uint32
+	logged    entry.LoggedTime // the logged time at the start of the scan
+}
+
+// Item implements listing.Source.
+func (s *replicaScan) Item(withValue bool) (listing.Item, error) {
+	i, err := s.Scan.Item(withValue)
+	out := listing.Item{Name: i.Key, ETag: entry.ETag{Lineage: s.lineage, Sequence: i.Version.Sequence}, Format: i.Version.Format, Size: i.Size, Value: i.Value}
+	if expires := i.Version.Expires; expires != entry.Never {
+		out.HasTTL = true
+		out.ExpiresIn = time.Duration(max(expires, s.logged)-s.logged) * time.Millisecond
+	}
+	return out, err
+}
+
+// IsCold reports whether an operation may have to read the partition's file.
+func (p Published) IsCold(op *replica.Operation) bool {
+	at := p.load(op.Partition)
+	return at != nil && (op.Transaction != nil || op.Idempotency != nil || !at.state.IsInMemory(op.Key))
+}
+
+// warm reads what an operation needs into the page cache, so that the executor does not wait for the disk.
+// It may block. It ignores errors: the executor gets the same errors, and reports them.
+func (p Published) warm(op *replica.Operation) {
+	at := p.load(op.Partition)
+	if at == nil {
+		return
+	}
+	state := at.state
+	if op.Idempotency != nil {
+		_, _, _ = state.IdempotencyResult(op.Idempotency.ID)
+	}
+	switch {
+	case op.Transaction != nil:
+		for key := range op.Transaction.Keys {
+			_, _, _ = state.Lookup(key)
+		}
+	case op.Action == replica.Get, op.Action == replica.Touch:
+		_, _, _, _, _ = state.GetUpTo(op.Key, op.MaxValueSize)
+	default:
+		_, _, _ = state.Lookup(op.Key)
+	}
 }

@@ -7,8 +7,6 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/peer"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/dataplane/routing"
-	"github.com/holdfast-io/holdfast/dataplane/storage"
-	"github.com/holdfast-io/holdfast/partition"
 )
 
 // request is an operation that an executor has accepted and not answered. The request is the
@@ -146,44 +144,6 @@ func (l *requestList) drain(f func(*request)) {
 		l.remove(r)
 		f(r)
 	}
-}
-
-// IsCold reports whether an operation may have to read the partition's file.
-func (p Published) IsCold(op *replica.Operation) bool {
-	state := p.stateOf(op.Partition)
-	return state != nil && (op.Transaction != nil || op.Idempotency != nil || !state.IsInMemory(op.Key))
-}
-
-// warm reads what an operation needs into the page cache, so that the executor does not wait for the disk.
-// It may block. It ignores errors: the executor gets the same errors, and reports them.
-func (p Published) warm(op *replica.Operation) {
-	state := p.stateOf(op.Partition)
-	if state == nil {
-		return
-	}
-	if op.Idempotency != nil {
-		_, _, _ = state.IdempotencyResult(op.Idempotency.ID)
-	}
-	switch {
-	case op.Transaction != nil:
-		for key := range op.Transaction.Keys {
-			_, _, _ = state.Lookup(key)
-		}
-	case op.Action == replica.Get, op.Action == replica.Touch:
-		_, _, _, _, _ = state.GetUpTo(op.Key, op.MaxValueSize)
-	default:
-		_, _, _ = state.Lookup(op.Key)
-	}
-}
-
-// stateOf returns the state of a replica; nil if there is none.
-func (p Published) stateOf(id partition.ID) *storage.Partition {
-	if int(id) < len(p) {
-		if at := p[id].Load(); at != nil {
-			return at.state
-		}
-	}
-	return nil
 }
 
 const (

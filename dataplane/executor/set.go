@@ -1,10 +1,29 @@
 package executor
 
 import (
+	"slices"
+
+	"github.com/holdfast-io/holdfast/coordinator/mapclient"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/dataplane/storage"
 	"github.com/holdfast-io/holdfast/partition"
 )
+
+// Set has all executors of a node. Its methods pass an input to every executor, and wait for the
+// executors only if the method's comment says so. Executors that have stopped ignore the input.
+type Set []*Executor
+
+// Index returns the index of the executor that owns a shard.
+func (s Set) Index(shard int) int { return shard % len(s) }
+
+// Of returns the executor that owns a partition.
+func (s Set) Of(id partition.ID) *Executor { return s[s.Index(replica.ShardOf(id))] }
+
+// askShard is Executor.ask for a query of a partition's shard.
+func (s Set) askShard(id partition.ID, query func(*replica.Shard, replica.Time) bool) bool {
+	e := s.Of(id)
+	return e.ask(func(t replica.Time) bool { return query(e.touch(replica.ShardOf(id)), t) })
+}
 
 // forEachShard calls f with every shard, on the goroutine of its executor.
 func (s Set) forEachShard(f func(shard *replica.Shard, now replica.Time)) {
@@ -56,57 +75,29 @@ func (s Set) BeginShutdown() {
 // GrantsSettled reports whether no other node has to wait for a read grant when this process ends.
 // It waits for the executors.
 func (s Set) GrantsSettled() bool {
-	results := make(chan bool, len(s))
 	for _, e := range s {
-		ok := e.inbox.addEvent(func(t replica.Time) {
-			settled := true
-			for _, shard := range e.shards {
-				settled = settled && (shard == nil || shard.GrantsSettled(t))
-			}
-			results <- settled
-		})
-		if !ok { // the executor has stopped
-			results <- true
+		if e.ask(func(t replica.Time) bool {
+			return slices.ContainsFunc(e.shards, func(shard *ownedShard) bool { return !shard.GrantsSettled(t) })
+		}) {
+			return false
 		}
 	}
-	settled := true
-	for range s {
-		settled = <-results && settled
-	}
-	return settled
+	return true
 }
 
 // Replicas returns the replicas of all executors, for a registration with the coordinators. Unless
 // frozenUpTo is replica.NotFrozen, the replicas adopt no configuration from then on until a map above
-// that version (see replica.Shard.Freeze). Replicas waits for the executors. If done is closed first,
-// some replicas are missing.
-func (s Set) Replicas(frozenUpTo uint64, done <-chan struct{}) (all []partition.StoredReplica) {
-	results := make(chan []partition.StoredReplica, len(s))
-	asked := 0
+// that version (see replica.Shard.Freeze). Replicas waits for the executors.
+func (s Set) Replicas(frozenUpTo uint64) (all []partition.StoredReplica) {
 	for _, e := range s {
-		if e.inbox.addEvent(func(replica.Time) { results <- e.replicas(frozenUpTo) }) {
-			asked++
-		}
-	}
-	for range asked {
-		select {
-		case some := <-results:
-			all = append(all, some...)
-		case <-done:
-			return all
-		}
-	}
-	return all
-}
-
-func (e *Executor) replicas(frozenUpTo uint64) (all []partition.StoredReplica) {
-	e.Freeze(frozenUpTo)
-	for _, shard := range e.shards {
-		if shard == nil {
-			continue
-		}
-		shard.Copies(func(c replica.Copy) {
-			all = append(all, partition.StoredReplica{Partition: c.Partition, Epoch: c.Adopted, Lineage: c.Lineage, Configuration: c.Configuration})
+		e.ask(func(replica.Time) bool {
+			e.Freeze(frozenUpTo)
+			for _, shard := range e.shards {
+				shard.Copies(func(c replica.Copy) {
+					all = append(all, partition.StoredReplica{Partition: c.Partition, Epoch: c.Adopted, Lineage: c.Lineage, Configuration: c.Configuration})
+				})
+			}
+			return true
 		})
 	}
 	return all
@@ -116,9 +107,7 @@ func (e *Executor) replicas(frozenUpTo uint64) (all []partition.StoredReplica) {
 // replica.NotFrozen changes nothing. Freeze must be called before Run, or on the executor's goroutine.
 func (e *Executor) Freeze(version uint64) {
 	for _, shard := range e.shards {
-		if shard != nil {
-			shard.Freeze(version)
-		}
+		shard.Freeze(version)
 	}
 }
 
@@ -129,40 +118,34 @@ func (e *Executor) Freeze(version uint64) {
 // StartSnapshotSend reports whether the snapshot is still wanted. If so, the replica keeps all later
 // entries for the learner.
 func (s Set) StartSnapshotSend(r replica.SnapshotRequest) bool {
-	e := s.Of(r.Partition)
-	return e.ask(func(t replica.Time) bool { return e.touch(replica.ShardOf(r.Partition)).StartSnapshotSend(t, r) })
+	return s.askShard(r.Partition, func(shard *replica.Shard, t replica.Time) bool { return shard.StartSnapshotSend(t, r) })
 }
 
 // IsSnapshotSendActive reports whether a snapshot that is being sent is still wanted.
 func (s Set) IsSnapshotSendActive(r replica.SnapshotRequest) bool {
-	e := s.Of(r.Partition)
-	return e.ask(func(replica.Time) bool { return e.shardOf(r.Partition).IsSnapshotSendActive(r) })
+	return s.askShard(r.Partition, func(shard *replica.Shard, _ replica.Time) bool { return shard.IsSnapshotSendActive(r) })
 }
 
 // FinishSnapshotSend reports the end of a snapshot. err is nil if the learner has installed the snapshot.
 func (s Set) FinishSnapshotSend(r replica.SnapshotRequest, err error) {
-	e := s.Of(r.Partition)
-	e.inbox.addEvent(func(t replica.Time) { e.touch(replica.ShardOf(r.Partition)).FinishSnapshotSend(t, r, err) })
+	s.Of(r.Partition).tell(r.Partition, func(shard *replica.Shard, t replica.Time) { shard.FinishSnapshotSend(t, r, err) })
 }
 
 // WantsSnapshot reports whether the learner on this node can use the snapshot.
 func (s Set) WantsSnapshot(meta replica.SnapshotMeta) bool {
-	e := s.Of(meta.Partition)
-	return e.ask(func(replica.Time) bool { return e.shardOf(meta.Partition).WantsSnapshot(meta) })
+	return s.askShard(meta.Partition, func(shard *replica.Shard, _ replica.Time) bool { return shard.WantsSnapshot(meta) })
 }
 
 // StartSnapshotInstall reports whether storage may replace the replica's files with the snapshot. If
 // so, the replica ignores messages until FinishSnapshotInstall or AbortSnapshotInstall, so that it
 // acknowledges nothing that the replacement removes.
 func (s Set) StartSnapshotInstall(meta replica.SnapshotMeta) bool {
-	e := s.Of(meta.Partition)
-	return e.ask(func(replica.Time) bool { return e.shardOf(meta.Partition).StartSnapshotInstall(meta) })
+	return s.askShard(meta.Partition, func(shard *replica.Shard, _ replica.Time) bool { return shard.StartSnapshotInstall(meta) })
 }
 
 // AbortSnapshotInstall reports that the replica's files were not replaced.
 func (s Set) AbortSnapshotInstall(meta replica.SnapshotMeta) {
-	e := s.Of(meta.Partition)
-	e.inbox.addEvent(func(replica.Time) { e.shardOf(meta.Partition).AbortSnapshotInstall(meta.Partition) })
+	s.Of(meta.Partition).tell(meta.Partition, func(shard *replica.Shard, _ replica.Time) { shard.AbortSnapshotInstall(meta.Partition) })
 }
 
 // FinishSnapshotInstall reports that the snapshot has replaced the replica's files. It returns when the
@@ -175,4 +158,100 @@ func (s Set) FinishSnapshotInstall(meta replica.SnapshotMeta, state *storage.Par
 		e.touch(replica.ShardOf(meta.Partition)).FinishSnapshotInstall(t, meta, state)
 		return true
 	})
+}
+
+// Status describes the replicas of an executor, for heartbeats and metrics. It is immutable, and
+// replaced every 100 ms.
+type Status struct {
+	// These fields count the replicas in each role. NotServing counts primaries in a takeover.
+	Serving, NotServing, Secondaries, Learners int
+
+	LogBytes         int64  // the size of the replicas' logs in memory
+	LearnerBytes     int    // the most bytes of log that a primary keeps for one learner alone
+	Uncommitted      uint64 // the most uncommitted entries that one partition has
+	PendingTakeovers []PendingTakeover
+	CatchingUp       []mapclient.Learner // the entries lack the progress of snapshots
+	Corrupt          []mapclient.CorruptReplica
+	SlowNodes        []partition.NodeID // these nodes delay writes; the list may have duplicates
+}
+
+// PendingTakeover is a partition that this node should serve as primary, and does not serve yet.
+type PendingTakeover struct {
+	Partition partition.ID
+	Epoch     partition.Epoch
+	Since     replica.Time
+}
+
+// ticksPerStatus is the number of ticks between two updates of the status. A heartbeat comes every
+// 250 ms.
+const ticksPerStatus = 4
+
+// Status returns the latest status.
+func (e *Executor) Status() *Status { return e.status.Load() }
+
+// Answered returns how many operations the executor has answered.
+func (e *Executor) Answered() uint64 { return e.answered.Load() }
+
+// HeldBytes returns the memory of operations that are accepted and not answered.
+func (e *Executor) HeldBytes() int64 { return e.held.Load() }
+
+func (e *Executor) publishStatus() {
+	var s Status
+	for _, shard := range e.shards {
+		shard.Statuses(func(r replica.Status) { s.add(&r) })
+		s.SlowNodes = append(s.SlowNodes, shard.SlowNodes()...)
+	}
+	e.status.Store(&s)
+}
+
+func (s *Status) add(r *replica.Status) {
+	s.LogBytes += int64(r.LogBytes)
+	switch {
+	case r.Role == replica.Serving:
+		s.Serving++
+	case r.Role >= replica.Waiting:
+		s.NotServing++
+	case r.Role == replica.Secondary:
+		s.Secondaries++
+	case r.Role == replica.Learner:
+		s.Learners++
+		s.CatchingUp = append(s.CatchingUp, mapclient.Learner{Partition: r.Partition, Epoch: r.Epoch, DurableSequence: r.Durable, CommittedSequence: r.Committed})
+	}
+	if r.Role >= replica.Committing && r.Last > r.Committed {
+		s.Uncommitted = max(s.Uncommitted, r.Last-r.Committed)
+	}
+	if r.NotServingSince != replica.NoTime {
+		s.PendingTakeovers = append(s.PendingTakeovers, PendingTakeover{Partition: r.Partition, Epoch: r.Epoch, Since: r.NotServingSince})
+	}
+	if r.CorruptReason != "" {
+		s.Corrupt = append(s.Corrupt, mapclient.CorruptReplica{Partition: r.Partition, Unusable: r.Invalid})
+	}
+	for i := range r.Learners {
+		s.LearnerBytes = max(s.LearnerBytes, r.Learners[i].RetainedBytes)
+	}
+}
+
+// Sum returns the sum of a value over the latest status of each executor.
+func Sum[N int | int64](s Set, value func(*Status) N) (sum N) {
+	for _, e := range s {
+		sum += value(e.Status())
+	}
+	return sum
+}
+
+// Max returns the largest value over the latest status of each executor.
+func Max[N int | uint64](s Set, value func(*Status) N) (largest N) {
+	for _, e := range s {
+		largest = max(largest, value(e.Status()))
+	}
+	return largest
+}
+
+// SlowNodes returns the nodes that this node's primaries measure as slow, sorted.
+func (s Set) SlowNodes() (nodes []partition.NodeID) {
+	for _, e := range s {
+		nodes = append(nodes, e.Status().SlowNodes...)
+	}
+	slices.Sort(nodes)
+	return slices.Compact(nodes)
 }
