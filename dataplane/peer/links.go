@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -21,20 +21,6 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
-// Config has what all connections of a node need.
-type Config struct {
-	Self    replica.Peer
-	Cluster Cluster
-	Network transport.Network
-	// Certificates secure the connections with TLS, and belong to Self. Without them, the connections are plain TCP.
-	Certificates *certs.Store
-	Now          func() replica.Time
-	Lease        time.Duration // is the longest lease for which this node gives promises (L2)
-	Metrics      *metrics.Counters
-	Logger       *slog.Logger
-	HTTPResponse []byte // is what HTTP clients get at the peer address
-}
-
 // Links are the connections that this node dials: one of each class to every other node in the map.
 // A node sends all messages and requests over its own links, acknowledgements included. Only the
 // reply to a request takes the connection on which the request came. So two nodes never wait for
@@ -43,12 +29,14 @@ type Links struct {
 	Config
 	onChange func(node partition.NodeID, up bool)
 
-	nodes atomic.Pointer[map[partition.NodeID]*remote] // the map is immutable
+	nodes atomic.Pointer[remotes] // the map is immutable
 
 	mu      sync.Mutex // guards changes of nodes, and closed
 	closed  bool
 	closing sync.WaitGroup
 }
+
+type remotes map[partition.NodeID]*remote
 
 // remote is another node with the links to its address.
 type remote struct {
@@ -64,16 +52,14 @@ type remote struct {
 // NewLinks returns links to no node: SetMap dials. Links calls onChange when the data link to a
 // node goes up or down. onChange must not block, and must not call Links.
 func NewLinks(c Config, onChange func(node partition.NodeID, up bool)) *Links {
-	return &Links{Config: c, onChange: onChange}
+	l := &Links{Config: c, onChange: onChange}
+	l.nodes.Store(&remotes{})
+	return l
 }
 
 // Get returns the link of a class to a node, or nil if the map does not have the node.
 func (l *Links) Get(node partition.NodeID, c Class) transport.Link {
-	nodes := l.nodes.Load()
-	if nodes == nil {
-		return nil
-	}
-	if r := (*nodes)[node]; r != nil {
+	if r := (*l.nodes.Load())[node]; r != nil {
 		return r.links[c]
 	}
 	return nil
@@ -81,14 +67,10 @@ func (l *Links) Get(node partition.NodeID, c Class) transport.Link {
 
 // Unreachable returns the nodes whose data link has been down for at least the given time, sorted.
 func (l *Links) Unreachable(atLeast time.Duration) []partition.NodeID {
-	nodes := l.nodes.Load()
-	if nodes == nil {
-		return nil
-	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	var out []partition.NodeID
-	for id, r := range *nodes {
+	for id, r := range *l.nodes.Load() {
 		if !r.downSince.IsZero() && time.Since(r.downSince) >= atLeast {
 			out = append(out, id)
 		}
@@ -193,26 +175,21 @@ func (l *Links) List(ctx context.Context, to partition.NodeID, q *listing.Query,
 	if link == nil || !ok {
 		return listing.Page{}, partitions
 	}
-	type answer struct {
-		page   listing.Page
-		others []partition.ID
-	}
-	answers := make(chan answer, 1)
+	replies := make(chan []byte, 1)
 	link.Call(wire.AppendListRequest(nil, q, partitions), time.Until(deadline)/2, func(reply []byte, err error) {
-		a := answer{others: partitions}
-		if err == nil && len(reply) > 0 {
-			if page, others, err := wire.DecodePage(bytes.Clone(reply)); err == nil {
-				a = answer{page, others}
-			}
+		if err != nil {
+			reply = nil
 		}
-		answers <- a
+		replies <- bytes.Clone(reply)
 	})
 	select {
-	case a := <-answers:
-		return a.page, a.others
+	case reply := <-replies:
+		if page, others, err := wire.DecodePage(reply); err == nil {
+			return page, others
+		}
 	case <-ctx.Done():
-		return listing.Page{}, partitions
 	}
+	return listing.Page{}, partitions
 }
 
 // pollGrace is how long to wait for the answer to a poll after the poll's own time.
@@ -236,4 +213,125 @@ func (l *Links) Poll(to partition.NodeID, p *watch.Poll, done func(*watch.PollRe
 		}
 		done(r)
 	})
+}
+
+// SetMap dials the nodes that are new in the map. SetMap closes the links to nodes that are gone, or
+// have another address or store. SetMap does not block.
+func (l *Links) SetMap(m *partition.Map) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.closed {
+		return
+	}
+	old, next := maps.Clone(*l.nodes.Load()), make(remotes, len(m.Nodes))
+	for i := range m.Nodes {
+		n := m.Nodes[i]
+		if n.ID == l.Self.Node || n.PeerAddr == "" {
+			continue
+		}
+		r := old[n.ID]
+		if r == nil || r.node.Store != n.Store || r.node.PeerAddr != n.PeerAddr {
+			next[n.ID] = l.dial(n)
+			continue
+		}
+		r.retryIfRestarted(n.Incarnation())
+		next[n.ID] = r
+		delete(old, n.ID)
+	}
+	l.nodes.Store(&next)
+	for id := range old {
+		l.onChange(id, false)
+	}
+	l.closeInBackground(old)
+}
+
+// retryIfRestarted ends the pause before the next attempt to connect, if the node has restarted.
+func (r *remote) retryIfRestarted(incarnation partition.Incarnation) {
+	if !r.incarnation.SupersededBy(incarnation) {
+		return
+	}
+	r.incarnation = incarnation
+	for _, link := range r.links[Data:] {
+		link.RetryNow()
+	}
+}
+
+func (l *Links) dial(n partition.Node) *remote {
+	r := &remote{node: n, incarnation: n.Incarnation(), downSince: time.Now()}
+	for c := Data; c <= lastClass; c++ {
+		options := transport.Options{
+			Certificates: l.Certificates, Logger: l.Logger, MaxMessage: maxFrame, SendBuffer: sendBuffer,
+			Handshake: func() []byte {
+				h := handshake{Cluster: l.Cluster.ID(), Self: l.Self, Class: c, Target: n.ID, TargetStore: n.Store}
+				if self, known := l.Cluster.Map().Node(l.Self.Node); known {
+					h.Addr = self.PeerAddr
+				}
+				return h.append(nil)
+			},
+			Verify: func(theirs []byte, peer *certs.Peer) (any, error) {
+				h, err := decodeHandshake(theirs)
+				if err == nil {
+					err = peer.Check(certs.Node, string(h.Self.Node))
+				}
+				if err == nil {
+					err = verifyListener(&h, l.Cluster, &n)
+				}
+				return nil, err
+			},
+		}
+		if c == Data {
+			options.Handler = linkHandler{links: l, remote: r}
+		}
+		r.links[c] = l.Network.Dial(n.PeerAddr, options)
+	}
+	return r
+}
+
+// closeInBackground closes links without waiting until their last bytes are sent.
+func (l *Links) closeInBackground(gone remotes) {
+	for _, r := range gone {
+		for _, link := range r.links[Data:] {
+			l.closing.Go(func() { _ = link.Close() }) // replicas repeat messages that were lost
+		}
+	}
+}
+
+// Close closes all links, and waits for them.
+func (l *Links) Close() {
+	l.mu.Lock()
+	l.closed = true
+	l.closeInBackground(*l.nodes.Swap(&remotes{}))
+	l.mu.Unlock()
+	l.closing.Wait()
+}
+
+// linkHandler reports when the data link to a node goes up or down. Other nodes send no messages
+// and no requests on links that this node dialed.
+type linkHandler struct {
+	links  *Links
+	remote *remote
+}
+
+func (h linkHandler) Up(c transport.Conn) { h.links.setConnected(h.remote, c, true) }
+
+func (h linkHandler) Down(c transport.Conn, _ error) { h.links.setConnected(h.remote, c, false) }
+
+func (h linkHandler) Message(transport.Conn, []byte) {}
+
+func (h linkHandler) Request(_ transport.Conn, _ []byte, reply func(body []byte)) { reply(nil) }
+
+// setConnected records and reports the state of a data link, unless another link to the node has
+// replaced that link. The end of a connection does not count if the link has a newer one.
+func (l *Links) setConnected(r *remote, c transport.Conn, up bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if (*l.nodes.Load())[r.node.ID] != r || !up && r.conn != c {
+		return
+	}
+	r.conn = c
+	r.downSince = time.Time{}
+	if !up {
+		r.downSince = time.Now()
+	}
+	l.onChange(r.node.ID, up)
 }

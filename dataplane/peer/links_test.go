@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"fmt"
 	"slices"
 	"sync"
 	"testing"
@@ -96,7 +97,7 @@ func TestLinksFollowMap(t *testing.T) {
 		t.Error("got a link from the node to itself")
 	}
 	for c := Data; c <= lastClass; c++ {
-		waittest.Eventually(t, c.String()+" link connected", func() bool { return accepted(c) == 1 && l.Get("n2", c).Connected() })
+		waittest.Eventually(t, fmt.Sprintf("link of class %d connected", c), func() bool { return accepted(c) == 1 && l.Get("n2", c).Connected() })
 	}
 	waittest.Eventually(t, "n2 reported as connected", func() bool { return l.isUp("n2") })
 
@@ -220,7 +221,7 @@ func TestReplacedConnectionIsNoDisconnect(t *testing.T) {
 	var changes []bool
 	l := NewLinks(Config{}, func(_ partition.NodeID, up bool) { changes = append(changes, up) })
 	r := &remote{node: partition.Node{ID: "n2"}}
-	l.nodes.Store(&map[partition.NodeID]*remote{"n2": r})
+	l.nodes.Store(&remotes{"n2": r})
 	h := linkHandler{links: l, remote: r}
 	first, second := new(testConn), new(testConn)
 	h.Up(first)

@@ -5,9 +5,16 @@
 package peer
 
 import (
-	"fmt"
+	"log/slog"
+	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/listing"
+	"github.com/holdfast-io/holdfast/dataplane/metrics"
+	"github.com/holdfast-io/holdfast/dataplane/replica"
+	"github.com/holdfast-io/holdfast/dataplane/watch"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport"
+	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
 // Class says what a connection between two nodes carries.
@@ -31,16 +38,6 @@ const (
 	lastClass = Bulk
 )
 
-var classNames = [...]string{Data: "data", Beacon: "beacon", Large: "large", Bulk: "bulk"}
-
-// String returns the class's name, such as "data".
-func (c Class) String() string {
-	if c < Data || c > lastClass {
-		return fmt.Sprintf("class %d", uint8(c))
-	}
-	return classNames[c]
-}
-
 const (
 	// MaxValue is the size of the largest value that nodes can send each other, in bytes.
 	MaxValue = 8 << 20
@@ -56,4 +53,46 @@ type Cluster interface {
 	ID() string
 	// Map returns the newest map, or nil before the first.
 	Map() *partition.Map
+}
+
+// Config has what all connections of a node need.
+type Config struct {
+	Self    replica.Peer
+	Cluster Cluster
+	Network transport.Network
+	// Certificates secure the connections with TLS, and belong to Self. Without them, the connections are plain TCP.
+	Certificates *certs.Store
+	Now          func() replica.Time
+	Lease        time.Duration // is the longest lease for which this node gives promises (L2)
+	Metrics      *metrics.Counters
+	Logger       *slog.Logger
+	HTTPResponse []byte // is what HTTP clients get at the peer address
+}
+
+// Handler is the data node that receives what other nodes send. Its methods must not block.
+type Handler interface {
+	// Fenced returns why the node must not answer other nodes any more, or nil.
+	Fenced() error
+	// Executor returns the index of the executor that owns a shard.
+	Executor(shard int) int
+	// Deliver gives messages to an executor, in the order in which they were sent. Deliver returns false if
+	// the executor has no room for them. The slice is reused after the call.
+	Deliver(executor int, c Class, messages []Message, bytes int64) bool
+	// Operation handles a forwarded operation. The backend answers with Reply, once, on any goroutine.
+	Operation(op replica.Operation, reply func(body []byte))
+	// List makes a page of the partitions that the node can serve. The backend calls done once, on another
+	// goroutine, with the other partitions too.
+	List(q *listing.Query, partitions []partition.ID, done func(listing.Page, []partition.ID))
+	// Poll waits for changes of followed partitions. The backend calls done once, on another goroutine.
+	Poll(p *watch.Poll, done func(*watch.PollResult))
+	// Snapshots returns the receiver of the snapshots that other nodes send.
+	Snapshots() SnapshotReceiver
+}
+
+// SnapshotReceiver handles the requests on bulk connections. Its methods must not block.
+type SnapshotReceiver interface {
+	// Request handles one part of a snapshot. body is valid only during the call.
+	Request(from *Session, body []byte, reply func(body []byte))
+	// SessionEnded reports that no more requests will come from a session.
+	SessionEnded(s *Session)
 }
