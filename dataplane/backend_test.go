@@ -23,8 +23,8 @@ func TestRequestIDsMatchModel(t *testing.T) {
 	for seed := range seeds {
 		random := rand.New(rand.NewPCG(seed, 1))
 		r := newRequestIDs(7, partition.Incarnation{Number: 3, ID: 33})
-		var open []uint64               // sorted
-		maxOpen := 1 << random.IntN(15) // enough for the ring to grow several times
+		var open []uint64 // sorted
+		maxOpen := 1 << random.IntN(15)
 		for range 40_000 {
 			if len(open) == 0 || len(open) < maxOpen && random.IntN(3) > 0 {
 				want := r.newest + 1

@@ -261,7 +261,7 @@ func checkAddress(addr string) error {
 	if err != nil {
 		return fmt.Errorf("address %q: want host:port", addr)
 	}
-	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n > 65535 {
+	if _, err := strconv.ParseUint(port, 10, 16); err != nil {
 		return fmt.Errorf("address %q: port %q is not a number up to 65535", addr, port)
 	}
 	return nil

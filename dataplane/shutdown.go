@@ -42,7 +42,7 @@ func (n *DataNode) Withdraw(ctx context.Context, delay time.Duration) {
 	case <-wait.C:
 	case <-ctx.Done():
 	case <-n.fence.ctx.Done():
-	case <-n.failure.done:
+	case <-n.Done():
 	}
 }
 
@@ -62,7 +62,7 @@ func (n *DataNode) Leave(ctx context.Context) {
 	if n.leaving.begun.Swap(true) {
 		select { // a second call waits for the first
 		case <-n.leaving.done:
-		case <-n.failure.done:
+		case <-n.Done():
 		case <-ctx.Done():
 		}
 		return
@@ -79,7 +79,7 @@ func (n *DataNode) Leave(ctx context.Context) {
 	select {
 	case <-linger.C:
 	case <-ctx.Done():
-	case <-n.failure.done:
+	case <-n.Done():
 	}
 	if err := n.gateway.Shutdown(ctx); err != nil {
 		n.cfg.Logger.Warn("requests still in progress at the end of the shutdown; closing the node", slog.String("node", string(n.cfg.NodeID)), slog.Any("err", err))
@@ -106,7 +106,7 @@ func (n *DataNode) poll(ctx context.Context, holds func() bool) bool {
 			return false
 		case <-n.fence.ctx.Done():
 			return false
-		case <-n.failure.done:
+		case <-n.Done():
 			return false
 		case <-ticks.C:
 		}

@@ -160,33 +160,27 @@ func (w *watches) takeBatch(f watch.Followed, b *watch.Batch, c *partition.Confi
 
 // take gives the hub the answer of another node.
 func (w *watches) take(a pollAnswer) {
-	m := w.node.cluster.Map()
-	isSilent := map[partition.ID]bool{}
-	if a.result != nil {
-		for _, id := range a.result.Others {
-			isSilent[id] = true
-		}
-	}
-	byPartition := map[partition.ID]watch.Followed{}
-	now := int64(w.node.cfg.Clock())
+	unchanged := map[partition.ID]watch.Followed{}
 	for _, f := range a.poll.Partitions {
 		w.asked[f.Partition] = false
-		byPartition[f.Partition] = f
+		unchanged[f.Partition] = f
 	}
+	m, now := w.node.cluster.Map(), w.node.cfg.Clock()
 	if a.result == nil || !m.Placed() {
 		return
 	}
 	for i := range a.result.Batches {
 		b := &a.result.Batches[i]
-		isSilent[b.Partition] = true
-		if f, ok := byPartition[b.Partition]; ok {
+		if f, ok := unchanged[b.Partition]; ok {
 			w.takeBatch(f, b, &m.Partitions[b.Partition])
+			delete(unchanged, b.Partition)
 		}
 	}
-	for id := range byPartition {
-		if !isSilent[id] {
-			w.confirmed[id].Store(now)
-		}
+	for _, id := range a.result.Others {
+		delete(unchanged, id)
+	}
+	for id := range unchanged {
+		w.confirmed[id].Store(int64(now))
 	}
 }
 

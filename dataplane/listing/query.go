@@ -75,15 +75,13 @@ type PartitionOffset struct {
 
 // start returns the first key that the page may have. It returns false if there can be none.
 func (q *Query) start() ([]byte, bool) {
-	switch {
-	case bytes.Compare(q.After, q.Prefix) < 0 || q.After == nil:
+	if q.After == nil || bytes.Compare(q.After, q.Prefix) < 0 {
 		return q.Prefix, true
-	default:
-		if group := q.groupOf(q.After); group != nil {
-			return afterPrefix(group)
-		}
-		return append(bytes.Clone(q.After), 0), true
 	}
+	if group := q.groupOf(q.After); group != nil {
+		return afterPrefix(group)
+	}
+	return append(bytes.Clone(q.After), 0), true
 }
 
 // groupOf returns the common prefix that stands for a key; nil: the key stands for itself.

@@ -22,7 +22,12 @@ type Registry struct {
 
 // NewRegistry returns a registry that registers its metrics with to. If to is nil, the metrics
 // work, but are not exported.
-func NewRegistry(to prometheus.Registerer) *Registry { return &Registry{to: to} }
+func NewRegistry(to prometheus.Registerer) *Registry {
+	if to == nil {
+		to = prometheus.NewRegistry()
+	}
+	return &Registry{to: to}
+}
 
 // Err returns the errors of all registrations so far, or nil. The usual reason is a gauge of
 // another node that was not closed.
@@ -74,9 +79,6 @@ func (r *Registry) GaugeFunc(name, help string, read func() float64) {
 
 // register registers c, or returns the same collector if the process already has it.
 func register[C prometheus.Collector](r *Registry, c C) C {
-	if r.to == nil {
-		return c
-	}
 	err := r.to.Register(c)
 	var exists prometheus.AlreadyRegisteredError
 	if errors.As(err, &exists) {
@@ -89,9 +91,6 @@ func register[C prometheus.Collector](r *Registry, c C) C {
 }
 
 func registerGauge[C prometheus.Collector](r *Registry, c C) C {
-	if r.to == nil {
-		return c
-	}
 	if err := r.to.Register(c); err != nil {
 		r.err = errors.Join(r.err, err)
 		return c

@@ -157,9 +157,6 @@ func (o Options) withDefaultHooks() Options {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
-	if o.Registerer == nil {
-		o.Registerer = prometheus.NewRegistry()
-	}
 	if o.OnFailure == nil {
 		o.OnFailure = func(err error) { panic(err) }
 	}
