@@ -249,8 +249,7 @@ func TestAccessCommands(t *testing.T) {
 	})
 }
 
-// Each route requires the right that the OpenAPI document names. A new route needs it there, and a row in
-// admin.routes.
+// Each route requires the right that the OpenAPI document names. A new route needs its right there.
 func TestRightsOfRoutes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -266,6 +265,9 @@ func TestRightsOfRoutes(t *testing.T) {
 		}
 		routes, needed := 0, map[string]int{"none": 0, "any": 0, "view": 1, "operate": 2, "admin": 3}
 		err := chi.Walk(leader.Handler().(chi.Routes), func(method, route string, _ http.Handler, _ ...func(http.Handler) http.Handler) error {
+			if method == http.MethodHead { // a response to HEAD has no detail; the route has the handler of GET
+				return nil
+			}
 			routes++
 			right := openapitest.RightOf(t, method, route)
 			path := strings.NewReplacer("{id}", "1", "{profile}", "goroutine", "*", "a").Replace(route)

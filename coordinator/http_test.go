@@ -207,6 +207,9 @@ func TestRoutesAreGuarded(t *testing.T) {
 		openapitest.CheckRoutes(t, "coordinators", leader.Handler().(chi.Routes))
 		routes := 0
 		err := chi.Walk(leader.Handler().(chi.Routes), func(method, route string, _ http.Handler, _ ...func(http.Handler) http.Handler) error {
+			if method == http.MethodHead { // the checks of GET include HEAD
+				return nil
+			}
 			routes++
 			path := strings.NewReplacer("{id}", "1", "{profile}", "goroutine", "*", "a").Replace(route)
 			if method == http.MethodGet {

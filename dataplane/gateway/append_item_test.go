@@ -10,6 +10,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/dataplane/listing"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
 // appendItem writes the same bytes as encoding/json.
@@ -30,7 +31,7 @@ func TestAppendItem(t *testing.T) {
 		if rapid.Bool().Draw(t, "empty value") {
 			i.Value = []byte{}
 		}
-		got, want := appendItem(nil, i), bytes.TrimSpace(marshalJSON(newListItem(i)))
+		got, want := appendItem(nil, i), bytes.TrimSpace(httpguard.MarshalJSON(newListItem(i)))
 		if !bytes.Equal(got, want) {
 			t.Fatalf("got  %s\nwant %s", got, want)
 		}
@@ -48,7 +49,7 @@ func BenchmarkItem(b *testing.B) {
 		})
 		b.Run(name+"/marshal", func(b *testing.B) {
 			for b.Loop() {
-				_ = marshalJSON(newListItem(i))
+				_ = httpguard.MarshalJSON(newListItem(i))
 			}
 		})
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/routing"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/access"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
 const jsonHeader = "application/json"
@@ -218,7 +219,7 @@ func TestValueInJSON(t *testing.T) {
 			t.Errorf("%q: got text %v and base64 %q, want text: %v", value, text, base64, isText)
 		}
 	}
-	if got := string(marshalJSON("<&>")); got != "\"<&>\"\n" {
+	if got := string(httpguard.MarshalJSON("<&>")); got != "\"<&>\"\n" {
 		t.Errorf("got %s, want the same characters", got)
 	}
 }

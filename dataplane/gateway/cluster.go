@@ -9,11 +9,12 @@ import (
 
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
 func (g *Gateway) getPartitions(w http.ResponseWriter, _ *http.Request) {
 	if m := g.requireMap(w); m != nil {
-		writeBody(w, jsonType, g.partitionsJSON.Get(weak.Make(m), func() []byte { return marshalJSON(mapjson.PartitionsOf(m)) }))
+		writeBody(w, jsonType, g.partitionsJSON.Get(weak.Make(m), func() []byte { return httpguard.MarshalJSON(mapjson.PartitionsOf(m)) }))
 	}
 }
 
@@ -78,7 +79,9 @@ func (g *Gateway) requireMap(w http.ResponseWriter) *partition.Map {
 	return m
 }
 
-func writeJSON(w http.ResponseWriter, value any) { writeBody(w, jsonType, marshalJSON(value)) }
+func writeJSON(w http.ResponseWriter, value any) {
+	writeBody(w, jsonType, httpguard.MarshalJSON(value))
+}
 
 // writeBody sends a successful response.
 func writeBody(w http.ResponseWriter, contentType []string, body []byte) {

@@ -5,7 +5,7 @@
 // The gateway stores no data and opens no connections. Everything that goes to other nodes passes through
 // Backend.Send. DESIGN.md follows a request through the files.
 //
-// With authorization, routeRights has the right of each route. A handler judges each key that it has decoded
+// With authorization, addRoutes gives each route its right. A handler judges each key that it has decoded
 // before it does anything else: denied(req.session().CheckKey(access.Write, key)) is the problem, or nil. A long
 // request calls exchange.follow, so that its context ends when the caller loses the right.
 package gateway
@@ -99,7 +99,7 @@ type Gateway struct {
 	authorizer     *httpaccess.Authorizer // is nil if authorization is off
 	metrics        *gatewayMetrics
 	router         *chi.Mux
-	keyRoutes      map[string]http.Handler // has a handler for each method; the router has these routes too
+	keyRoutes      map[string]http.HandlerFunc // has a handler for each method; the router has these routes too
 	server         *server
 	requestMemory  memoryBudget // limits request bodies
 	responseMemory memoryBudget // limits large responses
@@ -143,14 +143,14 @@ func New(o Options) (*Gateway, error) {
 	g.watches = watches{gauge: g.metrics.watches, open: map[*openWatch]struct{}{}}
 	g.watches.setLimit(limits.MaxWatches)
 	g.authorizer, err = httpaccess.New(o.Authorization, httpaccess.Server{
-		Rights: routeRights, Refuse: writeRefusal, Certificates: o.Certificates, Logger: o.Logger, OnRefused: func(code string) { g.metrics.refused.WithLabelValues(code).Inc() },
+		Certificates: o.Certificates, Logger: o.Logger, OnRefused: func(code string) { g.metrics.refused.WithLabelValues(code).Inc() },
 		OnAuditError: g.metrics.auditErrors.Inc,
 	})
 	if err != nil {
 		g.metrics.registry.Close()
 		return nil, fmt.Errorf("gateway: %w", err)
 	}
-	g.registerRoutes(o)
+	g.addRoutes(o)
 	g.server = newServer(g)
 	return g, nil
 }

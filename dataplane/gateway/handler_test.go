@@ -10,6 +10,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/dataplane/routing"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
 func TestGetPutDelete(t *testing.T) {
@@ -161,7 +162,7 @@ func TestInvalidRequestsAreRejected(t *testing.T) {
 			{method: "GET", path: "/", status: 404, code: "no-such-route"},
 		} {
 			r := n.do(test.method, test.path, test.body, test.headers...).want(t, test.status, test.code)
-			var d problemDetails
+			var d httpguard.Problem
 			if err := json.Unmarshal(r.body, &d); err != nil || d.Status != test.status || d.Title == "" || d.Detail == "" || d.Type == "" {
 				t.Errorf("%s %s: got %s (%v), want all fields of a problem", test.method, test.path, r.body, err)
 			}

@@ -8,8 +8,6 @@ import (
 // values, because http.Header.Set costs about 0.25 us per call.
 const (
 	headerAccelBuffering        = "X-Accel-Buffering" // nginx reads this header
-	headerAllow                 = "Allow"
-	headerAuthenticate          = "Www-Authenticate"
 	headerCacheControl          = "Cache-Control"
 	headerConnection            = "Connection"
 	headerContentLength         = "Content-Length"
@@ -44,18 +42,17 @@ const (
 
 // All responses share these header values, so no code may modify them.
 var (
-	noStore     = []string{"no-store"}
-	noCache     = []string{"no-cache"}
-	problemType = []string{"application/problem+json"}
-	jsonType    = []string{"application/json"}
-	textType    = []string{"text/plain; charset=utf-8"}
-	yamlType    = []string{"application/yaml"}
-	bytesType   = []string{"application/octet-stream"}
-	linesType   = []string{"application/x-ndjson"}
-	eventsType  = []string{"text/event-stream"}
-	noSniff     = []string{"nosniff"}
-	sandbox     = []string{"sandbox; default-src 'none'"}
-	sameOrigin  = []string{"same-origin"}
+	noStore    = []string{"no-store"}
+	noCache    = []string{"no-cache"}
+	jsonType   = []string{"application/json"}
+	textType   = []string{"text/plain; charset=utf-8"}
+	yamlType   = []string{"application/yaml"}
+	bytesType  = []string{"application/octet-stream"}
+	linesType  = []string{"application/x-ndjson"}
+	eventsType = []string{"text/event-stream"}
+	noSniff    = []string{"nosniff"}
+	sandbox    = []string{"sandbox; default-src 'none'"}
+	sameOrigin = []string{"same-origin"}
 
 	closeConnection    = []string{"close"}
 	noStoreNoTransform = []string{"no-store, no-transform"}

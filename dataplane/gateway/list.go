@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/listing"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
 // lastLineTimeout is how long a client may take to read the rest of a list after it has lost its rights.
@@ -78,11 +79,11 @@ func (req *listRequest) stream() *problem {
 		}
 		if !page.More {
 			req.outcome = outcomeOK
-			_, _ = req.w.Write(marshalJSON(endLine{End: true})) // if the write fails, the client has gone
+			_, _ = req.w.Write(httpguard.MarshalJSON(endLine{End: true})) // if the write fails, the client has gone
 			return nil
 		}
 	}
-	_, _ = req.w.Write(marshalJSON(endLine{Error: p.details(), listNext: newListNext(req.query.After)})) // if the write fails, the client has gone
+	_, _ = req.w.Write(httpguard.MarshalJSON(endLine{Error: p.refusal().Problem(), listNext: newListNext(req.query.After)})) // if the write fails, the client has gone
 	return nil
 }
 

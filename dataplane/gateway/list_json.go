@@ -11,6 +11,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/listing"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
 // listItem is a key in the JSON of a list.
@@ -97,7 +98,7 @@ func encodePage(page *listing.Page, after []byte) []byte {
 	if page.More {
 		rest.listNext = newListNext(after)
 	}
-	return append(body, marshalJSON(rest)[len(`{"items":[`):]...)
+	return append(body, httpguard.MarshalJSON(rest)[len(`{"items":[`):]...)
 }
 
 // prefixLine is a common prefix in a stream.
@@ -108,8 +109,8 @@ type prefixLine struct {
 
 // endLine is the last line of a stream. A stream without this line is incomplete.
 type endLine struct {
-	End   bool            `json:"end,omitempty"`
-	Error *problemDetails `json:"error,omitempty"`
+	End   bool               `json:"end,omitempty"`
+	Error *httpguard.Problem `json:"error,omitempty"`
 	listNext
 }
 
@@ -120,7 +121,7 @@ func encodeLines(page *listing.Page) []byte {
 		item := &page.Items[i]
 		if item.IsPrefix {
 			k := mapjson.KeyOf(item.Name)
-			lines = append(lines, marshalJSON(prefixLine{CommonPrefix: k.Text, CommonPrefixBase64: k.Base64})...)
+			lines = append(lines, httpguard.MarshalJSON(prefixLine{CommonPrefix: k.Text, CommonPrefixBase64: k.Base64})...)
 			continue
 		}
 		lines = append(appendItem(lines, item), '\n')
@@ -163,7 +164,7 @@ func appendString(to []byte, name string, s []byte, asText bool) []byte {
 		to = append(append(to, `":"`...), s...)
 		return append(to, '"')
 	case bytes.Contains(s, []byte("\u2028")[:2]): // some clients take U+2028 and U+2029 for the end of a line
-		return append(append(to, `":`...), bytes.TrimSpace(marshalJSON(string(s)))...)
+		return append(append(to, `":`...), bytes.TrimSpace(httpguard.MarshalJSON(string(s)))...)
 	}
 	to, _ = jsontext.AppendQuote(append(to, `":`...), s) // AppendQuote fails only if s is not UTF-8
 	return to

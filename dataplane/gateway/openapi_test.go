@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 
 	"github.com/holdfast-io/holdfast/docs/openapitest"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
 func TestOpenAPIDocumentMatchesRoutesAndTypes(t *testing.T) {
@@ -12,7 +13,7 @@ func TestOpenAPIDocumentMatchesRoutesAndTypes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		openapitest.CheckRoutes(t, "nodes", serve(t, newFakeBackend("n4"), Limits{}).gateway.router)
 		for name, value := range map[string]any{
-			"Problem":         problemDetails{},
+			"Problem":         httpguard.Problem{},
 			"Item":            listItem{},
 			"ListPage":        listPage{},
 			"CommonPrefix":    prefixLine{},

@@ -1,13 +1,10 @@
 package gateway
 
 import (
-	"bytes"
-	"encoding/json"
 	"net/http"
-	"strconv"
 	"strings"
 
-	"github.com/holdfast-io/holdfast/transport/httpaccess"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
 // problem is the error of a request, and its response (RFC 9457). Clients decide by the code, which never
@@ -54,7 +51,6 @@ var (
 	keyNotFound         = &problem{404, "key-not-found", "the key has no value", false}
 	routeNotFound       = &problem{404, "no-such-route", "there is no such path; keys are at /v1/kv/{key}", false}
 	noSuchPartition     = &problem{404, "no-such-partition", "the cluster has no such partition", false}
-	methodNotAllowed    = &problem{405, "method-not-allowed", "this path does not support the method; the Allow header lists the supported ones", false}
 	bodyTimeout         = &problem{408, "request-timeout", "the body arrived too slowly or not at all; send the request again. Nothing was applied", false}
 	badBody             = &problem{400, "bad-body", "the body is incomplete or not valid chunked encoding; send the whole value. Nothing was applied", false}
 	lengthRequired      = &problem{411, "length-required", "the value has no length; send Content-Length, 0 for an empty value, or Transfer-Encoding: chunked. Nothing was applied", false}
@@ -100,46 +96,17 @@ func (p *problem) outcome() outcome {
 	return outcomeRejected
 }
 
-// problemDetails is the body of a problem response.
-type problemDetails struct {
-	Type   string `json:"type"`
-	Title  string `json:"title"`
-	Status int    `json:"status"`
-	Code   string `json:"code"`
-	Detail string `json:"detail"`
-}
-
-// details returns the response body.
-func (p *problem) details() *problemDetails {
-	return &problemDetails{"about:blank", http.StatusText(p.status), p.status, p.code, p.detail}
+// refusal returns the problem in the form that nodes and coordinators share.
+func (p *problem) refusal() httpguard.Refusal {
+	return httpguard.Refusal{Status: p.status, Code: p.code, Detail: p.detail}
 }
 
 // write sends the response.
 func (p *problem) write(w http.ResponseWriter) {
-	body := marshalJSON(p.details())
-	h := w.Header()
-	h[headerCacheControl] = noStore
-	h[headerContentType] = problemType
-	h[headerContentLength] = []string{strconv.Itoa(len(body))}
 	if p.retryable {
-		h[headerRetryAfter] = oneSecond
+		w.Header()[headerRetryAfter] = oneSecond
 	}
-	if p.status == http.StatusUnauthorized {
-		h[headerAuthenticate] = httpaccess.Challenge
-	}
-	w.WriteHeader(p.status)
-	_, _ = w.Write(body) // if the write fails, the client has disconnected
-}
-
-// marshalJSON returns value as a line of JSON.
-func marshalJSON(value any) []byte {
-	var line bytes.Buffer
-	encoder := json.NewEncoder(&line)
-	encoder.SetEscapeHTML(false)                  // otherwise some values would grow to six times their size
-	if err := encoder.Encode(value); err != nil { // the gateway's own types always marshal
-		panic(err)
-	}
-	return line.Bytes()
+	p.refusal().Write(w)
 }
 
 // quoteInput quotes client input for an error message. quoteInput shortens the input and replaces

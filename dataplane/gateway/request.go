@@ -66,7 +66,7 @@ func (e *exchange) setConnection() {
 
 // respondJSON responds with a value as JSON.
 func (e *exchange) respondJSON(value any) {
-	body := marshalJSON(value)
+	body := httpguard.MarshalJSON(value)
 	e.setConnection()
 	setBodyHeaders(e.w.Header(), jsonType, len(body))
 	e.writeBody(body)

@@ -10,42 +10,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/watch"
 	"github.com/holdfast-io/holdfast/transport/access"
 	"github.com/holdfast-io/holdfast/transport/httpaccess"
-	"github.com/holdfast-io/holdfast/transport/httpprofile"
 )
-
-// routeRights has the right that each route requires, with authorization. A route without a row is
-// refused, and a test fails. A PerKey handler judges the keys itself, with exchange.session.
-var routeRights = map[httpaccess.Endpoint]httpaccess.Right{
-	{Method: "GET", Pattern: "/livez"}:           httpaccess.Public,
-	{Method: "GET", Pattern: "/startupz"}:        httpaccess.Public,
-	{Method: "GET", Pattern: "/readyz"}:          httpaccess.Public, // the reason needs the capability view
-	{Method: "GET", Pattern: "/syncz"}:           httpaccess.Public, // the reason needs the capability view
-	{Method: "GET", Pattern: "/v1/openapi.yaml"}: httpaccess.Public,
-
-	{Method: "GET", Pattern: "/v1/partitions"}:      httpaccess.Identified, // clients find nodes with these routes
-	{Method: "GET", Pattern: "/v1/partitions/{id}"}: httpaccess.Identified,
-	{Method: "GET", Pattern: "/v1/nodes"}:           httpaccess.Identified,
-	{Method: "GET", Pattern: "/v1/cluster"}:         httpaccess.Identified,
-	{Method: "GET", Pattern: "/v1/locate/*"}:        httpaccess.Identified,
-
-	{Method: "GET", Pattern: "/v1/kv"}:      httpaccess.PerKey,
-	{Method: "DELETE", Pattern: "/v1/kv"}:   httpaccess.PerKey,
-	{Method: "GET", Pattern: "/v1/kv/*"}:    httpaccess.PerKey,
-	{Method: "PUT", Pattern: "/v1/kv/*"}:    httpaccess.PerKey,
-	{Method: "PATCH", Pattern: "/v1/kv/*"}:  httpaccess.PerKey,
-	{Method: "DELETE", Pattern: "/v1/kv/*"}: httpaccess.PerKey,
-	{Method: "POST", Pattern: "/v1/batch"}:  httpaccess.PerKey,
-	{Method: "POST", Pattern: "/v1/txn"}:    httpaccess.PerKey,
-	{Method: "GET", Pattern: "/v1/watch"}:   httpaccess.PerKey,
-	{Method: "POST", Pattern: "/v1/watch"}:  httpaccess.PerKey,
-
-	{Method: "GET", Pattern: "/metrics"}:              httpaccess.Capability(access.View),
-	{Method: "GET", Pattern: "/v1/compact"}:           httpaccess.Capability(access.View),
-	{Method: "GET", Pattern: "/v1/quarantine"}:        httpaccess.Capability(access.View),
-	{Method: "POST", Pattern: "/v1/compact"}:          httpaccess.Capability(access.Operate),
-	{Method: "POST", Pattern: "/v1/quarantine/empty"}: httpaccess.Capability(access.Operate),
-	{Method: "GET", Pattern: httpprofile.Route}:       httpaccess.Capability(access.Admin),
-}
 
 // SetAccessTable judges requests with another access table from now on. Without authorization, the call
 // does nothing.

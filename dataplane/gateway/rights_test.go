@@ -83,8 +83,7 @@ func (n *protectedNode) as(role, method, path, body string, headers ...string) r
 	return n.do(method, path, body, append([]string{"Authorization", "Bearer " + n.tokens[role]}, headers...)...)
 }
 
-// Each route requires the right that the OpenAPI document names. A new route needs it there, and a row in
-// routeRights.
+// Each route requires the right that the OpenAPI document names. A new route needs its right there.
 func TestRightsOfRoutes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

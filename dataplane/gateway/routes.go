@@ -6,78 +6,55 @@ import (
 	"github.com/go-chi/chi/v5"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/docs"
+	"github.com/holdfast-io/holdfast/transport/httpaccess"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 	"github.com/holdfast-io/holdfast/transport/httpprofile"
 )
 
-// registerRoutes registers the routes that docs/http-api.md describes.
-func (g *Gateway) registerRoutes(o Options) {
+// addRoutes adds the routes that docs/http-api.md describes, each with the right that it requires.
+func (g *Gateway) addRoutes(o Options) {
 	g.router = chi.NewRouter()
-	g.router.NotFound(writeRouteNotFound)
-	g.router.MethodNotAllowed(g.writeMethodNotAllowed)
-	routes := g.router.With(g.authorizer.Middleware) // routeRights has the right of each route
-	routes.Get("/v1/kv", g.list)
-	routes.Head("/v1/kv", g.list)
-	routes.Delete("/v1/kv", g.deletePrefix)
-	g.keyRoutes = map[string]http.Handler{}
+	routes := g.authorizer.Routes(g.router, func(w http.ResponseWriter, _ *http.Request) { routeNotFound.write(w) })
+
+	g.keyRoutes = map[string]http.HandlerFunc{}
 	for method, handler := range map[string]http.HandlerFunc{
-		http.MethodGet: g.get, http.MethodHead: g.get, http.MethodPut: g.put, http.MethodPatch: g.patch, http.MethodDelete: g.delete,
+		http.MethodGet: g.get, http.MethodHead: g.get,
+		http.MethodPut: g.write(kindPut, replica.Put), http.MethodPatch: g.write(kindPatch, replica.Touch), http.MethodDelete: g.write(kindDelete, replica.Delete),
 	} {
-		routes.Method(method, keyPattern, handler)
-		g.keyRoutes[method] = g.authorizer.Middleware(handler)
+		routes.Add(method+" "+kvPrefix+"*", httpaccess.PerKey, handler)
+		g.keyRoutes[method] = g.authorizer.Require(httpaccess.PerKey, handler)
 	}
-	routes.Post("/v1/batch", g.batch)
-	routes.Post("/v1/txn", g.transact)
-	routes.Get("/v1/watch", g.watch)
-	routes.Head("/v1/watch", g.watch)
-	routes.Post("/v1/watch", g.watch)
-	for path, handler := range map[string]http.HandlerFunc{
-		"/v1/partitions":      g.getPartitions,
-		"/v1/partitions/{id}": g.getPartition,
-		"/v1/nodes":           g.getNodes,
-		"/v1/cluster":         g.getCluster,
-		"/v1/locate/*":        g.getLocation,
-		"/v1/openapi.yaml":    getOpenAPI,
-		"/livez":              g.livez,
-		"/startupz":           g.startupz,
-		"/readyz":             g.readyz,
-		"/syncz":              g.syncz,
-		httpprofile.Route:     httpprofile.Handler(g.authorizer == nil, writeRefusal),
-	} {
-		routes.Get(path, handler)
-		routes.Head(path, handler)
+	routes.Add("GET /v1/kv", httpaccess.PerKey, g.list)
+	routes.Add("DELETE /v1/kv", httpaccess.PerKey, g.deletePrefix)
+	routes.Add("POST /v1/batch", httpaccess.PerKey, g.batch)
+	routes.Add("POST /v1/txn", httpaccess.PerKey, g.transact)
+	routes.Add("GET /v1/watch", httpaccess.PerKey, g.watch)
+	routes.Add("POST /v1/watch", httpaccess.PerKey, g.watch)
+
+	routes.Add("GET /v1/partitions", httpaccess.Identified, g.getPartitions) // clients find nodes with these routes
+	routes.Add("GET /v1/partitions/{id}", httpaccess.Identified, g.getPartition)
+	routes.Add("GET /v1/nodes", httpaccess.Identified, g.getNodes)
+	routes.Add("GET /v1/cluster", httpaccess.Identified, g.getCluster)
+	routes.Add("GET /v1/locate/*", httpaccess.Identified, g.getLocation)
+
+	routes.Add("GET /livez", httpaccess.Public, g.livez)
+	routes.Add("GET /startupz", httpaccess.Public, g.startupz)
+	routes.Add("GET /readyz", httpaccess.Public, g.readyz) // the reason needs the capability view
+	routes.Add("GET /syncz", httpaccess.Public, g.syncz)   // the reason needs the capability view
+	routes.Add("GET /v1/openapi.yaml", httpaccess.Public, getOpenAPI)
+	routes.Add("GET "+httpprofile.Route, httpaccess.CanAdmin, httpprofile.Handler(g.authorizer == nil))
+	if o.Gatherer != nil {
+		routes.Add("GET /metrics", httpaccess.CanView, promhttp.HandlerFor(o.Gatherer, promhttp.HandlerOpts{MaxRequestsInFlight: httpguard.MaxConcurrentScrapes}).ServeHTTP)
 	}
 	if o.StorageAdmin != nil {
-		registerStorageRoutes(routes, o.StorageAdmin)
-	}
-	if o.Gatherer != nil {
-		metrics := promhttp.HandlerFor(o.Gatherer, promhttp.HandlerOpts{MaxRequestsInFlight: httpguard.MaxConcurrentScrapes})
-		routes.Method(http.MethodGet, "/metrics", metrics)
-		routes.Method(http.MethodHead, "/metrics", metrics)
+		addStorageRoutes(routes, o.StorageAdmin)
 	}
 }
-
-// keyPattern is the route of all keys.
-const keyPattern = kvPrefix + "*"
 
 // getOpenAPI returns the description of the HTTP interface.
 func getOpenAPI(w http.ResponseWriter, _ *http.Request) { writeBody(w, yamlType, docs.OpenAPI) }
-
-func writeRouteNotFound(w http.ResponseWriter, _ *http.Request) { routeNotFound.write(w) }
-
-// writeMethodNotAllowed responds with the methods that the path supports.
-func (g *Gateway) writeMethodNotAllowed(w http.ResponseWriter, r *http.Request) {
-	allowed := httpguard.AllowHeader(func(method string) bool {
-		return g.router.Match(chi.NewRouteContext(), method, r.URL.EscapedPath())
-	})
-	if allowed == "" { // chi also calls this for unknown methods on unknown paths
-		writeRouteNotFound(w, r)
-		return
-	}
-	w.Header()[headerAllow] = []string{allowed}
-	methodNotAllowed.with("this path does not support " + r.Method + "; use one of " + allowed).write(w)
-}
 
 // livez succeeds while the process serves HTTP.
 func (g *Gateway) livez(w http.ResponseWriter, _ *http.Request) { writeText(w, "ok\n") }

@@ -156,25 +156,16 @@ func (g *Gateway) Close() error {
 func (g *Gateway) serveHTTP(w *responseWriter, r *http.Request) {
 	defer httpguard.LogPanic(g.log, r)
 	g.setCommonHeaders(w, r)
-	if refusal := g.guard.CheckHost(r.Host); refusal != nil {
-		g.refuse(w, r, refusal)
-		return
-	}
-	if refusal := httpguard.CheckCertificate(w, r); refusal != nil {
-		g.refuse(w, r, refusal)
+	if refusal := cmp.Or(g.guard.CheckHost(r.Host), httpguard.CheckCertificate(w, r), httpguard.CheckOrigin(r)); refusal != nil {
+		g.authorizer.NoteRefusal(r, refusal)
+		refusal.Write(w)
 		return
 	}
 	if refusal := httpguard.CheckExpectation(r); refusal != nil {
-		writeRefusal(w, refusal)
+		refusal.Write(w)
 		return
 	}
-	if r.Method != http.MethodGet {
-		if refusal := g.guard.CheckOrigin(r); refusal != nil {
-			g.refuse(w, r, refusal)
-			return
-		}
-	}
-	httpguard.Admit(w, r, writeRefusal, func() {
+	httpguard.Admit(w, r, func() {
 		g.route(w, r)
 		w.awaitClient() // afterwards the request counts for no limit
 	})
@@ -184,22 +175,11 @@ func (g *Gateway) serveHTTP(w *responseWriter, r *http.Request) {
 // 5 % of the instructions of a GET. Like the router, route decides by the escaped path.
 func (g *Gateway) route(w *responseWriter, r *http.Request) {
 	if handler := g.keyRoutes[r.Method]; handler != nil && strings.HasPrefix(cmp.Or(r.URL.RawPath, r.URL.Path), kvPrefix) {
-		r.Pattern = keyPattern
-		handler.ServeHTTP(w, r)
+		handler(w, r)
 		return
 	}
 	w.expectLongWait()
 	g.router.ServeHTTP(w, r)
-}
-
-// refuse responds to a request that no handler may see.
-func (g *Gateway) refuse(w http.ResponseWriter, r *http.Request, refusal *httpguard.Refusal) {
-	g.authorizer.NoteRefusal(r, refusal)
-	writeRefusal(w, refusal)
-}
-
-func writeRefusal(w http.ResponseWriter, r *httpguard.Refusal) {
-	(&problem{status: r.Status, code: r.Code, detail: r.Detail}).write(w)
 }
 
 // setCommonHeaders sets the headers of every response, errors included. Clients do not trust a

@@ -4,9 +4,8 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/go-chi/chi/v5"
-
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/httpaccess"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
@@ -47,31 +46,26 @@ type quarantineResponse struct {
 	Bytes int64             `json:"bytes"`
 }
 
-func registerStorageRoutes(routes chi.Router, s StorageAdmin) {
-	status := func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, s.CompactionStatus()) }
-	list := func(w http.ResponseWriter, _ *http.Request) { writeQuarantine(w, s.QuarantinedFiles) }
-	for path, handler := range map[string]http.HandlerFunc{"/v1/compact": status, "/v1/quarantine": list} {
-		routes.Get(path, handler)
-		routes.Head(path, handler)
-	}
-	routes.Post("/v1/compact", localOnly(func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, s.Compact()) }))
-	routes.Post("/v1/quarantine/empty", localOnly(func(w http.ResponseWriter, _ *http.Request) { writeQuarantine(w, s.EmptyQuarantine) }))
+func addStorageRoutes(routes httpaccess.Routes, s StorageAdmin) {
+	routes.Add("GET /v1/compact", httpaccess.CanView, func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, s.CompactionStatus()) })
+	routes.Add("POST /v1/compact", httpaccess.CanOperate, localOnly(func(w http.ResponseWriter, _ *http.Request) { writeJSON(w, s.Compact()) }))
+	routes.Add("GET /v1/quarantine", httpaccess.CanView, quarantineHandler(s.QuarantinedFiles))
+	routes.Add("POST /v1/quarantine/empty", httpaccess.CanOperate, localOnly(quarantineHandler(s.EmptyQuarantine)))
 }
 
-func writeQuarantine(w http.ResponseWriter, list func() ([]QuarantinedFile, error)) {
-	files, err := list()
-	if err != nil {
-		diskFailed.with(err.Error()).write(w)
-		return
+func quarantineHandler(list func() ([]QuarantinedFile, error)) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) {
+		files, err := list()
+		if err != nil {
+			diskFailed.with(err.Error()).write(w)
+			return
+		}
+		response := quarantineResponse{Files: append([]QuarantinedFile{}, files...)} // JSON: [], not null
+		for _, f := range files {
+			response.Bytes += f.Bytes
+		}
+		writeJSON(w, response)
 	}
-	response := quarantineResponse{Files: files}
-	if files == nil {
-		response.Files = []QuarantinedFile{} // JSON: [], not null
-	}
-	for _, f := range files {
-		response.Bytes += f.Bytes
-	}
-	writeJSON(w, response)
 }
 
 // localOnly refuses requests that do not come from this machine.

@@ -6,6 +6,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/watch"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
 // watchMessage is a message of a watch.
@@ -67,7 +68,7 @@ func encodeMessage(c *watch.Content, withValues bool) []byte {
 	if c.Offsets != nil {
 		m.Cursor = c.Offsets.Cursor()
 	}
-	return marshalJSON(m)
+	return httpguard.MarshalJSON(m)
 }
 
 func encodeEvent(e *watch.Event, withValues bool) any {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/watch"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
 const (
@@ -136,7 +137,7 @@ func (s *stream) sendEvent(event any, fields ...string) {
 	if s.position != noCursor {
 		m.Cursor = s.position
 	}
-	s.sendMessage(marshalJSON(m), fields...)
+	s.sendMessage(httpguard.MarshalJSON(m), fields...)
 }
 
 // sendMessage sends the JSON of a message. fields stand before the data of a server-sent event.

@@ -15,21 +15,14 @@ type writeRequest struct {
 	hidesExistence bool   // the caller must not learn whether the key exists
 }
 
-func (g *Gateway) put(w http.ResponseWriter, r *http.Request) { g.write(w, r, kindPut, replica.Put) }
-
-func (g *Gateway) patch(w http.ResponseWriter, r *http.Request) {
-	g.write(w, r, kindPatch, replica.Touch)
-}
-
-func (g *Gateway) delete(w http.ResponseWriter, r *http.Request) {
-	g.write(w, r, kindDelete, replica.Delete)
-}
-
-func (g *Gateway) write(w http.ResponseWriter, r *http.Request, kind requestKind, action replica.Action) {
-	req := writeRequest{keyRequest: g.newKeyRequest(w, r, kind)}
-	req.op.Action = action
-	defer req.finish()
-	req.fail(req.serve())
+// write returns the handler for a kind of write.
+func (g *Gateway) write(kind requestKind, action replica.Action) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		req := writeRequest{keyRequest: g.newKeyRequest(w, r, kind)}
+		req.op.Action = action
+		defer req.finish()
+		req.fail(req.serve())
+	}
 }
 
 // serve responds, or returns a problem.

@@ -4,9 +4,8 @@
 //
 // # Use
 //
-// A server has a table of its routes with the right that each one needs, and wraps their handlers in
-// Authorizer.Middleware. A route without a row is refused. The handler of a PerKey route judges each
-// decoded key itself, before it does anything:
+// A server adds each route to Routes, with the right that the route needs. The handler of a PerKey route judges
+// each decoded key itself, before it does anything:
 //
 //	s := authorizer.Session(r)
 //	if err := s.CheckKey(access.Write, key); err != nil {
@@ -56,9 +55,6 @@ type Settings struct {
 
 // Server is what an Authorizer must know about the server that it protects.
 type Server struct {
-	Rights map[Endpoint]Right
-	// Refuse sends an error response in the server's format.
-	Refuse func(w http.ResponseWriter, r *httpguard.Refusal)
 	// OnRefused, if set, counts a refused request. The code is that of the Refusal.
 	OnRefused func(code string)
 	// OnAuditError, if set, counts a line that the audit log has lost.
@@ -68,33 +64,6 @@ type Server struct {
 	Certificates *certs.Store
 	Logger       *slog.Logger // if this is nil, there is no log
 }
-
-// Endpoint is a method with a chi pattern. HEAD is treated as GET.
-type Endpoint struct{ Method, Pattern string }
-
-// Right is what a route requires.
-type Right struct {
-	kind       rightKind
-	capability access.Capability
-}
-
-type rightKind uint8
-
-const (
-	kindNone rightKind = iota // the endpoint has no row in Server.Rights
-	kindPublic
-	kindIdentified
-)
-
-// These rights need no capability.
-var (
-	Public     = Right{kind: kindPublic}     // needs no credential
-	Identified = Right{kind: kindIdentified} // needs any valid credential
-	PerKey     = Identified                  // the handler judges the keys with the Session
-)
-
-// Capability returns the right of callers with a capability.
-func Capability(c access.Capability) Right { return Right{kind: kindIdentified, capability: c} }
 
 // Authorizer judges the requests of one server. It is safe for concurrent use.
 type Authorizer struct {
@@ -218,7 +187,6 @@ var (
 	errNoCredential = errors.New("this needs a token or a client certificate: send Authorization: Bearer TOKEN, or use --token-file with holdfast commands")
 	errBadHeader    = errors.New("the Authorization header is not valid; want one line, Bearer TOKEN")
 	errTableTimeout = errors.New("this server has had no contact with the coordinators for too long to accept tokens; use another one")
-	errNoRight      = errors.New("no caller has a right for this path")
 )
 
 // RefusalOf returns the response for an error of this package or of package access.
@@ -226,7 +194,7 @@ func RefusalOf(err error) *httpguard.Refusal {
 	var denied *access.DeniedError
 	r := httpguard.Refusal{Status: http.StatusUnauthorized, Code: "unauthenticated", Detail: err.Error() + ". Nothing was applied"}
 	switch {
-	case errors.As(err, &denied), errors.Is(err, errNoRight):
+	case errors.As(err, &denied):
 		r.Status, r.Code = http.StatusForbidden, "permission-denied"
 	case errors.Is(err, access.ErrNoTable), errors.Is(err, errTableTimeout):
 		r.Status, r.Code = http.StatusServiceUnavailable, "unavailable"
@@ -234,20 +202,16 @@ func RefusalOf(err error) *httpguard.Refusal {
 	return &r
 }
 
-// Middleware wraps the handlers of the routes in Server.Rights. A nil Authorizer returns the handler
-// unchanged. Use Middleware with chi's Router.With, so that the request has its Pattern.
-func (a *Authorizer) Middleware(next http.Handler) http.Handler {
+// Require returns a handler that refuses callers without a right. A nil Authorizer returns next.
+func (a *Authorizer) Require(right Right, next http.HandlerFunc) http.HandlerFunc {
 	if a == nil {
 		return next
 	}
-	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		right := a.server.Rights[endpointOf(r)]
+	return func(w http.ResponseWriter, r *http.Request) {
 		s := &Session{authorizer: a, request: r, right: right}
 		err := a.identify(r, s)
 		switch {
-		case right.kind == kindNone:
-			err = errNoRight
-		case right.kind == kindPublic:
+		case right.isPublic:
 			err = nil
 		case err == nil:
 			err = s.caller.CheckCapability(right.capability)
@@ -260,36 +224,30 @@ func (a *Authorizer) Middleware(next http.Handler) http.Handler {
 		}
 		r = r.WithContext(context.WithValue(r.Context(), sessionKey{}, s))
 		if right.capability < access.Operate || r.Method == http.MethodGet || r.Method == http.MethodHead {
-			next.ServeHTTP(w, r)
+			next(w, r)
 			return
 		}
 		recorded := middleware.NewWrapResponseWriter(w, r.ProtoMajor)
-		next.ServeHTTP(recorded, r)
+		next(recorded, r)
 		a.refusals.audit.Info("command", s.attributes(slog.Int("status", recorded.Status()))...)
-	})
-}
-
-func endpointOf(r *http.Request) Endpoint {
-	route := Endpoint{Method: r.Method, Pattern: r.Pattern}
-	if route.Method == http.MethodHead {
-		route.Method = http.MethodGet
 	}
-	return route
 }
 
 // refuse responds with an error. A caller with many wrong tokens waits for the response.
 func (a *Authorizer) refuse(w http.ResponseWriter, s *Session, err error) {
 	refusal := RefusalOf(s.noteRefusal(err))
-	if refusal.Status == http.StatusUnauthorized {
-		w.Header()["Www-Authenticate"] = Challenge
-		if !errors.Is(err, errNoCredential) {
-			a.refusals.delay(s.request.Context(), a.addressOf(s.request))
-		}
+	if isWrongCredential(err) {
+		a.refusals.delay(s.request.Context(), a.addressOf(s.request))
 	}
-	a.server.Refuse(w, refusal)
+	refusal.Write(w)
 }
 
-// NoteRefusal counts a request that was refused before Middleware, because of its Host or Origin header or its
+// isWrongCredential reports whether a caller has sent a token or a certificate that is not valid.
+func isWrongCredential(err error) bool {
+	return RefusalOf(err).Status == http.StatusUnauthorized && !errors.Is(err, errNoCredential)
+}
+
+// NoteRefusal counts a request that was refused before Require, because of its Host or Origin header or its
 // certificate. The audit log gets a line for the request.
 func (a *Authorizer) NoteRefusal(r *http.Request, refusal *httpguard.Refusal) {
 	if a == nil {
@@ -304,9 +262,6 @@ func (a *Authorizer) NoteRefusal(r *http.Request, refusal *httpguard.Refusal) {
 	}
 	a.refusals.note(a.addressOf(r), false, errors.New(refusal.Code+": "+refusal.Detail), s.attributes)
 }
-
-// Challenge is the value of WWW-Authenticate in responses with status 401.
-var Challenge = []string{`Bearer realm="holdfast"`}
 
 type identityKey struct{}
 

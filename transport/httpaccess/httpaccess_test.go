@@ -30,7 +30,8 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 // below a/.
 type testServer struct {
 	*Authorizer
-	router chi.Router
+	router *chi.Mux
+	routes Routes
 	table  *access.Table
 	token  string
 	log    bytes.Buffer // the server logs here
@@ -42,30 +43,20 @@ func newTestServer(t *testing.T, settings Settings, ttl time.Duration) *testServ
 	settings.Enabled, settings.AuditLog = true, filepath.Join(t.TempDir(), "audit.log")
 	var err error
 	s.Authorizer, err = New(settings, Server{
-		Rights: map[Endpoint]Right{
-			{"GET", "/public"}: Public, {"GET", "/nodes/{id}"}: Identified, {"GET", "/kv/*"}: PerKey,
-			{"GET", "/view"}: Capability(access.View), {"POST", "/operate"}: Capability(access.Operate),
-		},
-		Refuse: func(w http.ResponseWriter, r *httpguard.Refusal) {
-			w.WriteHeader(r.Status)
-			fmt.Fprint(w, r.Code, ": ", r.Detail)
-		},
 		Logger: slog.New(slog.NewTextHandler(&s.log, nil)),
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(s.Close)
-	routes := s.router.With(s.Middleware)
+	s.routes = s.Routes(s.router, http.NotFound)
 	ok := func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "ok") }
-	for _, path := range []string{"/public", "/nodes/{id}", "/view", "/forgotten"} {
-		routes.Get(path, ok)
-		routes.Head(path, ok)
+	for route, right := range map[string]Right{"GET /public": Public, "GET /nodes/{id}": Identified, "GET /view": CanView, "POST /operate": CanOperate} {
+		s.routes.Add(route, right, ok)
 	}
-	routes.Post("/operate", ok)
-	routes.Get("/kv/*", func(w http.ResponseWriter, r *http.Request) {
+	s.routes.Add("GET /kv/*", PerKey, func(w http.ResponseWriter, r *http.Request) {
 		if err := s.Session(r).CheckKey(access.Read, chi.URLParam(r, "*")); err != nil {
-			s.server.Refuse(w, RefusalOf(err))
+			RefusalOf(err).Write(w)
 			return
 		}
 		ok(w, r)
@@ -131,13 +122,13 @@ func TestRightsOfRoutes(t *testing.T) {
 		text                        string
 	}{
 		{"GET", "/public", "", 200, ""}, {"GET", "/public", "Bearer wrong", 200, ""},
-		{"GET", "/nodes/1", "", 401, "unauthenticated: this needs a token"}, {"GET", "/nodes/1", bearer, 200, ""},
+		{"GET", "/nodes/1", "", 401, `"unauthenticated","detail":"this needs a token`}, {"GET", "/nodes/1", bearer, 200, ""},
 		{"GET", "/nodes/1", "bearer   " + s.token + " ", 200, ""}, {"GET", "/nodes/1", "Basic abc", 401, "Bearer TOKEN"},
 		{"GET", "/nodes/1", bearer + "x", 401, "unknown or revoked"}, {"GET", "/nodes/1", "Bearer", 401, "unknown or revoked"},
 		{"HEAD", "/view", bearer, 200, ""}, {"HEAD", "/view", "", 401, ""}, {"GET", "/view", bearer, 200, ""}, {"GET", "/view", "", 401, "the capability view"},
-		{"POST", "/operate", bearer, 403, "permission-denied: token/aeaaaaaa needs the capability operate; its role reader does not have it"},
-		{"GET", "/kv/a/x", bearer, 200, ""}, {"GET", "/kv/b", bearer, 403, `the verb read for the key "b"`}, {"GET", "/kv/a/x", "", 401, ""},
-		{"GET", "/forgotten", bearer, 403, "no caller"}, {"GET", "/none", "", 404, ""},
+		{"POST", "/operate", bearer, 403, `"permission-denied","detail":"token/aeaaaaaa needs the capability operate; its role reader does not have it`},
+		{"GET", "/kv/a/x", bearer, 200, ""}, {"GET", "/kv/b", bearer, 403, `the verb read for the key \"b\"`}, {"GET", "/kv/a/x", "", 401, ""},
+		{"PUT", "/view", bearer, 405, "use one of GET, HEAD"}, {"BREW", "/none", "", 404, ""}, {"GET", "/none", "", 404, ""},
 	} {
 		w := s.do(test.method, test.path, test.authorization)
 		if w.Code != test.status || !strings.Contains(w.Body.String(), test.text) {
@@ -189,12 +180,12 @@ func TestAuthorizationOff(t *testing.T) {
 		t.Fatalf("got %v, %v, want nil", a, err)
 	}
 	called := false
-	a.Middleware(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
+	a.Require(CanAdmin, func(_ http.ResponseWriter, r *http.Request) {
 		s := a.Session(r)
 		ctx, end := s.Follow(r.Context(), nil)
 		defer end()
 		called = s.CheckKey(access.Write, "k") == nil && s.CheckPrefix(access.List, "") == nil && s.MayRead("k") && s.MayView() && ctx == r.Context() && s.Role() == ""
-	})).ServeHTTP(nil, httptest.NewRequest("GET", "/", http.NoBody))
+	}).ServeHTTP(nil, httptest.NewRequest("GET", "/", http.NoBody))
 	if !called {
 		t.Error("something is not allowed")
 	}
@@ -210,12 +201,11 @@ func TestFollow(t *testing.T) {
 		s := newTestServer(t, Settings{}, time.Hour)
 		follow := func() context.Context {
 			var ctx context.Context
-			s.router.With(s.Middleware).Get("/watch", func(_ http.ResponseWriter, r *http.Request) {
+			s.routes.Add("GET /watch", PerKey, func(_ http.ResponseWriter, r *http.Request) {
 				var end context.CancelFunc
 				ctx, end = s.Session(r).Follow(context.Background(), func(c *access.Caller) error { return c.CheckPrefix(access.Watch, "a/") })
 				t.Cleanup(end)
 			})
-			s.server.Rights[Endpoint{"GET", "/watch"}] = PerKey
 			if w := s.do("GET", "/watch", "Bearer "+s.token); w.Code != 200 {
 				t.Fatalf("got %d %s", w.Code, w.Body)
 			}
@@ -265,8 +255,7 @@ func TestRevokedTokenEndsLongRequests(t *testing.T) {
 	t.Parallel()
 	s := newTestServer(t, Settings{}, 0)
 	var ctx context.Context
-	s.server.Rights[Endpoint{"GET", "/watch"}] = PerKey
-	s.router.With(s.Middleware).Get("/watch", func(_ http.ResponseWriter, r *http.Request) {
+	s.routes.Add("GET /watch", PerKey, func(_ http.ResponseWriter, r *http.Request) {
 		ctx, _ = s.Session(r).Follow(r.Context(), func(*access.Caller) error { return nil }) //nolint:govet // the revocation ends it
 	})
 	s.do("GET", "/watch", "Bearer "+s.token)
@@ -407,8 +396,7 @@ func TestTableTimeout(t *testing.T) {
 			}
 		}
 		var requests []context.Context // that run for long: with the token, and with a certificate
-		s.server.Rights[Endpoint{"GET", "/watch"}] = PerKey
-		s.router.With(s.Middleware).Get("/watch", func(_ http.ResponseWriter, r *http.Request) {
+		s.routes.Add("GET /watch", PerKey, func(_ http.ResponseWriter, r *http.Request) {
 			ctx, end := s.Session(r).Follow(context.Background(), func(*access.Caller) error { return nil })
 			t.Cleanup(end)
 			requests = append(requests, ctx)

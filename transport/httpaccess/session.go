@@ -25,8 +25,8 @@ type Session struct {
 
 type sessionKey struct{}
 
-// Session returns the caller of a request that has passed Middleware. The session is nil if authorization is
-// off. Otherwise a request that has not passed Middleware has no rights.
+// Session returns the caller of a request that has passed Require. The session is nil if authorization is
+// off. Otherwise a request that has not passed Require has no rights.
 func (a *Authorizer) Session(r *http.Request) *Session {
 	if a == nil {
 		return nil
@@ -116,8 +116,7 @@ func (s *Session) noteRefusal(err error) error {
 	if s.authorizer.server.OnRefused != nil {
 		s.authorizer.server.OnRefused(RefusalOf(err).Code)
 	}
-	isFailure := RefusalOf(err).Status == http.StatusUnauthorized && !errors.Is(err, errNoCredential)
-	s.authorizer.refusals.note(s.authorizer.addressOf(s.request), isFailure, err, s.attributes)
+	s.authorizer.refusals.note(s.authorizer.addressOf(s.request), isWrongCredential(err), err, s.attributes)
 	return err
 }
 

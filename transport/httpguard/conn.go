@@ -111,10 +111,10 @@ var tooManyConnections = Refusal{http.StatusTooManyRequests, "too-many-connectio
 	"this server has as many connections as it may have, or your address has as many as are still free; " +
 		"use fewer, or try again after Retry-After. Nothing was applied"}
 
-// Admit calls serve unless the request is beyond the limit of its Listener. Then Admit responds with 429, by
-// refuse. Over HTTP/2, a connection's slot covers one request. Each further request in progress takes a slot
+// Admit calls serve unless the request is beyond the limit of its Listener. Then Admit responds with 429.
+// Over HTTP/2, a connection's slot covers one request. Each further request in progress takes a slot
 // of its own, because a request takes as much memory as a connection.
-func Admit(w http.ResponseWriter, r *http.Request, refuse func(http.ResponseWriter, *Refusal), serve func()) {
+func Admit(w http.ResponseWriter, r *http.Request, serve func()) {
 	c, isHTTP2 := connOf(r.Context()), r.ProtoMajor >= 2
 	switch {
 	case c == nil, !c.isSpare && !isHTTP2:
@@ -139,7 +139,7 @@ func Admit(w http.ResponseWriter, r *http.Request, refuse func(http.ResponseWrit
 	if isHTTP2 {
 		w = withoutBody{w}
 	}
-	refuse(w, &tooManyConnections)
+	tooManyConnections.Write(w)
 }
 
 // withoutBody sends only the header of a response. Over HTTP/2, a body waits in memory until the client asks

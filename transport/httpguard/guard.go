@@ -1,7 +1,7 @@
 // Package httpguard protects an HTTP port: from web pages of other origins, from clients that open too
 // many connections, from requests that waited while the process was paused, and from handlers that panic.
 // With certificates the package adds TLS, and says who sent a request.
-// Data nodes and coordinators use the package, which serves no routes.
+// Data nodes and coordinators use the package, which has the form of their errors and serves no routes.
 package httpguard
 
 import (
@@ -15,8 +15,7 @@ import (
 	"strings"
 )
 
-// MaxConcurrentScrapes is the number of metrics requests that a process answers
-// concurrently.
+// MaxConcurrentScrapes is the number of metrics requests that a process answers concurrently.
 const MaxConcurrentScrapes = 4
 
 var (
@@ -29,17 +28,16 @@ var (
 		"the Expect header is not supported; use 100-continue or leave it out. Nothing was applied"}
 )
 
-// Guard checks requests. It is safe for concurrent use.
+// Guard checks the host that a request names. It is safe for concurrent use.
 type Guard struct {
 	hosts    map[string]bool
 	allowAll bool
-	origin   *http.CrossOriginProtection
 }
 
 // New returns a Guard that accepts requests for IP addresses, localhost and the given host
 // names. A port in a name is ignored. "*" accepts every name.
 func New(hosts ...string) *Guard {
-	g := &Guard{hosts: map[string]bool{"localhost": true}, origin: http.NewCrossOriginProtection()}
+	g := &Guard{hosts: map[string]bool{"localhost": true}}
 	for _, host := range hosts {
 		g.hosts[hostName(host)] = true
 	}
@@ -73,11 +71,13 @@ func (g *Guard) CheckHost(host string) *Refusal {
 	return &badHost
 }
 
+var crossOrigin = http.NewCrossOriginProtection()
+
 // CheckOrigin returns a Refusal if the request changes data and comes from a web page of
 // another origin, else nil.
-func (g *Guard) CheckOrigin(r *http.Request) *Refusal {
+func CheckOrigin(r *http.Request) *Refusal {
 	// Only browsers send these headers. Without them there is nothing to check.
-	if r.Header["Origin"] == nil && r.Header["Sec-Fetch-Site"] == nil || g.origin.Check(r) == nil {
+	if r.Method == http.MethodGet || r.Header["Origin"] == nil && r.Header["Sec-Fetch-Site"] == nil || crossOrigin.Check(r) == nil {
 		return nil
 	}
 	return &badOrigin

@@ -25,7 +25,6 @@ func TestCheckHost(t *testing.T) {
 
 func TestCheckOrigin(t *testing.T) {
 	t.Parallel()
-	g := New()
 	for _, test := range []struct {
 		method, header, value string
 		allowed               bool
@@ -38,7 +37,7 @@ func TestCheckOrigin(t *testing.T) {
 		if test.header != "" {
 			r.Header.Set(test.header, test.value)
 		}
-		if got := g.CheckOrigin(r) == nil; got != test.allowed {
+		if got := CheckOrigin(r) == nil; got != test.allowed {
 			t.Errorf("%s with %s: %s: got allowed %t, want %t", test.method, test.header, test.value, got, test.allowed)
 		}
 	}

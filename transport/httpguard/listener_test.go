@@ -43,7 +43,7 @@ func newTestServer(t *testing.T, limit int) *testServer {
 	steady := steadyClock()
 	l := NewListener(raw, limit, func() time.Duration { return steady() + time.Duration(s.paused.Load()) }, slog.New(slog.DiscardHandler))
 	server := &http.Server{ConnContext: ConnContext, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		Admit(w, r, func(w http.ResponseWriter, r *Refusal) { w.WriteHeader(r.Status) }, func() {
+		Admit(w, r, func() {
 			s.onHandle()
 			AbortIfPaused(r.Context())
 			s.served.Add(1)

@@ -55,21 +55,21 @@ func begin(ctx context.Context) bool {
 }
 
 // Handler returns the handler of Route. If isOpen is set, the server knows no callers, and only those on its
-// own machine get a profile. refuse sends an error response in the server's format.
-func Handler(isOpen bool, refuse func(http.ResponseWriter, *httpguard.Refusal)) http.HandlerFunc {
+// own machine get a profile.
+func Handler(isOpen bool) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		serve := handlerOf(chi.URLParam(r, "profile"))
 		_ = r.ParseForm() // after this call, the handler takes no parameters from a body
 		switch {
 		case isOpen && !httpguard.IsLocal(r):
-			refuse(w, &notLocal)
+			notLocal.Write(w)
 		case serve == nil:
-			refuse(w, &unknown)
+			unknown.Write(w)
 		case !hasValidSeconds(r):
-			refuse(w, &badSeconds)
+			badSeconds.Write(w)
 		case !begin(r.Context()):
 			w.Header().Set("Retry-After", "1")
-			refuse(w, &inProgress)
+			inProgress.Write(w)
 		default:
 			defer func() { <-busy }()
 			w.Header().Set("Cache-Control", "no-store")

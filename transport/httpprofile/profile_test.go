@@ -21,10 +21,7 @@ import (
 func serve(t *testing.T, isOpen bool) *httptest.Server {
 	t.Helper()
 	router := chi.NewRouter()
-	router.Get(Route, Handler(isOpen, func(w http.ResponseWriter, r *httpguard.Refusal) {
-		w.WriteHeader(r.Status)
-		_ = json.NewEncoder(w).Encode(r)
-	}))
+	router.Get(Route, Handler(isOpen))
 	s := httptest.NewUnstartedServer(router)
 	s.Config.ReadTimeout, s.Config.WriteTimeout = busyTimeout+300*time.Millisecond, busyTimeout+300*time.Millisecond
 	s.Start()
@@ -134,11 +131,12 @@ func TestRefusals(t *testing.T) {
 	} {
 		var got httpguard.Refusal
 		router := chi.NewRouter()
-		router.Get(Route, Handler(test.isOpen, func(_ http.ResponseWriter, r *httpguard.Refusal) { got = *r }))
+		router.Get(Route, Handler(test.isOpen))
 		r := httptest.NewRequestWithContext(t.Context(), http.MethodGet, strings.Replace(Route, "{profile}", test.path, 1), http.NoBody)
 		r.RemoteAddr = test.from
-		router.ServeHTTP(httptest.NewRecorder(), r)
-		if got.Code != test.code || !strings.Contains(got.Detail, test.detail) {
+		w := httptest.NewRecorder()
+		router.ServeHTTP(w, r)
+		if err := json.Unmarshal(w.Body.Bytes(), &got); err != nil || got.Code != test.code || !strings.Contains(got.Detail, test.detail) {
 			t.Errorf("%+v: got %+v", test, got)
 		}
 	}

@@ -7,61 +7,53 @@ import (
 	"slices"
 	"time"
 
-	"github.com/go-chi/chi/v5"
-
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/transport/access"
+	"github.com/holdfast-io/holdfast/transport/httpaccess"
 )
 
 // maxTokenTTL is the longest lifetime of a token that expires.
 const maxTokenTTL = 10 * 365 * 24 * time.Hour
 
-// These types are the bodies of the requests that postAccess serves.
-type (
-	userBody struct {
+// addAccessRoutes adds the routes for users, tokens, roles and revoked certificates.
+func (s *Server) addAccessRoutes(r httpaccess.Routes) {
+	r.Add("GET /v1/users", httpaccess.CanAdmin, s.getAccess(func(t *access.Table) any { return map[string]any{"users": append([]access.User{}, t.Users...)} }))
+	r.Add("GET /v1/tokens", httpaccess.CanAdmin, s.getAccess(func(t *access.Table) any { return map[string]any{"tokens": tokensJSON(t.Tokens)} }))
+	r.Add("GET /v1/roles", httpaccess.CanAdmin, s.getAccess(func(t *access.Table) any {
+		return map[string]any{"roles": slices.Concat(access.BuiltInRoles(), t.Roles)}
+	}))
+	r.Add("GET /v1/certificates", httpaccess.CanAdmin, s.getAccess(func(t *access.Table) any {
+		return map[string]any{"revoked": revocationsOf(t)}
+	}))
+	r.Add("POST /v1/users/{id}", httpaccess.CanAdmin, postAccess(s, func(id string, body struct {
 		Role string `json:"role"`
-	}
-	roleBody struct {
+	}) access.Change {
+		return access.SetUser{User: access.User{Name: id, Role: body.Role}}
+	}))
+	r.Add("POST /v1/users/{id}/delete", httpaccess.CanAdmin, postAccess(s, func(id string, _ struct{}) access.Change { return access.DeleteUser{Name: id} }))
+	r.Add("POST /v1/tokens", httpaccess.CanAdmin, post(s, tokenCommand))
+	r.Add("POST /v1/tokens/{id}/revoke", httpaccess.CanAdmin, postAccess(s, func(id string, _ struct{}) access.Change { return access.RevokeToken{ID: access.TokenID(id)} }))
+	r.Add("POST /v1/roles/{id}", httpaccess.CanAdmin, postAccess(s, func(id string, body struct {
 		Capability access.Capability `json:"capability"`
 		Grants     []access.Grant    `json:"grants"`
-	}
-	forceBody struct {
+	}) access.Change {
+		return access.SetRole{Role: access.Role{Name: id, Capability: body.Capability, Grants: body.Grants}}
+	}))
+	r.Add("POST /v1/roles/{id}/delete", httpaccess.CanAdmin, postAccess(s, func(id string, body struct {
 		Force bool `json:"force"`
-	}
-	certificateBody struct {
+	}) access.Change {
+		return access.DeleteRole{Name: id, Force: body.Force}
+	}))
+	type certificate struct {
 		Subject access.CertificateSubject `json:"subject"`
 	}
-)
-
-func setUser(id string, body userBody) access.Change {
-	return access.SetUser{User: access.User{Name: id, Role: body.Role}}
+	r.Add("POST /v1/certificates/revoke", httpaccess.CanAdmin, postAccess(s, func(_ string, body certificate) access.Change {
+		return access.RevokeCertificate{Revocation: access.Revocation{Subject: string(body.Subject)}}
+	}))
+	r.Add("POST /v1/certificates/accept", httpaccess.CanAdmin, postAccess(s, func(_ string, body certificate) access.Change {
+		return access.AcceptCertificate{Subject: string(body.Subject)}
+	}))
 }
-
-func deleteUser(id string, _ struct{}) access.Change { return access.DeleteUser{Name: id} }
-
-func revokeToken(id string, _ struct{}) access.Change {
-	return access.RevokeToken{ID: access.TokenID(id)}
-}
-
-func setRole(id string, body roleBody) access.Change {
-	return access.SetRole{Role: access.Role{Name: id, Capability: body.Capability, Grants: body.Grants}}
-}
-
-func deleteRole(id string, body forceBody) access.Change {
-	return access.DeleteRole{Name: id, Force: body.Force}
-}
-
-func revokeCertificate(_ string, body certificateBody) access.Change {
-	return access.RevokeCertificate{Revocation: access.Revocation{Subject: string(body.Subject)}}
-}
-
-func acceptCertificate(_ string, body certificateBody) access.Change {
-	return access.AcceptCertificate{Subject: string(body.Subject)}
-}
-
-func usersOf(t *access.Table) []access.User { return append([]access.User{}, t.Users...) }
-
-func rolesOf(t *access.Table) []access.Role { return slices.Concat(access.BuiltInRoles(), t.Roles) }
 
 // Revocation is a revocation in the response to GET /v1/certificates.
 type Revocation struct {
@@ -85,74 +77,48 @@ type tokenJSON struct {
 	ExpiresAt access.Time `json:"expires_at,omitzero"`
 }
 
-func tokensOf(table *access.Table) []tokenJSON {
-	out := make([]tokenJSON, len(table.Tokens))
-	for i, t := range table.Tokens {
+func tokensJSON(tokens []access.Token) []tokenJSON {
+	out := make([]tokenJSON, len(tokens))
+	for i, t := range tokens {
 		out[i] = tokenJSON{ID: t.ID, Role: t.Role, CreatedAt: t.CreatedAt, ExpiresAt: t.ExpiresAt}
 	}
 	return out
 }
 
-// getAccess responds with a list of the access table, under a name.
-func getAccess[T any](name string, list func(*access.Table) []T) handler {
-	return func(s *Server, w http.ResponseWriter, _ *http.Request) {
+// getAccess responds with a part of the access table.
+func (s *Server) getAccess(part func(*access.Table) any) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) {
 		t := s.FSM.Access()
 		if t == nil {
 			problem(w, http.StatusServiceUnavailable, "unavailable", "the cluster is not created yet")
 			return
 		}
-		writeJSON(w, map[string]any{name: list(t)})
+		writeJSON(w, part(t))
 	}
 }
 
-// postAccess runs a change of the access table. The path may name its subject.
-func postAccess[Body any](change func(id string, body Body) access.Change) handler {
-	return func(s *Server, w http.ResponseWriter, r *http.Request) {
-		var body Body
-		if r.ContentLength != 0 && !readBody(w, r, &body) {
-			return
-		}
-		s.serveAccessChange(w, r, protocol.ChangeAccessRequest{Change: change(chi.URLParam(r, "id"), body)})
-	}
-}
-
-// serveAccessChange refuses changes while authorization is off. The leader checks that too, but this
-// coordinator may have another setting.
-func (s *Server) serveAccessChange(w http.ResponseWriter, r *http.Request, m protocol.ChangeAccessRequest) {
-	if s.Authorizer == nil {
-		w.Header()[OperationHeader] = r.Header[OperationHeader] // the header tells the client that this refusal is the result
-		problem(w, http.StatusConflict, "refused", errAuthorizationOff.Error())
-		return
-	}
-	s.serveAdminCommand(w, r, func(operation string) protocol.Message {
-		m.Operation = operation
-		return m
+// postAccess is post for a change of the access table. The path may name the subject of the change.
+func postAccess[Body any](s *Server, change func(id string, body Body) access.Change) http.HandlerFunc {
+	return post(s, func(operation, id string, body Body) (protocol.Message, error) {
+		return protocol.ChangeAccessRequest{Operation: operation, Change: change(id, body)}, nil
 	})
 }
 
-// postToken adds a token. The caller has made its secret, and sends only the hash.
-func (s *Server) postToken(w http.ResponseWriter, r *http.Request) {
-	var body struct {
-		ID     string      `json:"id"`
-		Secret access.Hash `json:"secret_sha256"`
-		Role   string      `json:"role"`
-		TTL    string      `json:"ttl"`
+// tokenCommand adds a token. The caller has made its secret, and sends only the hash.
+func tokenCommand(operation, _ string, body struct {
+	ID     string      `json:"id"`
+	Secret access.Hash `json:"secret_sha256"`
+	Role   string      `json:"role"`
+	TTL    string      `json:"ttl"`
+}) (_ protocol.Message, err error) {
+	if body.Secret == (access.Hash{}) {
+		return nil, errors.New("secret_sha256 is missing: want the SHA-256 of a random secret, in hexadecimal")
 	}
-	err := decodeBody(w, r, &body)
-	if err == nil && body.Secret == (access.Hash{}) {
-		err = errors.New("secret_sha256 is missing: want the SHA-256 of a random secret, in hexadecimal")
-	}
-	ttl := time.Duration(0)
-	if err == nil && body.TTL != "" {
-		if ttl, err = time.ParseDuration(body.TTL); err != nil || ttl < time.Second || ttl > maxTokenTTL {
-			err = fmt.Errorf("ttl %q: want a duration from 1s to %v, for example 720h", body.TTL, maxTokenTTL)
+	m := protocol.ChangeAccessRequest{Operation: operation, Change: access.CreateToken{Token: access.Token{ID: body.ID, Role: body.Role, Secret: body.Secret}}}
+	if body.TTL != "" {
+		if m.TTL, err = time.ParseDuration(body.TTL); err != nil || m.TTL < time.Second || m.TTL > maxTokenTTL {
+			return nil, fmt.Errorf("ttl %q: want a duration from 1s to %v, for example 720h", body.TTL, maxTokenTTL)
 		}
 	}
-	if err != nil {
-		problem(w, http.StatusBadRequest, "bad-request", err.Error())
-		return
-	}
-	s.serveAccessChange(w, r, protocol.ChangeAccessRequest{
-		Change: access.CreateToken{Token: access.Token{ID: body.ID, Role: body.Role, Secret: body.Secret}}, TTL: ttl,
-	})
+	return m, nil
 }

@@ -3,6 +3,7 @@ package admin
 import (
 	"crypto/rand"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -18,17 +19,39 @@ import (
 // OperationHeader carries the operation ID of an admin command: see coordinator.OperationHeader.
 const OperationHeader = "Holdfast-Operation-Id"
 
-// serveAdminCommand sends an admin command to the leader, and responds with its result. It waits at
-// most as long as the request's ?timeout says.
-func (s *Server) serveAdminCommand(w http.ResponseWriter, r *http.Request, command func(operation string) protocol.Message) {
-	operation, timeout, err := adminParameters(r)
-	if err != nil {
-		problem(w, http.StatusBadRequest, "bad-request", err.Error())
+// parseCommand returns the admin command of a request. id is the parameter in the path. A request without a body
+// has the zero Body.
+type parseCommand[Body any] func(operation, id string, body Body) (protocol.Message, error)
+
+// post returns the handler of an admin command.
+func post[Body any](s *Server, parse parseCommand[Body]) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		var body Body
+		var m protocol.Message
+		operation, timeout, err := adminParameters(r)
+		if err == nil && r.ContentLength != 0 {
+			err = decodeBody(w, r, &body)
+		}
+		if err == nil {
+			m, err = parse(operation, chi.URLParam(r, "id"), body)
+		}
+		if err != nil {
+			problem(w, http.StatusBadRequest, "bad-request", err.Error())
+			return
+		}
+		w.Header().Set(OperationHeader, operation) // the header tells the client that the response is the command's result
+		s.serveCommand(w, r, m, timeout)
+	}
+}
+
+// serveCommand sends an admin command to the leader, and responds with its result.
+func (s *Server) serveCommand(w http.ResponseWriter, r *http.Request, m protocol.Message, timeout time.Duration) {
+	if _, changesAccess := m.(protocol.ChangeAccessRequest); changesAccess && s.Authorizer == nil {
+		problem(w, http.StatusConflict, "refused", errAuthorizationOff.Error()) // the leader may have another setting
 		return
 	}
-	w.Header().Set(OperationHeader, operation)
 	_ = http.NewResponseController(w).SetReadDeadline(time.Time{}) // the deadline was for the body, which is read
-	caller, m := s.Authorizer.Session(r), command(operation)
+	caller := s.Authorizer.Session(r)
 	caller.SetCommand(commandName(m))
 	reply, err := s.Router.RouteCommand(r.Context(), timeout, m, caller.CheckAgain)
 	if err != nil {
@@ -102,87 +125,63 @@ func writeAdminReply(w http.ResponseWriter, reply protocol.Reply) {
 	}
 }
 
-// postAction runs an admin command about a node or a coordinator.
-func postAction(action protocol.AdminAction) handler {
-	return func(s *Server, w http.ResponseWriter, r *http.Request) {
-		var body struct {
-			Lost        bool              `json:"lost"`
-			Confirm     bool              `json:"confirm"`
-			Weight      uint32            `json:"weight"`
-			Incarnation uint64            `json:"incarnation"` // the incarnation in the preview, for a lost disk
-			Store       partition.StoreID `json:"store_id"`    // the store to accept, for accept-start
-		}
-		if r.ContentLength != 0 && !readBody(w, r, &body) {
-			return
-		}
-		s.serveAdminCommand(w, r, func(operation string) protocol.Message {
-			return protocol.AdminRequest{
-				Operation: operation, Action: action, Node: partition.NodeID(chi.URLParam(r, "id")), DiskLost: body.Lost, Confirmed: body.Confirm, Weight: body.Weight,
-				IncarnationNumber: body.Incarnation, Store: body.Store,
-			}
-		})
+type memberBody struct {
+	Lost        bool              `json:"lost"`
+	Confirm     bool              `json:"confirm"`
+	Weight      uint32            `json:"weight"`
+	Incarnation uint64            `json:"incarnation"` // a lost disk needs the incarnation of the preview
+	Store       partition.StoreID `json:"store_id"`    // accept-start accepts this store
+}
+
+// memberCommand is a command about a node or a coordinator.
+func memberCommand(action protocol.AdminAction) parseCommand[memberBody] {
+	return func(operation, id string, body memberBody) (protocol.Message, error) {
+		return protocol.AdminRequest{
+			Operation: operation, Action: action, Node: partition.NodeID(id), DiskLost: body.Lost, Confirmed: body.Confirm, Weight: body.Weight,
+			IncarnationNumber: body.Incarnation, Store: body.Store,
+		}, nil
 	}
 }
 
-// postRebalance changes the rebalancing settings.
-func (s *Server) postRebalance(w http.ResponseWriter, r *http.Request) {
-	var change partition.RebalanceChange
-	if !readBody(w, r, &change) {
-		return
+// rebalanceCommand changes the rebalancing settings.
+func rebalanceCommand(operation, _ string, change *partition.RebalanceChange) (protocol.Message, error) {
+	if change == nil {
+		return nil, errors.New("the body is missing: want the settings to change, as application/json")
 	}
-	s.serveAdminCommand(w, r, func(operation string) protocol.Message {
-		return protocol.AdminRequest{Operation: operation, Action: protocol.ActionRebalance, Rebalance: change}
-	})
+	return protocol.AdminRequest{Operation: operation, Action: protocol.ActionRebalance, Rebalance: *change}, nil
 }
 
-// postRecover recovers a partition.
-func postRecover(unsafe bool) handler {
-	return func(s *Server, w http.ResponseWriter, r *http.Request) {
-		var body struct {
-			Partition *partition.ID    `json:"partition"`
-			Node      partition.NodeID `json:"node"`
-			Confirm   bool             `json:"confirm"`
-			Epoch     partition.Epoch  `json:"epoch"` // the epoch in the preview
-		}
-		if !readBody(w, r, &body) {
-			return
-		}
+type recoverBody struct {
+	Partition *partition.ID    `json:"partition"`
+	Node      partition.NodeID `json:"node"`
+	Confirm   bool             `json:"confirm"`
+	Epoch     partition.Epoch  `json:"epoch"` // the preview has this epoch
+}
+
+// recoverCommand recovers a partition.
+func recoverCommand(allowDataLoss bool) parseCommand[recoverBody] {
+	return func(operation, _ string, body recoverBody) (protocol.Message, error) {
 		if body.Partition == nil {
-			problem(w, http.StatusBadRequest, "bad-request", `partition is missing: want for example {"partition": 5}`)
-			return
+			return nil, errors.New(`partition is missing: want for example {"partition": 5}`)
 		}
-		s.serveAdminCommand(w, r, func(operation string) protocol.Message {
-			return protocol.RecoverPartitionRequest{
-				Operation: operation, Partition: *body.Partition, Node: body.Node, AllowDataLoss: unsafe, Confirmed: body.Confirm, Epoch: body.Epoch,
-			}
-		})
+		return protocol.RecoverPartitionRequest{
+			Operation: operation, Partition: *body.Partition, Node: body.Node, AllowDataLoss: allowDataLoss, Confirmed: body.Confirm, Epoch: body.Epoch,
+		}, nil
 	}
 }
 
-// postCancelMoves cancels the moves of the partitions in the body, or all moves without a body.
-func (s *Server) postCancelMoves(w http.ResponseWriter, r *http.Request) {
-	var body struct {
-		Partitions []partition.ID `json:"partitions"`
-	}
-	if r.ContentLength != 0 && !readBody(w, r, &body) {
-		return
-	}
-	s.serveAdminCommand(w, r, func(operation string) protocol.Message {
-		return protocol.AdminRequest{Operation: operation, Action: protocol.ActionCancelMoves, Moves: body.Partitions}
-	})
+// cancelMovesCommand cancels the moves of the partitions in the body, or all moves without a body.
+func cancelMovesCommand(operation, _ string, body struct {
+	Partitions []partition.ID `json:"partitions"`
+}) (protocol.Message, error) {
+	return protocol.AdminRequest{Operation: operation, Action: protocol.ActionCancelMoves, Moves: body.Partitions}, nil
 }
 
-// postRecoverMap recovers the map, or previews that.
-func (s *Server) postRecoverMap(w http.ResponseWriter, r *http.Request) {
-	var body struct {
-		ReportsRevision uint64             `json:"reports_revision"` // the revision in the preview
-		Lost            []partition.NodeID `json:"lost"`
-		Confirm         bool               `json:"confirm"`
-	}
-	if r.ContentLength != 0 && !readBody(w, r, &body) {
-		return
-	}
-	s.serveAdminCommand(w, r, func(operation string) protocol.Message {
-		return protocol.RecoverMapRequest{Operation: operation, ReportsRevision: body.ReportsRevision, LostNodes: body.Lost, Confirmed: body.Confirm}
-	})
+// recoverMapCommand recovers the map, or previews the recovery.
+func recoverMapCommand(operation, _ string, body struct {
+	ReportsRevision uint64             `json:"reports_revision"` // the preview has this revision
+	Lost            []partition.NodeID `json:"lost"`
+	Confirm         bool               `json:"confirm"`
+}) (protocol.Message, error) {
+	return protocol.RecoverMapRequest{Operation: operation, ReportsRevision: body.ReportsRevision, LostNodes: body.Lost, Confirmed: body.Confirm}, nil
 }

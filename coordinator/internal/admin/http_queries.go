@@ -16,7 +16,6 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
-	"github.com/holdfast-io/holdfast/transport/httpprofile"
 )
 
 // maxKeySize is the longest key in bytes, as on the data nodes.
@@ -24,7 +23,7 @@ const maxKeySize = 1024
 
 func (s *Server) getPartitions(w http.ResponseWriter, _ *http.Request) {
 	m := s.FSM.Map()
-	writeJSON(w, json.RawMessage(s.responses.partitions.Get(weak.Make(m), func() []byte { return mustMarshal(mapjson.PartitionsOf(m)) })))
+	writeJSON(w, json.RawMessage(s.responses.partitions.Get(weak.Make(m), func() []byte { return httpguard.MarshalJSON(mapjson.PartitionsOf(m)) })))
 }
 
 func (s *Server) getPartition(w http.ResponseWriter, r *http.Request) {
@@ -100,7 +99,7 @@ func (s *Server) placementStatus(m *partition.Map) string {
 }
 
 // getOpenAPI returns the description of the HTTP interface.
-func (*Server) getOpenAPI(w http.ResponseWriter, _ *http.Request) {
+func getOpenAPI(w http.ResponseWriter, _ *http.Request) {
 	w.Header().Set("Content-Type", "application/yaml")
 	_, _ = w.Write(docs.OpenAPI)
 }
@@ -110,15 +109,9 @@ func (s *Server) getOverrides(w http.ResponseWriter, _ *http.Request) {
 	writeJSON(w, map[string]any{"overrides": s.FSM.Overrides(), "unsettled_incarnations": s.FSM.Unsettled()})
 }
 
-func (s *Server) getMetrics(w http.ResponseWriter, r *http.Request) { s.metrics.ServeHTTP(w, r) }
-
-func (s *Server) getProfile(w http.ResponseWriter, r *http.Request) {
-	httpprofile.Handler(s.Authorizer == nil, writeRefusal)(w, r)
-}
-
 // getStatus responds with a status that holds whenever the server answers.
-func getStatus(status string) handler {
-	return func(_ *Server, w http.ResponseWriter, _ *http.Request) {
+func getStatus(status string) http.HandlerFunc {
+	return func(w http.ResponseWriter, _ *http.Request) {
 		writeJSON(w, map[string]string{"status": status})
 	}
 }
@@ -153,7 +146,7 @@ func (s *Server) getPlan(w http.ResponseWriter, _ *http.Request) {
 	m := s.FSM.Map()
 	key := planKey{weak.Make(m), int64(s.Scope.Now() / time.Second)}
 	writeJSON(w, json.RawMessage(s.responses.plan.Get(key, func() []byte {
-		return mustMarshal(mapjson.PlanOf(m, partition.Plan(m, s.Rebalancer.Outlook().Options)))
+		return httpguard.MarshalJSON(mapjson.PlanOf(m, partition.Plan(m, s.Rebalancer.Outlook().Options)))
 	})))
 }
 

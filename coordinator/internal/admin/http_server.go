@@ -15,9 +15,7 @@ import (
 	"time"
 
 	"github.com/go-chi/chi/v5"
-	"github.com/go-chi/chi/v5/middleware"
 	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/holdfast-io/holdfast/coordinator/internal/fsm"
 	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
@@ -63,7 +61,6 @@ type Server struct {
 	ServerConfig
 	log *slog.Logger
 
-	metrics   http.Handler
 	responses cachedResponses
 
 	// Listen sets the fields below, if an address is configured.
@@ -74,10 +71,7 @@ type Server struct {
 
 // NewServer returns a server that does not listen yet.
 func NewServer(c ServerConfig) *Server {
-	return &Server{
-		ServerConfig: c, log: c.Scope.Logger(),
-		metrics: promhttp.HandlerFor(c.Gatherer, promhttp.HandlerOpts{MaxRequestsInFlight: httpguard.MaxConcurrentScrapes}),
-	}
+	return &Server{ServerConfig: c, log: c.Scope.Logger()}
 }
 
 // maxHTTPConns limits the open HTTP connections.
@@ -130,18 +124,14 @@ func (s *Server) close() error {
 func (s *Server) checkClient(next http.Handler) http.Handler {
 	guard := httpguard.New(slices.Concat(s.AllowedHosts, []string{s.HTTPAddr, s.AdvertiseAddr})...)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		refusal := guard.CheckHost(r.Host)
-		if refusal == nil {
-			refusal = httpguard.CheckCertificate(w, r)
-		}
 		s.setCommonHeaders(w)
-		if refusal != nil {
+		if refusal := cmp.Or(guard.CheckHost(r.Host), httpguard.CheckCertificate(w, r)); refusal != nil {
 			s.Authorizer.NoteRefusal(r, refusal)
-			writeRefusal(w, refusal)
+			refusal.Write(w)
 			return
 		}
 		httpguard.AbortIfPaused(r.Context())
-		httpguard.Admit(w, r, writeRefusal, func() { next.ServeHTTP(w, r) })
+		httpguard.Admit(w, r, func() { next.ServeHTTP(w, r) })
 	})
 }
 
@@ -158,50 +148,32 @@ func (s *Server) setCommonHeaders(w http.ResponseWriter) {
 
 // Handler returns the routes. It checks neither the Host header nor the number of connections.
 func (s *Server) Handler() http.Handler {
-	r, guard := chi.NewRouter(), httpguard.New()
+	r := chi.NewRouter()
 	r.Use(func(next http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
 			defer httpguard.LogPanic(s.log, q)
 			s.setCommonHeaders(w)
-			refusal := guard.CheckOrigin(q)
+			refusal := httpguard.CheckOrigin(q)
 			if refusal != nil {
 				s.Authorizer.NoteRefusal(q, refusal)
 			} else {
 				refusal = httpguard.CheckExpectation(q)
 			}
 			if refusal != nil {
-				writeRefusal(w, refusal)
+				refusal.Write(w)
 				return
 			}
 			next.ServeHTTP(w, q)
 		})
-	}, middleware.GetHead)
-	r.NotFound(func(w http.ResponseWriter, q *http.Request) {
+	})
+	s.addRoutes(s.Authorizer.Routes(r, func(w http.ResponseWriter, q *http.Request) {
 		problem(w, http.StatusNotFound, "no-such-route", "a coordinator has no route "+q.URL.Path+"; send requests for keys to a data node")
-	})
-	r.MethodNotAllowed(func(w http.ResponseWriter, q *http.Request) {
-		w.Header().Set("Allow", httpguard.AllowHeader(func(method string) bool {
-			return r.Match(chi.NewRouteContext(), method, q.URL.EscapedPath())
-		}))
-		problem(w, http.StatusMethodNotAllowed, "method-not-allowed", q.Method+" is not allowed for "+q.URL.Path)
-	})
-	for _, route := range routes {
-		r.With(s.Authorizer.Middleware).MethodFunc(route.method, route.pattern, func(w http.ResponseWriter, q *http.Request) { route.serve(s, w, q) })
-	}
+	}))
 	return r
 }
 
 // maxBodySize limits the body of an admin command, in bytes.
 const maxBodySize = 64 << 10
-
-// readBody decodes the body. If that fails, it responds with the reason and returns false.
-func readBody(w http.ResponseWriter, r *http.Request, into any) bool {
-	err := decodeBody(w, r, into)
-	if err != nil {
-		problem(w, http.StatusBadRequest, "bad-request", err.Error())
-	}
-	return err == nil
-}
 
 // decodeBody reads a body of one JSON object without unknown fields. It requires the content type of
 // JSON, which a web page cannot send to another origin without permission.
@@ -226,26 +198,7 @@ func writeJSON(w http.ResponseWriter, v any) {
 	_ = json.NewEncoder(w).Encode(v)
 }
 
-// mustMarshal returns the JSON of a value whose type can always be encoded.
-func mustMarshal(v any) []byte {
-	b, err := json.Marshal(v)
-	if err != nil {
-		panic(err)
-	}
-	return b
-}
-
-// problem responds with an error in the format of RFC 9457. The code is stable, the detail is for
-// people.
+// problem responds with an error. The code is stable, the detail is for people.
 func problem(w http.ResponseWriter, status int, code, detail string) {
-	w.Header().Set("Content-Type", "application/problem+json")
-	w.WriteHeader(status)
-	_ = json.NewEncoder(w).Encode(map[string]any{
-		"type": "about:blank", "title": http.StatusText(status), "status": status, "code": code, "detail": detail,
-	})
-}
-
-// writeRefusal responds with the problem of a request that is refused.
-func writeRefusal(w http.ResponseWriter, r *httpguard.Refusal) {
-	problem(w, r.Status, r.Code, r.Detail)
+	httpguard.Refusal{Status: status, Code: code, Detail: detail}.Write(w)
 }

@@ -1,0 +1,86 @@
+package httpguard
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"strconv"
+	"sync"
+)
+
+// Refusal says why a request is rejected.
+type Refusal struct {
+	Status int    // is an HTTP status
+	Code   string // programs decide by the code, which never changes
+	Detail string // people read the detail
+}
+
+// WrongPort refuses an HTTP request at a peer port: see transport.Options.HTTPResponse.
+var WrongPort = Refusal{http.StatusBadRequest, "wrong-port",
+	"this is a peer port, which only nodes and coordinators use; use the HTTP port of the same process: by default 7070 for a node, and 7080 for a coordinator. Nothing was applied"}
+
+// Problem is the body of an error response (RFC 9457).
+type Problem struct {
+	Type   string `json:"type"`
+	Title  string `json:"title"`
+	Status int    `json:"status"`
+	Code   string `json:"code"`
+	Detail string `json:"detail"`
+}
+
+// Problem returns the refusal as the body of a response.
+func (r Refusal) Problem() *Problem {
+	return &Problem{"about:blank", http.StatusText(r.Status), r.Status, r.Code, r.Detail}
+}
+
+// Write responds with the refusal. All errors of nodes and coordinators have this form.
+func (r Refusal) Write(w http.ResponseWriter) {
+	body, h := MarshalJSON(r.Problem()), w.Header()
+	h["Cache-Control"] = []string{"no-store"}
+	h["Content-Type"] = []string{"application/problem+json"}
+	h["Content-Length"] = []string{strconv.Itoa(len(body))}
+	if r.Status == http.StatusUnauthorized {
+		h["Www-Authenticate"] = []string{`Bearer realm="holdfast"`}
+	}
+	w.WriteHeader(r.Status)
+	_, _ = w.Write(body) // if the write fails, the client has disconnected
+}
+
+// Response returns the refusal as an HTTP/1.1 response (RFC 9112), for a connection without an
+// http.Server. header is one more header field, as in "Holdfast-Node: n1".
+func (r Refusal) Response(header string) []byte {
+	body := MarshalJSON(r.Problem())
+	return fmt.Appendf(nil, "HTTP/1.1 %d %s\r\n%s\r\nContent-Type: application/problem+json\r\nContent-Length: %d\r\nConnection: close\r\n\r\n%s",
+		r.Status, http.StatusText(r.Status), header, len(body), body)
+}
+
+// MarshalJSON returns the body of a response: a line of JSON. It panics if the value's type has no JSON.
+func MarshalJSON(value any) []byte {
+	var line bytes.Buffer
+	encoder := json.NewEncoder(&line)
+	encoder.SetEscapeHTML(false) // otherwise some values would grow to six times their size
+	if err := encoder.Encode(value); err != nil {
+		panic(err)
+	}
+	return line.Bytes()
+}
+
+// ResponseCache keeps a response body that is expensive to encode. The body is encoded once for
+// each state, by one request at a time. All readers share the body's memory.
+type ResponseCache[State comparable] struct {
+	mu    sync.Mutex
+	state State
+	body  []byte
+}
+
+// Get returns the body for a state. Get calls encode if the cached body is of another state.
+// The caller must not modify the body.
+func (c *ResponseCache[State]) Get(state State, encode func() []byte) []byte {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.body == nil || c.state != state {
+		c.state, c.body = state, encode()
+	}
+	return c.body
+}
