@@ -65,16 +65,6 @@ type activity struct {
 	pieceDeadline       atomic.Int64 // the next piece of a large message must arrive by this time, or pieceDeadline is noDeadline
 }
 
-func newConn(o *Options, nc, raw net.Conn, in *frameReader, identity any) *conn {
-	c := &conn{
-		options: o, nc: nc, raw: raw, reader: in, identity: identity,
-		remote: raw.RemoteAddr().String(), started: time.Now(),
-		closed: make(chan struct{}), wake: make(chan struct{}, 1), calls: newCallTable(),
-	}
-	c.outputQueued.L = &c.mu
-	return c
-}
-
 func (c *conn) now() int64 { return int64(time.Since(c.started)) }
 
 // Identity implements Conn.

@@ -158,12 +158,6 @@ func unexpectedEOF(err error) error {
 	return err
 }
 
-// unreadByte puts back a byte into a reader that has not read yet.
-func (f *frameReader) unreadByte(b byte) {
-	f.makeRoom(1)
-	f.buf[0], f.end = b, 1
-}
-
 // assembly is a large message that is being received. Each priority has at most one at a
 // time.
 type assembly struct {

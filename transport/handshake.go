@@ -34,8 +34,8 @@ func clientHandshake(nc net.Conn, in *frameReader, o *Options, peer *certs.Peer)
 	return identity, err
 }
 
-// serverHandshake runs the handshake of the listening side. The caller has put the
-// connection's first byte back into the reader.
+// serverHandshake runs the handshake of the listening side. The reader must begin with the
+// connection's first byte.
 func serverHandshake(nc net.Conn, in *frameReader, o *Options, peer *certs.Peer) (identity any, err error) {
 	identity, err = verifyHandshake(nc, in, o, peer)
 	if err != nil {
@@ -44,16 +44,22 @@ func serverHandshake(nc net.Conn, in *frameReader, o *Options, peer *certs.Peer)
 	if err := sendHandshake(nc, o); err != nil {
 		return nil, err
 	}
-	k, _, body, err := in.next()
-	switch {
+	_, err = expectFrame(in, acceptFrame, "an acceptance")
+	return identity, err
+}
+
+// expectFrame returns the body of the next frame, which must be of a kind or a refusal.
+func expectFrame(in *frameReader, want kind, name string) ([]byte, error) {
+	switch k, _, body, err := in.next(); {
 	case err != nil:
 		return nil, unexpectedEOF(err)
 	case k == refuseFrame:
 		return nil, &RefusedError{Reason: string(body), ByPeer: true}
-	case k != acceptFrame:
-		return nil, fmt.Errorf("%w: got a frame of kind %d, want an acceptance", ErrProtocol, k)
+	case k != want:
+		return nil, fmt.Errorf("%w: got a frame of kind %d, want %s", ErrProtocol, k, name)
+	default:
+		return body, nil
 	}
-	return identity, nil
 }
 
 func sendHandshake(nc net.Conn, o *Options) error {
@@ -79,14 +85,9 @@ func verifyHandshake(nc net.Conn, in *frameReader, o *Options, peer *certs.Peer)
 	if theirs != version {
 		return nil, refuse(nc, fmt.Sprintf("transport protocol version %d is not supported, want %d: run the same version of holdfast everywhere", theirs, version))
 	}
-	k, _, body, err := in.next()
-	switch {
-	case err != nil:
-		return nil, unexpectedEOF(err)
-	case k == refuseFrame:
-		return nil, &RefusedError{Reason: string(body), ByPeer: true}
-	case k != handshakeFrame:
-		return nil, fmt.Errorf("%w: got a frame of kind %d, want a handshake", ErrProtocol, k)
+	body, err := expectFrame(in, handshakeFrame, "a handshake")
+	if err != nil {
+		return nil, err
 	}
 	identity, err := o.Verify(append([]byte(nil), body...), peer)
 	if err != nil {
@@ -115,8 +116,12 @@ func newVerifiedConn(o *Options, nc, raw net.Conn, secured *certs.Conn, in *fram
 	if err := raw.SetDeadline(time.Time{}); err != nil {
 		return nil, err
 	}
-	c := newConn(o, nc, raw, in, identity)
-	c.secured = secured
+	c := &conn{
+		options: o, nc: nc, raw: raw, secured: secured, reader: in, identity: identity,
+		remote: raw.RemoteAddr().String(), started: time.Now(),
+		closed: make(chan struct{}), wake: make(chan struct{}, 1), calls: newCallTable(),
+	}
+	c.outputQueued.L = &c.mu
 	in.r, in.maxBody = c, o.MaxMessage
 	return c, nil
 }

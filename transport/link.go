@@ -15,7 +15,7 @@ import (
 // dialFunc opens a connection, without TLS and handshake.
 type dialFunc func(ctx context.Context, addr string) (net.Conn, error)
 
-// link implements Link. One goroutine opens a connection, serves it until it ends, and
+// link implements Link. One goroutine opens a connection, waits until the connection ends, and
 // opens the next. With certificates, the goroutine may open the next connection before the last one ends.
 type link struct {
 	options  Options
@@ -44,13 +44,15 @@ func (l *link) run(ctx context.Context) {
 		c, err := l.connect(ctx)
 		switch {
 		case err == nil:
-			l.serve(ctx, c)
+			for next := c; next != nil; {
+				next = l.serveUntilReplaced(ctx, next)
+			}
 			if c.now() > int64(wait.MaxInterval) {
 				wait.Reset()
 			}
 		case ctx.Err() == nil:
 			err = fmt.Errorf("connect to %s: %w", l.addr, err)
-			l.setDown(err)
+			l.err.Store(&err)
 			if l.options.OnDialError != nil {
 				l.options.OnDialError(err)
 			}
@@ -61,31 +63,18 @@ func (l *link) run(ctx context.Context) {
 	}
 }
 
-// serve serves a connection, and those that replace it, until no connection is left.
-func (l *link) serve(ctx context.Context, c *conn) {
-	if c.secured == nil {
-		c.onEnd = l.setDown
-		l.current.Store(c)
-		c.serve(ctx)
-		return
-	}
-	for c != nil {
-		c = l.serveUntilReplaced(ctx, c)
-	}
-}
-
 // serveUntilReplaced serves a connection on another goroutine. If the connection should be
 // replaced because of a certificate, serveUntilReplaced returns the next connection. The old connection
 // then ends by itself after the replies to its requests. serveUntilReplaced returns nil if the connection
 // has ended.
 func (l *link) serveUntilReplaced(ctx context.Context, c *conn) (next *conn) {
-	c.onEnd = func(err error) { l.setEnded(c, err) }
+	c.onEnd = func(err error) {
+		l.err.Store(&err)
+		l.current.CompareAndSwap(c, nil) // another connection may have replaced this one
+	}
 	renew, ended := make(chan struct{}, 1), make(chan struct{})
-	c.onRenew = func() {
-		select {
-		case renew <- struct{}{}:
-		default:
-		}
+	if c.secured != nil {
+		c.onRenew = func() { signal(renew) }
 	}
 	previous := l.current.Swap(c)
 	l.wg.Go(func() {
@@ -111,25 +100,17 @@ func (l *link) serveUntilReplaced(ctx context.Context, c *conn) (next *conn) {
 
 // RetryNow implements Link.
 func (l *link) RetryNow() {
-	if l.Connected() {
-		return
+	if !l.Connected() {
+		signal(l.retryNow)
 	}
+}
+
+// signal wakes the receiver of a channel with one slot, unless a signal waits there already.
+func signal(c chan<- struct{}) {
 	select {
-	case l.retryNow <- struct{}{}:
+	case c <- struct{}{}:
 	default:
 	}
-}
-
-// setDown records that there is no connection, and why.
-func (l *link) setDown(err error) {
-	l.err.Store(&err)
-	l.current.Store(nil)
-}
-
-// setEnded records the end of a connection, unless another one has replaced it.
-func (l *link) setEnded(c *conn, err error) {
-	l.err.Store(&err)
-	l.current.CompareAndSwap(c, nil)
 }
 
 // connect opens one connection, including TLS and the handshake.
@@ -169,12 +150,7 @@ func (l *link) connect(ctx context.Context) (c *conn, err error) {
 }
 
 // Send implements Conn.
-func (l *link) Send(body []byte) error {
-	if c := l.current.Load(); c != nil {
-		return c.Send(body)
-	}
-	return ErrDown
-}
+func (l *link) Send(body []byte) error { return l.SendPriority(PriorityNormal, body) }
 
 // SendPriority implements Conn.
 func (l *link) SendPriority(priority Priority, body []byte, shared ...Shared) error {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"sync"
 	"time"
 
@@ -144,12 +145,7 @@ func (l *listener) addUnverified(raw net.Conn) bool {
 func (l *listener) removeUnverified(raw net.Conn) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for i, nc := range l.unverified {
-		if nc == raw {
-			l.unverified = append(l.unverified[:i], l.unverified[i+1:]...)
-			return
-		}
-	}
+	l.unverified = slices.DeleteFunc(l.unverified, func(nc net.Conn) bool { return nc == raw })
 }
 
 // serve serves a connection, which counts until it has ended.
@@ -203,8 +199,7 @@ func (l *listener) negotiate(raw net.Conn, held *slots) (c *conn, stream func(),
 		}
 		return nil, func() { take(&countedConn{nc, held}, peer) }, nil
 	}
-	in := newFrameReader(nc)
-	in.unreadByte(first)
+	in := newFrameReader(Unread(nc, first))
 	identity, err := serverHandshake(nc, in, &l.options, peer)
 	if err != nil {
 		return nil, nil, err

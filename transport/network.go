@@ -2,8 +2,10 @@ package transport
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
+	"net/netip"
 	"time"
 
 	"github.com/holdfast-io/holdfast/transport/certs"
@@ -43,7 +45,25 @@ func (n network) DialStream(ctx context.Context, addr string, kind byte, certifi
 	if err != nil {
 		return nil, fmt.Errorf("connect to %s: %w", addr, err)
 	}
-	return openStream(ctx, raw, addr, kind, certificates, verify)
+	stop := context.AfterFunc(ctx, func() { _ = raw.Close() })
+	nc, secured, err := secureClient(ctx, raw, certificates)
+	if err == nil && secured != nil {
+		err = verify(secured.Peer())
+	}
+	if err == nil {
+		_, err = nc.Write([]byte{kind})
+	}
+	if !stop() && err == nil {
+		err = ctx.Err()
+	}
+	if err != nil {
+		_ = raw.Close()
+		return nil, fmt.Errorf("connect to %s: %w", addr, err)
+	}
+	if secured != nil {
+		watchStream(secured) // the watch ends when the stream is closed
+	}
+	return nc, nil
 }
 
 // userTimeout ends an accepted connection whose peer has vanished. Linux would repeat its data for 15 minutes.
@@ -64,25 +84,40 @@ func (tcp) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	return resolver.Dial(ctx, "tcp", addr)
 }
 
-// openStream starts another protocol on a connection by sending its first byte.
-func openStream(ctx context.Context, raw net.Conn, addr string, kind byte, certificates *certs.Store, verify func(*certs.Peer) error) (net.Conn, error) {
-	stop := context.AfterFunc(ctx, func() { _ = raw.Close() })
-	nc, secured, err := secureClient(ctx, raw, certificates)
-	if err == nil && secured != nil {
-		err = verify(secured.Peer())
+// ErrExposed means that a process without TLS would talk to other machines.
+var ErrExposed = errors.New("other machines can reach it, and nothing is encrypted or authenticated: set --certs-dir, or --insecure to accept that")
+
+// CheckExposure returns an error if a process may not use addresses: without certificates, the addresses
+// must be loopback addresses, unless insecure is set. Empty addresses are allowed.
+func CheckExposure(certificates *certs.Store, insecure bool, addrs ...string) error {
+	if certificates != nil && insecure {
+		return errors.New("--insecure does not go together with --certs-dir")
 	}
-	if err == nil {
-		_, err = nc.Write([]byte{kind})
+	if certificates != nil || insecure {
+		return nil
 	}
-	if !stop() && err == nil {
-		err = ctx.Err()
+	for _, addr := range addrs {
+		if addr != "" && !IsLoopback(addr) {
+			return fmt.Errorf("address %s: %w", addr, ErrExposed)
+		}
 	}
-	if err != nil {
-		_ = raw.Close()
-		return nil, fmt.Errorf("connect to %s: %w", addr, err)
+	return nil
+}
+
+// IsLoopback reports whether an address, "host:port", can be reached from this machine only.
+func IsLoopback(addr string) bool {
+	host, _, _ := net.SplitHostPort(addr)
+	ip, err := netip.ParseAddr(host)
+	return host == "localhost" || err == nil && ip.Unmap().IsLoopback()
+}
+
+// ReachesOtherMachines reports whether the addresses of a network are those of machines. Networks
+// in memory have names of their own.
+func ReachesOtherMachines(n Network) bool {
+	known, ok := n.(network)
+	if !ok {
+		return false
 	}
-	if secured != nil {
-		watchStream(secured) // the watch ends when the stream is closed
-	}
-	return nc, nil
+	_, isTCP := known.streams.(tcp)
+	return isTCP
 }

@@ -56,10 +56,7 @@ func (c *conn) queueCall(body []byte, shared []Shared, timeout time.Duration, do
 	c.enqueue(PriorityNormal, requestFrame, id, body, shared...)
 	if deadline < c.nextCheck {
 		c.nextCheck = deadline
-		select {
-		case c.wake <- struct{}{}:
-		default: // the goroutine is waking already
-		}
+		signal(c.wake)
 	}
 	return nil
 }

@@ -46,10 +46,7 @@ func (c *conn) retire() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.retiredAt, c.nextCheck = c.now(), 0
-	select {
-	case c.wake <- struct{}{}:
-	default:
-	}
+	signal(c.wake)
 }
 
 // checkRetired closes a retired connection that is not needed any more. It returns when the

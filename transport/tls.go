@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"bytes"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -60,7 +61,7 @@ func (l *listener) secureServer(raw net.Conn) (nc net.Conn, secured *certs.Conn,
 	case !isTLS:
 		return nil, nil, 0, l.refuseProtocol(raw, errNeedsTLS)
 	}
-	if secured, err = l.options.Certificates.Server(l.ctx, &unreadConn{Conn: raw, unread: []byte{first}}); err != nil {
+	if secured, err = l.options.Certificates.Server(l.ctx, Unread(raw, first)); err != nil {
 		return nil, nil, 0, err
 	}
 	first, err = readByte(secured)
@@ -107,18 +108,15 @@ func ReadRest(nc net.Conn) {
 // because of a certificate.
 func watchStream(c *certs.Conn) { c.Watch(c.Abort, func(error) { c.Abort() }) }
 
-// unreadConn is a connection whose first bytes were read already.
+// Unread returns a connection that begins with a byte that the caller has read from nc already.
+func Unread(nc net.Conn, first byte) net.Conn {
+	return unreadConn{nc, io.MultiReader(bytes.NewReader([]byte{first}), nc)}
+}
+
 type unreadConn struct {
 	net.Conn
-	unread []byte
+	reader io.Reader
 }
 
 // Read implements net.Conn.
-func (c *unreadConn) Read(b []byte) (int, error) {
-	if len(c.unread) > 0 {
-		n := copy(b, c.unread)
-		c.unread = c.unread[n:]
-		return n, nil
-	}
-	return c.Conn.Read(b)
-}
+func (c unreadConn) Read(b []byte) (int, error) { return c.reader.Read(b) }

@@ -24,10 +24,7 @@ const (
 // slowBodyTime is how long a body may take before its caller is judged again.
 const slowBodyTime = time.Second
 
-var (
-	errBodyTooLarge    = errors.New("the body is larger than the limit")
-	errNoRequestMemory = errors.New("no memory for the request body")
-)
+var errBodyTooLarge = errors.New("the body is larger than the limit")
 
 // body is a request body in memory.
 type body struct {
@@ -75,7 +72,7 @@ func (b bodyReader) read() error {
 	}
 	b.w.expectWait(memoryTimeout + b.gateway.limits.bodyTime(size))
 	if !b.reserveSmall(size) {
-		return errNoRequestMemory
+		return overloaded
 	}
 	b.body.bytes = make([]byte, size)
 	return b.readSmall()
@@ -134,7 +131,7 @@ func (b bodyReader) readLarge() error {
 		if !b.w.isHTTP2 {
 			b.w.Header()[headerConnection] = closeConnection
 		}
-		return errNoRequestMemory
+		return overloaded
 	}
 	return err // after an error the deadline stays: net/http reads the rest of the body
 }
@@ -158,7 +155,7 @@ func (b bodyReader) readGrowing(t *transfer, conn *http.ResponseController) erro
 			_ = conn.SetReadDeadline(b.gateway.limits.bodyDeadline(t.startedAt.Add(t.waitTime), t.transferred.Load())) // if this fails, the server's ReadTimeout applies
 		})
 		if !hasRoom {
-			return errNoRequestMemory
+			return overloaded
 		}
 		n, err := b.readPart(b.body.bytes[len(b.body.bytes):cap(b.body.bytes)])
 		b.body.bytes = b.body.bytes[:len(b.body.bytes)+n]
@@ -233,7 +230,7 @@ func bodyProblem(err error, limit int64) *problem {
 	switch {
 	case errors.Is(err, errBodyTooLarge):
 		return valueTooLarge.with("the body is too large; the limit is " + strconv.FormatInt(limit, 10) + " bytes. Nothing was applied")
-	case errors.Is(err, errNoRequestMemory):
+	case errors.Is(err, overloaded):
 		return overloaded
 	case errors.Is(err, os.ErrDeadlineExceeded), errors.As(err, &network) && network.Timeout():
 		return bodyTimeout

@@ -140,7 +140,7 @@ func New(o Options) (*Gateway, error) {
 		usedGauge: g.metrics.requestMemory, rejected: g.metrics.bodiesRejected}
 	g.responseMemory = memoryBudget{size: limits.ResponseMemory, largeLimit: limits.ResponseMemory, usedGauge: g.metrics.responseMemory, rejected: g.metrics.responsesRejected}
 	g.initialReads = memoryBudget{size: int64(limits.MaxInitialReads), usedGauge: g.metrics.initialReads, rejected: g.metrics.readsRejected}
-	g.watches = watches{gauge: g.metrics.watches, open: map[*openWatch]struct{}{}}
+	g.watches = watches{gauge: g.metrics.watches, open: map[context.Context]context.CancelCauseFunc{}}
 	g.watches.setLimit(limits.MaxWatches)
 	g.authorizer, err = httpaccess.New(o.Authorization, httpaccess.Server{
 		Certificates: o.Certificates, Logger: o.Logger, OnRefused: func(code string) { g.metrics.refused.WithLabelValues(code).Inc() },

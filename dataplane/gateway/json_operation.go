@@ -166,8 +166,7 @@ type operationResult struct {
 func valueResult(tag entry.ETag, f entry.Format, expiresIn time.Duration, value []byte) operationResult {
 	out := operationResult{ETag: tag.String(), ContentType: f.ContentType(), ContentEncoding: f.ContentEncoding()}
 	if expiresIn > 0 {
-		seconds := mapjson.Seconds(expiresIn)
-		out.ExpiresIn = &seconds
+		out.ExpiresIn = new(mapjson.Seconds(expiresIn))
 	}
 	out.Value, out.ValueBase64 = jsonValueOf(value)
 	return out

@@ -3,10 +3,8 @@ package gateway
 import (
 	"cmp"
 	"context"
-	"encoding/base64"
 	"errors"
 	"net/http"
-	"net/url"
 	"strconv"
 	"strings"
 	"time"
@@ -155,32 +153,20 @@ type listQuery struct {
 // sends both would delete everything if its prefix is empty, or if the shell cuts the URL at a &.
 func (g *Gateway) parseListQuery(r *http.Request) (q listQuery, p *problem) {
 	q.timeout, q.Limit, q.MaxBytes = g.limits.DefaultTimeout, defaultListLimit, maxNodePage
-	values, err := url.ParseQuery(r.URL.RawQuery)
-	if err != nil {
-		return q, badParameter.with("the query is not valid: " + err.Error())
+	values, p := queryValues(r)
+	if p != nil {
+		return q, p
 	}
+	texts := map[string]*[]byte{"prefix": &q.Prefix, "after": &q.After, "delimiter": &q.Delimiter}
 	for name, list := range values {
-		value := list[0]
-		text, isBase64 := strings.CutSuffix(name, "_base64")
-		switch {
-		case len(list) > 1 || isBase64 && values.Has(text):
-			return q, badParameter.with("the query has " + quoteInput(text) + " more than once; send it once")
-		case text == "prefix" || text == "after" || text == "delimiter":
-			decoded := []byte(value)
-			if isBase64 {
-				if decoded, err = base64.StdEncoding.DecodeString(value); err != nil {
-					return q, badParameter.with(quoteInput(name) + " is not valid base64: " + err.Error())
-				}
+		var err error
+		switch value, text := list[0], texts[strings.TrimSuffix(name, "_base64")]; {
+		case text != nil:
+			if *text, p = parameterBytes(name, value); p != nil {
+				return q, p
 			}
-			switch text {
-			case "prefix":
-				q.Prefix = decoded
-			case "after":
-				q.After = decoded
-			default:
-				if q.Delimiter = decoded; len(decoded) < 1 || len(decoded) > maxDelimiter {
-					return q, badDelimiter
-				}
+			if text == &q.Delimiter && (len(*text) < 1 || len(*text) > maxDelimiter) {
+				return q, badDelimiter
 			}
 		case name == "timeout":
 			if q.timeout, err = parseTimeout(value, g.limits.MaxTimeout); err != nil {

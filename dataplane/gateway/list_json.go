@@ -29,8 +29,7 @@ type listItem struct {
 func newListItem(i *listing.Item) listItem {
 	out := listItem{Key: mapjson.KeyOf(i.Name), ETag: i.ETag.String(), Size: i.Size, ContentType: i.Format.ContentType(), ContentEncoding: i.Format.ContentEncoding()}
 	if i.HasTTL {
-		expiresIn := mapjson.Seconds(i.ExpiresIn)
-		out.ExpiresIn = &expiresIn
+		out.ExpiresIn = new(mapjson.Seconds(i.ExpiresIn))
 	}
 	if i.Value != nil {
 		out.Value, out.ValueBase64 = jsonValueOf(i.Value)
@@ -43,8 +42,7 @@ func jsonValueOf(value []byte) (text *string, base64 []byte) {
 	if !isText(value) {
 		return nil, value
 	}
-	s := string(value)
-	return &s, nil
+	return new(string(value)), nil
 }
 
 // isText reports whether a value is text in JSON. Base64 is for values that are not UTF-8, and for those

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -32,20 +33,20 @@ type Limits struct {
 
 // WithDefaults returns the limits with defaults for the zero fields.
 func (l Limits) WithDefaults() Limits {
-	setDefault(&l.MaxValueBytes, 8<<20)
-	setDefault(&l.RequestMemory, 256<<20)
-	setDefault(&l.ResponseMemory, 128<<20)
-	setDefault(&l.MaxHeaderBytes, 32<<10)
-	setDefault(&l.ReadHeaderTimeout, 10*time.Second)
-	setDefault(&l.IdleTimeout, 2*time.Minute)
-	setDefault(&l.BodyStallTimeout, 10*time.Second)
-	setDefault(&l.MinBodyRate, 1<<10)
-	setDefault(&l.WriteStallTimeout, time.Minute)
-	setDefault(&l.MaxWatches, 8_000)
-	setDefault(&l.MaxInitialReads, 16)
-	setDefault(&l.MaxConnections, max(10_000, l.MaxWatches/4*5))
-	setDefault(&l.DefaultTimeout, 10*time.Second)
-	setDefault(&l.MaxTimeout, time.Minute)
+	l.MaxValueBytes = cmp.Or(l.MaxValueBytes, 8<<20)
+	l.RequestMemory = cmp.Or(l.RequestMemory, 256<<20)
+	l.ResponseMemory = cmp.Or(l.ResponseMemory, 128<<20)
+	l.MaxHeaderBytes = cmp.Or(l.MaxHeaderBytes, 32<<10)
+	l.ReadHeaderTimeout = cmp.Or(l.ReadHeaderTimeout, 10*time.Second)
+	l.IdleTimeout = cmp.Or(l.IdleTimeout, 2*time.Minute)
+	l.BodyStallTimeout = cmp.Or(l.BodyStallTimeout, 10*time.Second)
+	l.MinBodyRate = cmp.Or(l.MinBodyRate, 1<<10)
+	l.WriteStallTimeout = cmp.Or(l.WriteStallTimeout, time.Minute)
+	l.MaxWatches = cmp.Or(l.MaxWatches, 8_000)
+	l.MaxInitialReads = cmp.Or(l.MaxInitialReads, 16)
+	l.MaxConnections = cmp.Or(l.MaxConnections, max(10_000, l.MaxWatches/4*5))
+	l.DefaultTimeout = cmp.Or(l.DefaultTimeout, 10*time.Second)
+	l.MaxTimeout = cmp.Or(l.MaxTimeout, time.Minute)
 	return l
 }
 
@@ -84,10 +85,4 @@ type Options struct {
 	Hosts []string
 	// Authorization limits clients to the rights of their role. The zero value switches authorization off.
 	Authorization httpaccess.Settings
-}
-
-func setDefault[T int | int64 | time.Duration](field *T, value T) {
-	if *field == 0 {
-		*field = value
-	}
 }

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"encoding/base64"
 	"errors"
 	"net/http"
 	"net/url"
@@ -50,6 +51,33 @@ type query struct {
 	ignoreTTL bool          // a GET does not wait for a new time of expiry
 }
 
+// queryValues returns the parameters of a request, none of which may be repeated.
+func queryValues(r *http.Request) (url.Values, *problem) {
+	values, err := url.ParseQuery(r.URL.RawQuery)
+	if err != nil {
+		return nil, badParameter.with("the query is not valid: " + err.Error())
+	}
+	for name, list := range values {
+		text, isBase64 := strings.CutSuffix(name, "_base64")
+		if len(list) > 1 || isBase64 && values.Has(text) {
+			return nil, badParameter.with("the query has " + quoteInput(text) + " more than once; send it once")
+		}
+	}
+	return values, nil
+}
+
+// parameterBytes returns the value of a parameter that has the forms NAME and NAME_base64.
+func parameterBytes(name, value string) ([]byte, *problem) {
+	if !strings.HasSuffix(name, "_base64") {
+		return []byte(value), nil
+	}
+	decoded, err := base64.StdEncoding.DecodeString(value)
+	if err != nil {
+		return nil, badParameter.with(quoteInput(name) + " is not valid base64: " + err.Error())
+	}
+	return decoded, nil
+}
+
 // parseQuery parses the query of a request for a key. It refuses unknown parameters: a misspelt
 // timeout must not silently mean the default.
 func (g *Gateway) parseQuery(r *http.Request, kind requestKind) (q query, p *problem) {
@@ -57,14 +85,12 @@ func (g *Gateway) parseQuery(r *http.Request, kind requestKind) (q query, p *pro
 	if r.URL.RawQuery == "" && kind != kindPatch {
 		return q, nil
 	}
-	values, err := url.ParseQuery(r.URL.RawQuery)
-	if err != nil {
-		return q, badParameter.with("the query is not valid: " + err.Error())
+	values, p := queryValues(r)
+	if p != nil {
+		return q, p
 	}
 	for name, list := range values {
-		if len(list) > 1 {
-			return q, badParameter.with("the query has " + quoteInput(name) + " more than once; send it once")
-		}
+		var err error
 		switch name {
 		case "timeout":
 			if q.timeout, err = parseTimeout(list[0], g.limits.MaxTimeout); err != nil {

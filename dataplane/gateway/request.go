@@ -38,9 +38,7 @@ func (g *Gateway) newExchange(w http.ResponseWriter, r *http.Request, kind reque
 // still outcomeFailed.
 func (e *exchange) finish() {
 	e.releaseBody()
-	if e.memory != nil {
-		e.releaseResponse()
-	}
+	e.releaseResponse()
 	m := e.gateway.metrics
 	m.requests[e.kind][e.outcome].Inc()
 	if e.kind != kindWatch { // the client chooses the duration of a watch

@@ -1,8 +1,8 @@
 package gateway
 
 import (
+	"fmt"
 	"net/http"
-	"strconv"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/replica"
@@ -67,36 +67,23 @@ func (t *trace) setHeaders(h http.Header, self partition.NodeID, role []string, 
 	}
 	t.endPhase(phaseWait)
 	h[headerRoute] = []string{t.routeText(self, role, a)}
-	b := make([]byte, 0, 96)
-	for p, name := range [phaseCount]string{"body", "wait", "primary"} {
-		b = append(b, name...)
-		b = append(b, ";dur="...)
-		b = strconv.AppendFloat(b, float64(t.durations[p])/float64(time.Millisecond), 'f', 3, 64)
-		b = append(b, ", "...)
-	}
-	b = append(b, `attempts;desc="`...)
-	b = strconv.AppendInt(b, int64(t.attempts), 10)
-	h[headerServerTiming] = []string{string(append(b, '"'))}
+	ms := func(p phase) float64 { return float64(t.durations[p]) / float64(time.Millisecond) }
+	h[headerServerTiming] = []string{fmt.Sprintf(`body;dur=%.3f, wait;dur=%.3f, primary;dur=%.3f, attempts;desc="%d"`,
+		ms(phaseBody), ms(phaseWait), ms(phaseAttempt), t.attempts)}
 }
 
 // routeText returns the nodes that received, served and stored the request, as in
 // "n4 > n2 (primary) > n1, n3".
 func (t *trace) routeText(self partition.NodeID, role []string, a *replica.Answer) string {
-	b := append(make([]byte, 0, 64), self...)
+	text := fmt.Sprintf("%s > %s (primary)", self, t.target)
 	if t.attempts == 0 || t.target == self {
-		b = append(append(append(b, " ("...), role[0]...), ')')
-	} else {
-		b = append(append(append(b, " > "...), t.target...), " (primary)"...)
+		text = fmt.Sprintf("%s (%s)", self, role[0])
 	}
-	if a.Outcome != replica.Done || a.Result.Sequence == 0 {
-		return string(b)
-	}
-	separator := " > "
+	separator, isStored := " > ", a.Outcome == replica.Done && a.Result.Sequence != 0
 	for _, r := range t.replicas {
-		if r.Node != t.target {
-			b = append(append(b, separator...), r.Node...)
-			separator = ", "
+		if isStored && r.Node != t.target {
+			text, separator = text+separator+string(r.Node), ", "
 		}
 	}
-	return string(b)
+	return text
 }

@@ -205,8 +205,7 @@ func transactionResult(a *replica.Answer, o *transaction.Op, r *transaction.Oper
 	case transaction.Delete:
 	}
 	if o.Action == transaction.Increment {
-		sum := strconv.FormatInt(r.Sum, 10)
-		out.Value = &sum
+		out.Value = new(strconv.FormatInt(r.Sum, 10))
 	}
 	out.Existed = &r.Existed
 	return out

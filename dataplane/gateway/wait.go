@@ -52,12 +52,12 @@ func (req *waitRequest) serve() *problem {
 // awaitChange reads the key after each change, and at the end of the wait. It leaves an answer or a problem.
 func (req *waitRequest) awaitChange() {
 	g := req.gateway
-	ctx, open, why := g.watches.begin(req.r.Context(), req.r.RemoteAddr)
+	ctx, remove, why := g.watches.begin(req.r.Context(), req.r.RemoteAddr)
 	if why != nil {
 		req.endEarly(why)
 		return
 	}
-	defer g.watches.remove(open)
+	defer remove()
 	waiting, cancel := context.WithDeadline(ctx, req.startedAt.Add(req.wait))
 	defer cancel()
 	target := watch.Target{Text: req.key, IsKey: true, IgnoreTTL: req.ignoreTTL}

@@ -69,11 +69,11 @@ func (s *stream) refuse(why *watchEnd) outcome {
 
 // run sends the changes until the watch ends.
 func (s *stream) run(q watch.Request) outcome {
-	ctx, open, why := s.gateway.watches.begin(s.r.Context(), s.r.RemoteAddr)
+	ctx, remove, why := s.gateway.watches.begin(s.r.Context(), s.r.RemoteAddr)
 	if why != nil {
 		return s.refuse(why)
 	}
-	defer s.gateway.watches.remove(open)
+	defer remove()
 	s.ctx = ctx
 	defer context.AfterFunc(ctx, func() { s.w.endWithin(endTimeout) })()
 	s.begin()

@@ -1,9 +1,7 @@
 package gateway
 
 import (
-	"encoding/base64"
 	"net/http"
-	"net/url"
 	"strings"
 
 	"github.com/holdfast-io/holdfast/dataplane/watch"
@@ -58,27 +56,25 @@ func (s *stream) parse() (q watch.Request, p *problem) {
 
 // parseWatchQuery parses the query of a GET.
 func parseWatchQuery(r *http.Request) (w watchBody, p *problem) {
-	values, err := url.ParseQuery(r.URL.RawQuery)
-	if err != nil {
-		return w, badParameter.with("the query is not valid: " + err.Error())
+	values, p := queryValues(r)
+	if p != nil {
+		return w, p
 	}
-	text := func(s string) *jsonText { t := jsonText(s); return &t }
 	for name, list := range values {
-		value := list[0]
-		switch {
-		case len(list) > 1:
-			return w, badParameter.with("the query has " + quoteInput(name) + " more than once; send it once")
+		switch value := list[0]; {
 		case name == "prefix":
-			w.Prefix = text(value)
+			w.Prefix = new(jsonText(value))
 		case name == "key":
-			w.Key = text(value)
+			w.Key = new(jsonText(value))
 		case name == "prefix_base64" || name == "key_base64":
-			decoded, err := base64.StdEncoding.DecodeString(value)
-			if err != nil {
-				return w, badParameter.with(quoteInput(name) + " is not valid base64: " + err.Error())
+			decoded, p := parameterBytes(name, value)
+			if p != nil {
+				return w, p
 			}
-			if w.PrefixBase64 = &decoded; name == "key_base64" {
-				w.PrefixBase64, w.KeyBase64 = nil, &decoded
+			if name == "key_base64" {
+				w.KeyBase64 = &decoded
+			} else {
+				w.PrefixBase64 = &decoded
 			}
 		case name == "values" && (value == "true" || value == "false"):
 			w.Values = value == "true"

@@ -61,22 +61,13 @@ type watches struct {
 
 	mu    sync.Mutex
 	slots *transport.Limiter
-	open  map[*openWatch]struct{}
+	open  map[context.Context]context.CancelCauseFunc
 	ended *watchEnd // says why new watches are refused; is nil until endAll
 }
 
-// openWatch is a watch whose client is connected.
-type openWatch struct {
-	cancel  context.CancelCauseFunc
-	release func() // returns the watch's slot
-}
-
-// end ends the watch. The client learns the reason.
-func (w *openWatch) end(why *watchEnd) { w.cancel(why) }
-
-// begin adds a watch of the client at addr. The watch's context ends with end, or with ctx.
-// If there can be no new watch, begin returns the reason.
-func (s *watches) begin(ctx context.Context, addr string) (context.Context, *openWatch, *watchEnd) {
+// begin adds a watch of the client at addr. The watch's context ends with ctx, or with a *watchEnd as its cause.
+// Call remove when the watch has ended. If there can be no new watch, begin returns the reason.
+func (s *watches) begin(ctx context.Context, addr string) (_ context.Context, remove func(), why *watchEnd) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	slots, source := s.slots, transport.SourceNetwork(addr)
@@ -87,29 +78,25 @@ func (s *watches) begin(ctx context.Context, addr string) (context.Context, *ope
 		return nil, nil, endTooMany
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
-	w := &openWatch{cancel: cancel, release: func() { slots.Release(source) }}
-	s.open[w] = struct{}{}
+	s.open[ctx] = cancel
 	s.gauge.Inc()
-	return ctx, w, nil
+	return ctx, func() {
+		cancel(nil)
+		slots.Release(source)
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		delete(s.open, ctx)
+		s.gauge.Dec()
+	}, nil
 }
 
-// remove removes a watch that has ended.
-func (s *watches) remove(w *openWatch) {
-	w.cancel(nil)
-	w.release()
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	delete(s.open, w)
-	s.gauge.Dec()
-}
-
-// endAll ends all watches, and those that clients begin later.
+// endAll ends all watches, and those that clients begin later. The clients learn the reason.
 func (s *watches) endAll(why *watchEnd) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.ended = why
-	for w := range s.open {
-		w.end(why)
+	for _, cancel := range s.open {
+		cancel(why)
 	}
 }
 

@@ -3,6 +3,7 @@ package access
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 )
 
@@ -39,16 +40,11 @@ func (v Verbs) String() string { return strings.Join(v.Names(), ",") }
 func ParseVerbs(text string) (Verbs, error) {
 	var out Verbs
 	for name := range strings.SplitSeq(text, ",") {
-		verb := Verbs(0)
-		for i, known := range verbNames {
-			if strings.TrimSpace(name) == known {
-				verb = 1 << i
-			}
-		}
-		if verb == 0 {
+		i := slices.Index(verbNames, strings.TrimSpace(name))
+		if i < 0 {
 			return 0, fmt.Errorf("%w: verb %.20q: want read, write, list or watch", ErrInvalid, name)
 		}
-		out |= verb
+		out |= 1 << i
 	}
 	return out, nil
 }
@@ -79,7 +75,7 @@ const (
 
 var capabilityNames = []string{"none", "view", "operate", "admin"}
 
-// String returns the capability's name, as ParseCapability takes it.
+// String returns the capability's name, as UnmarshalText takes it.
 func (c Capability) String() string {
 	if int(c) >= len(capabilityNames) {
 		return fmt.Sprintf("capability %d", uint8(c))
@@ -87,21 +83,15 @@ func (c Capability) String() string {
 	return capabilityNames[c]
 }
 
-// ParseCapability parses the name of a capability.
-func ParseCapability(text string) (Capability, error) {
-	for i, name := range capabilityNames {
-		if text == name {
-			return Capability(i), nil
-		}
-	}
-	return 0, fmt.Errorf("%w: capability %.20q: want none, view, operate or admin", ErrInvalid, text)
-}
-
 // MarshalText implements encoding.TextMarshaler.
 func (c Capability) MarshalText() ([]byte, error) { return []byte(c.String()), nil }
 
 // UnmarshalText implements encoding.TextUnmarshaler.
-func (c *Capability) UnmarshalText(text []byte) (err error) {
-	*c, err = ParseCapability(string(text))
-	return err
+func (c *Capability) UnmarshalText(text []byte) error {
+	i := slices.Index(capabilityNames, string(text))
+	if i < 0 {
+		return fmt.Errorf("%w: capability %.20q: want none, view, operate or admin", ErrInvalid, text)
+	}
+	*c = Capability(i)
+	return nil
 }

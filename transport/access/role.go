@@ -3,6 +3,7 @@ package access
 import (
 	"encoding/json"
 	"slices"
+	"strings"
 	"unicode"
 	"unicode/utf8"
 )
@@ -36,7 +37,7 @@ var adminRole = &builtInRoles[0]
 // too.
 func (r *Role) verbsFor(prefix string) (verbs Verbs) {
 	for i := range r.Grants {
-		if g := &r.Grants[i]; len(prefix) >= len(g.Prefix) && prefix[:len(g.Prefix)] == g.Prefix {
+		if g := &r.Grants[i]; strings.HasPrefix(prefix, g.Prefix) {
 			verbs |= g.Verbs
 		}
 	}

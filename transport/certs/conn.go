@@ -141,6 +141,14 @@ func (c *Conn) identify() error {
 
 func serialOf(c *x509.Certificate) string { return fmt.Sprintf("%x", c.SerialNumber) }
 
+// ownerOf returns the identity of a certificate, or else its subject.
+func ownerOf(c *x509.Certificate) string {
+	if identity, err := IdentityOf(c); err == nil {
+		return identity.String()
+	}
+	return c.Subject.String()
+}
+
 // logRefusal logs why a peer's certificate is refused. The peer learns only that the certificate is refused.
 func (c *Conn) logRefusal(err error) error {
 	if err == nil {
@@ -149,10 +157,7 @@ func (c *Conn) logRefusal(err error) error {
 	c.store.refused.Add(1)
 	r := Refusal{Addr: c.remote, Err: err}
 	if len(c.chain) > 0 {
-		r.Identity, r.Serial = c.chain[0].Subject.String(), serialOf(c.chain[0])
-		if identity, err := IdentityOf(c.chain[0]); err == nil {
-			r.Identity = identity.String()
-		}
+		r.Identity, r.Serial = ownerOf(c.chain[0]), serialOf(c.chain[0])
 	}
 	if report := c.store.onRefusal.Load(); report == nil || (*report)(r) {
 		c.store.log.Warn("TLS handshake refused because of the other side's certificate",
@@ -163,10 +168,6 @@ func (c *Conn) logRefusal(err error) error {
 
 // Peer returns the other side, or nil for an HTTP client that has not proved an identity.
 func (c *Conn) Peer() *Peer { return c.peer }
-
-// HasCertificate reports whether the other side has shown a certificate. Only HTTP clients may have
-// none.
-func (c *Conn) HasCertificate() bool { return len(c.chain) > 0 }
 
 // Err returns why the peer's certificate is not valid any more, or nil.
 func (c *Conn) Err() error {

@@ -34,14 +34,10 @@ func List(dir string) ([]Certificate, error) {
 			return nil, fmt.Errorf("%s: %w", filepath.Join(dir, name), err)
 		}
 		for i, c := range found {
-			owner := c.Subject.String()
-			if identity, err := IdentityOf(c); err == nil {
-				owner = identity.String()
-			}
 			if i > 0 && name != AuthoritiesFile {
 				break
 			}
-			one := Certificate{File: name, Owner: owner, Serial: serialOf(c), Begins: c.NotBefore, Ends: c.NotAfter, Hosts: append([]string{}, c.DNSNames...)}
+			one := Certificate{File: name, Owner: ownerOf(c), Serial: serialOf(c), Begins: c.NotBefore, Ends: c.NotAfter, Hosts: append([]string{}, c.DNSNames...)}
 			for _, ip := range c.IPAddresses {
 				one.Hosts = append(one.Hosts, ip.String())
 			}

@@ -1,6 +1,7 @@
 package certs
 
 import (
+	"cmp"
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
@@ -97,13 +98,7 @@ func (s *set) addOwn(c *Config, now time.Time) error {
 
 // checkIdentity returns an error if a certificate of this process has another owner.
 func (c *Config) checkIdentity(got Identity) error {
-	want := Identity{Cluster: c.Cluster, Role: c.Role, Name: c.Name}
-	if want.Cluster == "" {
-		want.Cluster = got.Cluster
-	}
-	if want.Name == "" {
-		want.Name = got.Name
-	}
+	want := Identity{Cluster: cmp.Or(c.Cluster, got.Cluster), Role: c.Role, Name: cmp.Or(c.Name, got.Name)}
 	if got != want {
 		return fmt.Errorf("the certificate belongs to %s, want %s", got, want)
 	}

@@ -221,18 +221,6 @@ func (s *Store) HasIssuer(serial string) bool {
 	})
 }
 
-// connsBySerial counts the open connections by this process's certificate that they use. The current
-// certificate always has an entry.
-func (s *Store) connsBySerial() map[string]int {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	counts := map[string]int{s.current.Load().serial: 0}
-	for c := range s.conns {
-		counts[c.set.serial]++
-	}
-	return counts
-}
-
 // checkConns checks the certificates of all connections. It logs when no connection uses a replaced
 // certificate any more.
 func (s *Store) checkConns(now time.Time) {
@@ -252,4 +240,35 @@ func (s *Store) checkConns(now time.Time) {
 	for _, c := range all {
 		c.recheck(now)
 	}
+}
+
+// Stats are the figures of a Store at one moment. Package certmetrics exports the figures to Prometheus.
+type Stats struct {
+	ReloadFailed bool                     // the files are not valid, so older certificates are in use
+	Refused      uint64                   // this many handshakes failed because of the other side's certificate
+	Ends         map[FileSerial]time.Time // Ends has the end of each certificate in use
+	Connections  map[string]int           // Connections counts the open connections by the serial number of this process's certificate
+}
+
+// FileSerial names a certificate in the directory of a Store.
+type FileSerial struct{ File, Serial string }
+
+// Stats returns the Store's figures.
+func (s *Store) Stats() Stats {
+	now := s.current.Load()
+	out := Stats{ReloadFailed: s.reloadFailed.Load(), Refused: s.refused.Load(), Ends: map[FileSerial]time.Time{}, Connections: map[string]int{now.serial: 0}}
+	s.mu.Lock()
+	for c := range s.conns {
+		out.Connections[c.set.serial]++
+	}
+	s.mu.Unlock()
+	delete(out.Connections, "") // a client may have no certificate
+	for _, a := range now.authorities {
+		out.Ends[FileSerial{AuthoritiesFile, serialOf(a)}] = a.NotAfter
+	}
+	if now.own != nil {
+		name, _ := Files(s.config.Role)
+		out.Ends[FileSerial{name, now.serial}] = now.own.Leaf.NotAfter
+	}
+	return out
 }

@@ -338,7 +338,7 @@ func TestAuditedRefusals(t *testing.T) {
 		{func() { s.do("GET", "/kv/a/x", "Bearer "+s.token) }, `"claims":"token/` + id + `"`},
 		{func() { s.NoteRefusal(r, refused) }, `"path":"/v1/tokens/hf_` + id + `_.../revoke","err":"wrong-host: no such host"`},
 		{func() {
-			s.refusals.noteCertificate(&certs.Refusal{Addr: "192.0.2.7:99", Identity: "holdfast://shop/node/n1", Serial: "ab", Err: errNoRight})
+			s.refusals.noteCertificate(&certs.Refusal{Addr: "192.0.2.7:99", Identity: "holdfast://shop/node/n1", Serial: "ab", Err: errNoCredential})
 		}, `"msg":"certificate refused","claims":"holdfast://shop/node/n1","serial":"ab","addr":"192.0.2.7:99"`},
 	} {
 		before := len(s.audited(t))
@@ -357,7 +357,7 @@ func TestRefusedCertificatesAreSummarized(t *testing.T) {
 	s := newTestServer(t, Settings{}, 0)
 	logged := 0
 	for range loggedCertificates + 5 {
-		if s.refusals.noteCertificate(&certs.Refusal{Addr: "192.0.2.7:99", Err: errNoRight}) {
+		if s.refusals.noteCertificate(&certs.Refusal{Addr: "192.0.2.7:99", Err: errNoCredential}) {
 			logged++
 		}
 	}

@@ -88,7 +88,7 @@ type (
 func ConnContext(ctx context.Context, c net.Conn) context.Context {
 	if secured, ok := c.(*tls.Conn); ok {
 		if client, ok := secured.NetConn().(*clientConn); ok {
-			ctx, c = context.WithValue(ctx, connKey{}, client), client.Conn
+			ctx, c = context.WithValue(ctx, connKey{}, client), client.raw
 		}
 	}
 	if limited, ok := c.(*limitedConn); ok {

@@ -81,7 +81,7 @@ func (s *secureListener) deliver(r acceptResult) bool {
 
 // serve runs the handshake of a connection.
 func (s *secureListener) serve(raw net.Conn) {
-	c := &clientConn{Conn: raw}
+	c := &clientConn{Conn: raw, raw: raw}
 	if err := s.handshake(c); err != nil {
 		s.Logger.Debug("HTTP connection closed: the TLS handshake failed", "addr", raw.RemoteAddr().String(), "err", err)
 		_ = c.Close()
@@ -95,14 +95,16 @@ func (s *secureListener) serve(raw net.Conn) {
 func (s *secureListener) handshake(c *clientConn) error {
 	ctx, cancel := context.WithTimeout(s.ctx, s.Timeout)
 	defer cancel()
-	stop := context.AfterFunc(ctx, func() { _ = c.Conn.Close() })
+	stop := context.AfterFunc(ctx, func() { _ = c.raw.Close() })
 	defer stop()
-	if _, err := io.ReadFull(c.Conn, c.first[:]); err != nil {
+	var first [1]byte
+	if _, err := io.ReadFull(c.raw, first[:]); err != nil {
 		return err
 	}
-	if c.isUnread = true; c.first[0] != certs.FirstByte {
-		return s.refusePlain(c.Conn)
+	if first[0] != certs.FirstByte {
+		return s.refusePlain(c.raw)
 	}
+	c.Conn = transport.Unread(c.raw, first[0])
 	var err error
 	if c.secured, err = s.Certificates.ServerHTTP(ctx, c); err != nil {
 		return err
@@ -145,20 +147,10 @@ func (s *secureListener) Close() error {
 // clientConn is a client's connection below TLS.
 type clientConn struct {
 	net.Conn
-	first    [1]byte // this byte was read before the handshake
-	isUnread bool
+	raw      net.Conn // the Listener has accepted this connection
 	secured  *certs.Conn
 	stop     func()      // ends secured.Watch; is nil before the end of the handshake
 	outdated atomic.Bool // the client should open another connection, because of a certificate
-}
-
-// Read implements net.Conn.
-func (c *clientConn) Read(b []byte) (int, error) {
-	if c.isUnread && len(b) > 0 {
-		c.isUnread = false
-		return copy(b, c.first[:]), nil
-	}
-	return c.Conn.Read(b)
 }
 
 // Close implements net.Conn.
