@@ -51,7 +51,7 @@ type query struct {
 	ignoreTTL bool          // a GET does not wait for a new time of expiry
 }
 
-// queryValues returns the parameters of a request, none of which may be repeated.
+// queryValues returns the parameters of a request. It refuses a parameter that is repeated.
 func queryValues(r *http.Request) (url.Values, *problem) {
 	values, err := url.ParseQuery(r.URL.RawQuery)
 	if err != nil {
