@@ -40,7 +40,7 @@ func (e *BatchError) Unwrap() []error { return e.errs }
 func (c *Client) Batch(ctx context.Context, operations []Op) ([]OpResult, error) {
 	ctx, cancel := c.withDefaultTimeout(ctx)
 	defer cancel()
-	results, pending, delays := make([]OpResult, len(operations)), make([]int, len(operations)), newDelays()
+	results, pending, delays := make([]OpResult, len(operations)), make([]int, len(operations)), newDelays(firstRetryDelay, maxRetryDelay)
 	for i := range pending {
 		pending[i] = i
 	}
@@ -141,16 +141,6 @@ func (c *Client) sendBatch(ctx context.Context, operations []Op, pending []int, 
 		results[i] = running[n].batchResult(&response.Results[n])
 	}
 	return nil
-}
-
-// newPostOperation returns a request with a JSON body. Its name is for errors.
-func newPostOperation(name, path string, body []byte, write bool, options []Option) *operation {
-	op := &operation{name: name, method: http.MethodPost, path: path, body: body, header: http.Header{}, query: map[string][]string{}, write: write}
-	for _, option := range options {
-		option(op)
-	}
-	op.header.Set("Content-Type", "application/json")
-	return op
 }
 
 // batchResult returns the result of an operation of a batch.

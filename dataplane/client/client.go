@@ -21,8 +21,12 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"net/url"
 	"strings"
 	"time"
+
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
 // Client is a connection pool to a cluster. It is safe for concurrent use.
@@ -68,4 +72,38 @@ func (c *Client) withDefaultTimeout(ctx context.Context) (context.Context, conte
 		return ctx, func() {}
 	}
 	return context.WithTimeout(ctx, c.timeout)
+}
+
+// Partitions returns all partitions with their epochs and replicas, as the answering server
+// knows them. The list is empty until the cluster has placed its partitions.
+func (c *Client) Partitions(ctx context.Context) (*mapjson.Partitions, error) {
+	return getJSON[mapjson.Partitions](ctx, c, "partitions", "", "/v1/partitions")
+}
+
+// Partition returns one partition.
+func (c *Client) Partition(ctx context.Context, id partition.ID) (*mapjson.Partition, error) {
+	return getJSON[mapjson.Partition](ctx, c, "partition", id.String(), "/v1/partitions/"+id.String())
+}
+
+// Nodes returns all nodes that store data, with their states as the answering server knows
+// them.
+func (c *Client) Nodes(ctx context.Context) (*mapjson.Nodes, error) {
+	return getJSON[mapjson.Nodes](ctx, c, "nodes", "", "/v1/nodes")
+}
+
+// Cluster returns the cluster's identity, settings and coordinators.
+func (c *Client) Cluster(ctx context.Context) (*mapjson.Cluster, error) {
+	return getJSON[mapjson.Cluster](ctx, c, "cluster", "", "/v1/cluster")
+}
+
+// Locate returns a key's partition and its replicas. The key need not have a value.
+func (c *Client) Locate(ctx context.Context, key string) (*mapjson.Location, error) {
+	return getJSON[mapjson.Location](ctx, c, "locate", key, "/v1/locate/"+url.PathEscape(key))
+}
+
+func getJSON[T any](ctx context.Context, c *Client, name, subject, path string) (*T, error) {
+	op := newOperation(name, http.MethodGet, path, nil)
+	op.key = subject
+	out, _, err := doJSON[T](ctx, c, op)
+	return out, err
 }

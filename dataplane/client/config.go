@@ -1,11 +1,10 @@
 package client
 
 import (
-	"context"
+	"cmp"
 	"crypto/tls"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
 	"net/url"
 	"slices"
@@ -13,7 +12,6 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/transport/certs"
-	"github.com/holdfast-io/holdfast/transport/resolver"
 )
 
 // DefaultTimeout is the default of Config.Timeout.
@@ -84,14 +82,9 @@ func (c Config) withDefaults() (Config, error) {
 	if len(c.Servers) == 0 {
 		errs = append(errs, errors.New("no servers: name at least one node as HOST:PORT"))
 	}
-	if c.Timeout == 0 {
-		c.Timeout = DefaultTimeout
-	}
+	c.Timeout, c.MaxWatches = cmp.Or(c.Timeout, DefaultTimeout), cmp.Or(c.MaxWatches, defaultMaxWatches)
 	if c.Timeout < 0 {
 		errs = append(errs, fmt.Errorf("timeout %v: it must not be negative", c.Timeout))
-	}
-	if c.MaxWatches == 0 {
-		c.MaxWatches = defaultMaxWatches
 	}
 	if c.MaxWatches < 0 {
 		errs = append(errs, fmt.Errorf("%d watches: the limit must not be negative", c.MaxWatches))
@@ -99,9 +92,7 @@ func (c Config) withDefaults() (Config, error) {
 	if c.Transport != nil && (c.Certificates != nil || c.TLS != nil || c.MaxIdleConnsPerServer != 0) {
 		errs = append(errs, errors.New("transport: it replaces Certificates, TLS and MaxIdleConnsPerServer; set them in the transport"))
 	}
-	if c.MaxIdleConnsPerServer == 0 {
-		c.MaxIdleConnsPerServer = defaultMaxIdleConns
-	}
+	c.MaxIdleConnsPerServer = cmp.Or(c.MaxIdleConnsPerServer, defaultMaxIdleConns)
 	scheme := "http"
 	if c.Certificates != nil {
 		scheme = "https"
@@ -142,19 +133,6 @@ func headerFault(name string, values []string) string {
 		}
 	}
 	return ""
-}
-
-// dialTCP opens connections. The tests of this package replace it.
-var dialTCP = resolver.Dial
-
-func dial(ctx context.Context, network, address string) (net.Conn, error) {
-	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
-	defer cancel()
-	conn, err := dialTCP(ctx, network, address)
-	if err == nil {
-		limitSendBuffer(conn)
-	}
-	return conn, err
 }
 
 // ParseServer returns the base URL for an address in one of the forms of Config.Servers. scheme is

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/resolver"
 )
 
 // connections are the client's connections to all servers. After a change of its certificates, new
@@ -112,4 +113,17 @@ func (c *connections) close() {
 	if p := c.latest.Load(); p != nil && c.transport == nil {
 		p.CloseIdleConnections()
 	}
+}
+
+// dialTCP opens connections. The tests of this package replace it.
+var dialTCP = resolver.Dial
+
+func dial(ctx context.Context, network, address string) (net.Conn, error) {
+	ctx, cancel := context.WithTimeout(ctx, dialTimeout)
+	defer cancel()
+	conn, err := dialTCP(ctx, network, address)
+	if err == nil {
+		limitSendBuffer(conn)
+	}
+	return conn, err
 }

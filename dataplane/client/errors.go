@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"time"
@@ -80,10 +81,7 @@ func (e *Error) Error() string {
 
 // describe returns the message without the operation and the kind.
 func (e *Error) describe() string {
-	text := e.Detail
-	if text == "" {
-		text = e.Code
-	}
+	text := cmp.Or(e.Detail, e.Code)
 	if e.Code != "" {
 		text = fmt.Sprintf("%s (%d %s)", text, e.Status, e.Code)
 	}

@@ -35,7 +35,7 @@ type DeleteResult struct {
 // Get returns the key's value. If the key has none, the error wraps ErrNotFound. With IfNoneMatch, the error may
 // wrap ErrNotModified. After any error the Value is nil.
 func (c *Client) Get(ctx context.Context, key string, options ...Option) (*Value, error) {
-	return newValue(c.do(ctx, newOperation("get", http.MethodGet, key, nil, options)))
+	return newValue(c.do(ctx, newKeyOperation("get", http.MethodGet, key, nil, options)))
 }
 
 // newValue returns the result of a read.
@@ -55,7 +55,7 @@ func (c *Client) Put(ctx context.Context, key string, value []byte, options ...O
 	if value == nil {
 		value = []byte{}
 	}
-	resp, err := c.do(ctx, newOperation("put", http.MethodPut, key, value, options))
+	resp, err := c.do(ctx, newKeyOperation("put", http.MethodPut, key, value, options))
 	if err != nil {
 		return nil, err
 	}
@@ -71,7 +71,7 @@ type TouchResult struct {
 // Touch keeps the key's value and makes it expire after ttl: 1 ms to 10 years, in whole
 // milliseconds. With 0 the value never expires. If the key has no value, the error wraps ErrNotFound.
 func (c *Client) Touch(ctx context.Context, key string, ttl time.Duration, options ...Option) (*TouchResult, error) {
-	op := newOperation("touch", http.MethodPatch, key, nil, options)
+	op := newKeyOperation("touch", http.MethodPatch, key, nil, options)
 	op.query.Set("ttl", ttlText(ttl))
 	resp, err := c.do(ctx, op)
 	if err != nil {
@@ -89,7 +89,7 @@ func ttlText(ttl time.Duration) string {
 
 // Delete removes the key. It succeeds if the key has no value: see DeleteResult.Existed.
 func (c *Client) Delete(ctx context.Context, key string, options ...Option) (*DeleteResult, error) {
-	resp, err := c.do(ctx, newOperation("delete", http.MethodDelete, key, nil, options))
+	resp, err := c.do(ctx, newKeyOperation("delete", http.MethodDelete, key, nil, options))
 	if err != nil {
 		return nil, err
 	}

@@ -4,9 +4,12 @@ import (
 	"context"
 	"iter"
 	"net/http"
-	"net/url"
+	"slices"
 	"strconv"
+	"strings"
 	"time"
+
+	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
 // Item is a key in a list.
@@ -22,6 +25,14 @@ type Item struct {
 	ContentEncoding string        // ContentEncoding is "" if the writer sent none
 	HasTTL          bool          // the value expires after ExpiresIn
 	ExpiresIn       time.Duration // ExpiresIn has whole milliseconds; at 0 the value may expire at any moment
+}
+
+// aged returns the item as it is now. ExpiresIn was right when the item arrived.
+func (i Item) aged(arrivedAt time.Time) Item {
+	if i.HasTTL {
+		i.ExpiresIn = max(0, i.ExpiresIn-elapsed(arrivedAt).Truncate(time.Millisecond))
+	}
+	return i
 }
 
 // WithValues adds the values to a list.
@@ -60,18 +71,13 @@ func (c *Client) List(ctx context.Context, prefix string, options ...Option) ite
 			}
 			arrivedAt := time.Now()
 			for _, i := range page.merged() {
-				if i.HasTTL { // the program may be slow
-					i.ExpiresIn = max(0, i.ExpiresIn-elapsed(arrivedAt).Truncate(time.Millisecond))
-				}
-				if !yield(i, nil) {
+				if !yield(i.aged(arrivedAt), nil) { // the program may be slow
 					return
 				}
 			}
-			next := keyOf(page.Next, page.NextBase64)
-			if next == "" {
+			if !page.advance(op) {
 				return
 			}
-			op.query.Set("after", next)
 		}
 	}
 }
@@ -80,35 +86,85 @@ func (c *Client) List(ctx context.Context, prefix string, options ...Option) ite
 // at one moment, and keys that are created meanwhile may stay. After an error, some keys are deleted; the
 // call can be repeated. The prefix must not be empty. The count is too low if a response was lost.
 func (c *Client) DeletePrefix(ctx context.Context, prefix string, options ...Option) (deleted int, err error) {
-	if prefix == "" {
-		return 0, &Error{Operation: "delete", Kind: ErrNotApplied, Detail: "the prefix is empty; that would delete all keys", refusal: ErrInvalid}
-	}
 	op := newListOperation("delete", http.MethodDelete, prefix, options)
+	if prefix == "" {
+		return 0, op.invalidError("the prefix is empty; that would delete all keys")
+	}
 	for {
-		page, _, err := doJSON[struct {
-			Deleted    int    `json:"deleted"`
-			Next       string `json:"next"`
-			NextBase64 []byte `json:"next_base64"`
-		}](ctx, c, op)
+		page, _, err := doJSON[listPage](ctx, c, op)
 		if err != nil {
 			return deleted, err
 		}
 		deleted += page.Deleted
-		next := keyOf(page.Next, page.NextBase64)
-		if next == "" {
+		if !page.advance(op) {
 			return deleted, nil
 		}
-		op.query.Set("after", next)
 	}
 }
 
 // newListOperation returns a request for many keys. A deletion is not sent again after an attempt with an
 // unknown outcome: the earlier one could delete keys that were written since.
 func newListOperation(name, method, prefix string, options []Option) *operation {
-	op := &operation{name: name, method: method, path: listRoute, header: http.Header{}, query: url.Values{}, write: method == http.MethodDelete, once: method == http.MethodDelete}
+	op := newOperation(name, method, listRoute, options)
+	op.write, op.once = method == http.MethodDelete, method == http.MethodDelete
 	op.query.Set("prefix", prefix)
-	for _, option := range options {
-		option(op)
-	}
 	return op
+}
+
+// listItem is the JSON of a key in a list or a watch.
+type listItem struct {
+	mapjson.Key
+	ETag            string           `json:"etag"`
+	Size            int              `json:"size"`
+	ContentType     string           `json:"content_type"`
+	ContentEncoding string           `json:"content_encoding"`
+	ExpiresIn       *mapjson.Seconds `json:"expires_in"`
+	Value           *string          `json:"value"`
+	ValueBase64     []byte           `json:"value_base64"`
+}
+
+func (j *listItem) item() Item {
+	item := Item{Key: string(j.Bytes()), ETag: j.ETag, Size: j.Size, Value: j.ValueBase64, ContentType: j.ContentType, ContentEncoding: j.ContentEncoding}
+	if j.Value != nil {
+		item.Value = []byte(*j.Value)
+	}
+	if j.ExpiresIn != nil {
+		item.HasTTL, item.ExpiresIn = true, time.Duration(*j.ExpiresIn)
+	}
+	return item
+}
+
+// listPage is the JSON of a page.
+type listPage struct {
+	Items                []listItem `json:"items"`
+	CommonPrefixes       []string   `json:"common_prefixes"`
+	CommonPrefixesBase64 [][]byte   `json:"common_prefixes_base64"`
+	Next                 string     `json:"next"`
+	NextBase64           []byte     `json:"next_base64"`
+	Deleted              int        `json:"deleted"` // a page of DeletePrefix has this number in place of keys
+}
+
+// advance makes the operation ask for the page after this one. It returns false after the last page.
+func (p *listPage) advance(op *operation) bool {
+	next := mapjson.Key{Text: p.Next, Base64: p.NextBase64}.Bytes()
+	op.query.Set("after", string(next))
+	return len(next) > 0
+}
+
+// merged returns the items and common prefixes of the page in the order of their keys.
+func (p *listPage) merged() []Item {
+	out := make([]Item, 0, len(p.Items)+len(p.CommonPrefixes)+len(p.CommonPrefixesBase64))
+	for _, prefix := range p.CommonPrefixes {
+		out = append(out, Item{Key: prefix, IsPrefix: true})
+	}
+	for _, prefix := range p.CommonPrefixesBase64 {
+		out = append(out, Item{Key: string(prefix), IsPrefix: true})
+	}
+	for i := range p.Items {
+		out = append(out, p.Items[i].item())
+	}
+	if len(p.Items) < len(out) {
+		slices.SortFunc(out, func(a, b Item) int { return strings.Compare(a.Key, b.Key) })
+	}
+	return out
 }

@@ -1,10 +1,9 @@
 package client
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
-	"net/http"
-	"net/url"
 	"strconv"
 	"strings"
 	"time"
@@ -50,21 +49,16 @@ func (o *Op) isWrite() bool { return o.name != "get" }
 
 // json returns the operation's JSON object.
 func (o *Op) json() map[string]any {
-	set := operation{header: http.Header{}, query: url.Values{}}
-	for _, option := range o.options {
-		option(&set)
-	}
 	object := map[string]any{"op": o.name, "key_base64": []byte(o.key)}
-	for name, value := range o.members {
-		object[name] = value
-	}
-	maps.Copy(object, set.members())
+	maps.Copy(object, o.members)
+	maps.Copy(object, optionMembers(o.options))
 	return object
 }
 
-// members returns what options have set, as members of a JSON object. Their names are those of the header
+// optionMembers returns what options set, as members of a JSON object. Their names are those of the header
 // fields and parameters. The server refuses members that have no meaning.
-func (op *operation) members() map[string]any {
+func optionMembers(options []Option) map[string]any {
+	op := newOperation("", "", "", options)
 	out := map[string]any{}
 	for _, fields := range []map[string][]string{op.header, op.query} {
 		for name, values := range fields {
@@ -76,8 +70,9 @@ func (op *operation) members() map[string]any {
 
 // jsonOf returns the JSON objects of operations. writes reports whether an operation writes.
 func jsonOf(operations []Op) (objects []map[string]any, writes bool) {
+	objects = make([]map[string]any, len(operations)) // nil would be null in JSON
 	for i := range operations {
-		objects = append(objects, operations[i].json())
+		objects[i] = operations[i].json()
 		writes = writes || operations[i].isWrite()
 	}
 	return objects, writes
@@ -113,12 +108,9 @@ func (r *opResult) value() *Value {
 	if r.ETag == "" {
 		return nil
 	}
-	v := &Value{Data: r.ValueBase64, ETag: r.ETag, ContentType: r.ContentType, ContentEncoding: r.ContentEncoding, ExpiresIn: time.Duration(r.ExpiresIn)}
+	v := &Value{Data: r.ValueBase64, ETag: r.ETag, ContentType: cmp.Or(r.ContentType, defaultContentType), ContentEncoding: r.ContentEncoding, ExpiresIn: time.Duration(r.ExpiresIn)}
 	if v.Data == nil {
 		v.Data = []byte(r.Value)
-	}
-	if v.ContentType == "" {
-		v.ContentType = defaultContentType
 	}
 	return v
 }

@@ -21,6 +21,11 @@ func (op *operation) kindNotApplied() error {
 	return ErrUnavailable
 }
 
+// invalidError returns the error of an operation that the client refuses to send.
+func (op *operation) invalidError(detail string) *Error {
+	return &Error{Operation: op.name, Key: op.key, Kind: op.kindNotApplied(), Detail: detail, refusal: ErrInvalid}
+}
+
 // classify returns the error that a response means, or nil for a success. It accepts only
 // documented responses of Holdfast servers. Any other response counts as none: a proxy may
 // have sent its own page after a node applied the write.

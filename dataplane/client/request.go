@@ -65,15 +65,30 @@ type operation struct {
 	waits bool
 }
 
-func newOperation(name, method, key string, body []byte, options []Option) *operation {
-	op := &operation{name: name, method: method, key: key, path: keyRoute + url.PathEscape(key), body: body,
-		header: http.Header{}, query: url.Values{}, write: method != http.MethodGet && method != http.MethodHead}
+// newOperation returns a read without a body. Its name is for errors.
+func newOperation(name, method, path string, options []Option) *operation {
+	op := &operation{name: name, method: method, path: path, header: http.Header{}, query: url.Values{}}
 	for _, option := range options {
 		option(op)
 	}
+	return op
+}
+
+// newKeyOperation returns a request for one key. A write gets an Idempotency-Key, unless an option has set one.
+func newKeyOperation(name, method, key string, body []byte, options []Option) *operation {
+	op := newOperation(name, method, keyRoute+url.PathEscape(key), options)
+	op.key, op.body, op.write = key, body, method != http.MethodGet
 	if _, hasKey := op.header[idempotencyHeader]; op.write && !hasKey {
 		op.header.Set(idempotencyHeader, rand.Text())
 	}
+	return op
+}
+
+// newPostOperation returns a request with a JSON body.
+func newPostOperation(name, path string, body []byte, write bool, options []Option) *operation {
+	op := newOperation(name, http.MethodPost, path, options)
+	op.body, op.write = body, write
+	op.header.Set("Content-Type", "application/json")
 	return op
 }
 
@@ -89,7 +104,7 @@ func (op *operation) hasTimeout() bool {
 func (op *operation) validate() *Error {
 	for name, values := range op.header {
 		if fault := headerFault(name, values); fault != "" {
-			return &Error{Operation: op.name, Key: op.key, Kind: op.kindNotApplied(), Detail: fault, refusal: ErrInvalid}
+			return op.invalidError(fault)
 		}
 	}
 	return nil
@@ -123,11 +138,8 @@ func (at *attempt) url(ctx context.Context) (address string, serverTimeout time.
 
 // fillRequest sets the request's header and body.
 func (op *operation) fillRequest(req *http.Request, common http.Header, body *requestBody) {
-	for _, header := range []http.Header{common, op.header} {
-		for name, values := range header {
-			req.Header[name] = values
-		}
-	}
+	maps.Copy(req.Header, common)
+	maps.Copy(req.Header, op.header)
 	if key, ok := op.header[idempotencyHeader]; ok {
 		// net/http repeats a request by itself if the request has this header in the usual form.
 		// The client would then not learn that the first attempt may have been applied, and

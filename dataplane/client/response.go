@@ -1,12 +1,15 @@
 package client
 
 import (
+	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/holdfast-io/holdfast/partition/mapjson"
@@ -48,7 +51,7 @@ func newResponse(resp *http.Response) *response {
 	h := resp.Header
 	return &response{
 		status: resp.StatusCode, header: h,
-		fromIntermediary: h.Get("Holdfast-Node") == "" && h.Get("Holdfast-Coordinator") == "",
+		fromIntermediary: !isFromHoldfast(resp),
 		info: ResponseInfo{
 			Node: h.Get("Holdfast-Node"), Role: h.Get("Holdfast-Role"), Partition: h.Get("Holdfast-Partition"),
 			Route: h.Get("Holdfast-Route"), Timing: h.Get("Server-Timing"),
@@ -56,10 +59,20 @@ func newResponse(resp *http.Response) *response {
 	}
 }
 
+func isFromHoldfast(resp *http.Response) bool {
+	return resp.Header.Get("Holdfast-Node") != "" || resp.Header.Get("Holdfast-Coordinator") != ""
+}
+
 func readResponse(resp *http.Response, op *operation, stall *stallDetector) (*response, error) {
 	out := newResponse(resp)
 	stall.progress()
-	body := io.Reader(&progressReader{resp.Body, stall.progress})
+	var body io.Reader = readerFunc(func(b []byte) (int, error) {
+		n, err := resp.Body.Read(b[:min(len(b), maxProgressStep)])
+		if n > 0 {
+			stall.progress()
+		}
+		return n, err
+	})
 	switch {
 	case out.fromIntermediary:
 		body = io.LimitReader(body, maxQuoteBytes)
@@ -78,20 +91,10 @@ func readResponse(resp *http.Response, op *operation, stall *stallDetector) (*re
 	return out, nil
 }
 
-// progressReader calls onRead after each successful read.
-type progressReader struct {
-	reader io.Reader
-	onRead func()
-}
+type readerFunc func([]byte) (int, error)
 
 // Read implements io.Reader.
-func (p *progressReader) Read(b []byte) (int, error) {
-	n, err := p.reader.Read(b[:min(len(b), maxProgressStep)])
-	if n > 0 {
-		p.onRead()
-	}
-	return n, err
-}
+func (f readerFunc) Read(b []byte) (int, error) { return f(b) }
 
 // expiresIn returns 0 if the response does not say when the value expires.
 func (a *response) expiresIn() time.Duration {
@@ -106,10 +109,7 @@ func (a *response) parseProblem() (code, detail string) {
 	if a.status < 400 || json.Unmarshal(a.body, &p) != nil {
 		return "", ""
 	}
-	if p.Detail == "" {
-		p.Detail = p.Title
-	}
-	return p.Code, p.Detail
+	return p.Code, cmp.Or(p.Detail, p.Title)
 }
 
 // describe describes a response that the client does not accept.
@@ -134,4 +134,48 @@ func parseRetryAfter(h http.Header) time.Duration {
 		return 0
 	}
 	return time.Duration(seconds) * time.Second
+}
+
+// Route lists the nodes that took part in a request.
+type Route struct {
+	ReceivedBy string   // this node received the request
+	ServedBy   string   // this node answered the request
+	Role       string   // ServedBy has this role: "primary" or "replica"
+	StoredBy   []string // these other nodes stored a write
+}
+
+// ParseRoute parses i.Route. It returns false if the request had no Explain option. Then only
+// ReceivedBy is set.
+func (i ResponseInfo) ParseRoute() (Route, bool) {
+	r := Route{ReceivedBy: i.Node}
+	if i.Route == "" {
+		return r, false
+	}
+	for n, hop := range strings.Split(i.Route, " > ") {
+		name, role, hasRole := strings.Cut(strings.TrimSuffix(hop, ")"), " (")
+		if n == 0 {
+			r.ReceivedBy = name
+		}
+		switch {
+		case hasRole:
+			r.ServedBy, r.Role = name, role
+		case r.ServedBy != "":
+			r.StoredBy = strings.Split(hop, ", ")
+		}
+	}
+	return r, true
+}
+
+// doJSON makes a request and decodes the response.
+func doJSON[T any](ctx context.Context, c *Client, op *operation) (*T, ResponseInfo, error) {
+	resp, err := c.do(ctx, op)
+	if err != nil {
+		return nil, ResponseInfo{}, err
+	}
+	out := new(T)
+	if err := json.Unmarshal(resp.body, out); err != nil {
+		return nil, resp.info, &Error{Operation: op.name, Key: op.key, Status: resp.status, Kind: op.kindWithoutResponse(),
+			Cause: fmt.Errorf("decode response: %w", err)}
+	}
+	return out, resp.info, nil
 }

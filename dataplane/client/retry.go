@@ -19,6 +19,9 @@ import (
 // requests that the network delays.
 const resendWindow = 6 * time.Minute
 
+// These are the first and the longest delay between two attempts.
+const firstRetryDelay, maxRetryDelay = 10 * time.Millisecond, 500 * time.Millisecond
+
 var (
 	errIdempotencyKeyExpired = errors.New("not repeated, because the servers may have forgotten the Idempotency-Key")
 	errNoTimeLeft            = fmt.Errorf("too little time for another attempt: %w", context.DeadlineExceeded)
@@ -65,7 +68,7 @@ func (r *retrier) run(ctx context.Context) (*response, error) {
 }
 
 func (c *Client) newRetrier(ctx context.Context, op *operation) *retrier {
-	r := &retrier{client: c, op: op, startedAt: time.Now(), delays: newDelays(), unknown: op.earlier}
+	r := &retrier{client: c, op: op, startedAt: time.Now(), delays: newDelays(firstRetryDelay, maxRetryDelay), unknown: op.earlier}
 	r.servers, r.target = c.serverOrder(ctx, op)
 	return r
 }
@@ -78,11 +81,9 @@ func (r *retrier) beginAgain() {
 	r.delays.Reset()
 }
 
-// newDelays returns the delays between attempts: 10 ms, doubling up to 500 ms.
-func newDelays() *backoff.ExponentialBackOff {
-	delays := &backoff.ExponentialBackOff{
-		InitialInterval: 10 * time.Millisecond, RandomizationFactor: 0.5, Multiplier: 2, MaxInterval: 500 * time.Millisecond,
-	}
+// newDelays returns delays that double from first to longest. Each differs by up to half, at random.
+func newDelays(first, longest time.Duration) *backoff.ExponentialBackOff {
+	delays := &backoff.ExponentialBackOff{InitialInterval: first, RandomizationFactor: 0.5, Multiplier: 2, MaxInterval: longest}
 	delays.Reset()
 	return delays
 }

@@ -123,11 +123,6 @@ func (s *stream) read(b []byte) (int, error) {
 	return s.body.Read(b)
 }
 
-type readerFunc func([]byte) (int, error)
-
-// Read implements io.Reader.
-func (f readerFunc) Read(b []byte) (int, error) { return f(b) }
-
 // explain returns why the stream was ended, or err if it was not.
 func (s *stream) explain(err error) error {
 	if cause := context.Cause(s.ctx); cause != nil {

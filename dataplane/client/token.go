@@ -160,10 +160,6 @@ func withToken(r *http.Request, text string) *http.Request {
 	return out
 }
 
-func isFromHoldfast(resp *http.Response) bool {
-	return resp.Header.Get("Holdfast-Node") != "" || resp.Header.Get("Holdfast-Coordinator") != ""
-}
-
 // checkTokenURL returns an error if others could read a token on the way to the server.
 func checkTokenURL(u *url.URL) error {
 	ip, err := netip.ParseAddr(u.Hostname())

@@ -101,7 +101,7 @@ func (t *Txn) Do(ctx context.Context, options ...Option) (*TxnResult, error) {
 func (t *Txn) do(ctx context.Context, options []Option) (*TxnResult, error) {
 	then, writes := jsonOf(t.then)
 	others, alsoWrites := jsonOf(t.others)
-	request := map[string]any{"checks": t.checksJSON(), "then": orEmpty(then), "else": orEmpty(others), "return_current": t.returnCurrent}
+	request := map[string]any{"checks": t.checksJSON(), "then": then, "else": others, "return_current": t.returnCurrent}
 	body, err := json.Marshal(request)
 	if err != nil {
 		return nil, fmt.Errorf("txn: %w", err)
@@ -112,19 +112,19 @@ func (t *Txn) do(ctx context.Context, options []Option) (*TxnResult, error) {
 	op := newPostOperation("txn", txnRoute, body, writes, options)
 	op.key, op.earlier = t.firstKey(), t.unknown
 	if t.isDone {
-		return nil, &Error{Operation: op.name, Key: op.key, Kind: op.kindNotApplied(), Detail: "this transaction has run; make another one for the next", refusal: ErrInvalid}
+		return nil, op.invalidError("this transaction has run; make another one for the next")
 	}
 	response, info, err := doJSON[txnResponse](ctx, t.client, op)
 	if err != nil {
 		return nil, err
 	}
-	out, err := t.result(response)
-	if err != nil {
-		return nil, &Error{Operation: op.name, Key: op.key, Status: 200, Kind: op.kindWithoutResponse(), Cause: err}
-	}
 	ran := t.then
-	if !out.Succeeded {
+	if !response.Succeeded {
 		ran = t.others
+	}
+	out, err := response.result(ran)
+	if err != nil {
+		return nil, &Error{Operation: op.name, Key: op.key, Status: http.StatusOK, Kind: op.kindWithoutResponse(), Cause: err}
 	}
 	if e := info.doubt(op, slices.ContainsFunc(ran, func(o Op) bool { return o.isWrite() })); writes && e != nil {
 		return nil, e
@@ -150,11 +150,8 @@ type txnResponse struct {
 	Results     []opResult `json:"results"`
 }
 
-func (t *Txn) result(r *txnResponse) (*TxnResult, error) {
-	branch := t.then
-	if !r.Succeeded {
-		branch = t.others
-	}
+// result returns the result for the program. branch has the operations that have run.
+func (r *txnResponse) result(branch []Op) (*TxnResult, error) {
 	if len(r.Results) != len(branch) {
 		return nil, fmt.Errorf("the response has %d results, want %d", len(r.Results), len(branch))
 	}
@@ -181,18 +178,10 @@ func (t *Txn) firstKey() string {
 	if len(t.checks) > 0 {
 		return t.checks[0].key
 	}
-	for _, o := range append(t.then[:len(t.then):len(t.then)], t.others...) {
-		return o.key
+	if all := slices.Concat(t.then, t.others); len(all) > 0 {
+		return all[0].key
 	}
 	return ""
-}
-
-// orEmpty returns an empty list instead of nil, which JSON would have as null.
-func orEmpty(objects []map[string]any) []map[string]any {
-	if objects == nil {
-		return []map[string]any{}
-	}
-	return objects
 }
 
 // TxnJSON runs a transaction in the JSON of POST /v1/txn, and returns the JSON of the response. It takes the

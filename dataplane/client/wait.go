@@ -25,7 +25,7 @@ func (c *Client) Wait(ctx context.Context, key, etag string, options ...Option) 
 		return nil, err
 	}
 	defer c.watches.remove()
-	op := newOperation("wait", http.MethodGet, key, nil, options)
+	op := newKeyOperation("wait", http.MethodGet, key, nil, options)
 	if op.waits = true; etag != "" {
 		IfNoneMatch(etag)(op)
 	}

@@ -105,7 +105,7 @@ func (c *Client) WatchKey(ctx context.Context, key string, options ...Option) it
 
 func (c *Client) watch(ctx context.Context, t target, options []Option) iter.Seq2[Event, error] {
 	return func(yield func(Event, error) bool) {
-		err := c.newWatcher(ctx, t, options).run(ctx, func(events []Event) bool {
+		err := c.newWatcher(t, options).run(ctx, func(events []Event) bool {
 			for _, e := range events {
 				if !yield(e, nil) {
 					return false

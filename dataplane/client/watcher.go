@@ -6,16 +6,15 @@ import (
 	"errors"
 	"fmt"
 	"maps"
-	"net/http"
-	"net/url"
+	"sync/atomic"
 	"time"
-
-	"github.com/cenkalti/backoff/v5"
-
-	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"unicode/utf8"
 )
 
 const (
+	// The delays between two streams are 50 to 150 ms at first, later up to 7.5 s. So the watches of a node that
+	// has failed do not all come to the next one at the same moment.
+	firstStreamDelay, maxStreamDelay = 100 * time.Millisecond, 5 * time.Second
 	// usefulTime is how long a stream must last until the delay before the next one is the shortest again.
 	usefulTime = 10 * time.Second
 	// maxBeginDelay is the longest delay before a watch has begun, unless a node asks for more.
@@ -39,20 +38,25 @@ type watcher struct {
 	reached  bool      // a node has received a request
 }
 
-func (c *Client) newWatcher(ctx context.Context, t target, options []Option) *watcher {
-	set := operation{path: watchRoute, header: http.Header{}, query: url.Values{}}
-	for _, option := range options {
-		option(&set)
-	}
-	w := &watcher{client: c, target: t, request: set.members(), progress: newWatchProgress(set.query.Get("cursor")), begunBy: time.Now().Add(c.timeout)}
-	w.servers, _ = c.serverOrder(ctx, &set)
-	delete(w.request, "cursor")
+func (c *Client) newWatcher(t target, options []Option) *watcher {
+	request := optionMembers(options)
+	cursor, _ := request["cursor"].(string)
+	delete(request, "cursor")
 	for _, name := range []string{"values", "initial"} {
-		if set.query.Has(name) {
-			w.request[name] = true
+		if request[name] != nil {
+			request[name] = true
 		}
 	}
-	return w
+	name := "prefix"
+	if t.isKey {
+		name = "key"
+	}
+	if utf8.ValidString(t.text) {
+		request[name] = t.text
+	} else {
+		request[name+"_base64"] = []byte(t.text)
+	}
+	return &watcher{client: c, target: t, request: request, progress: newWatchProgress(cursor), servers: c.servers.order(true), begunBy: time.Now().Add(c.timeout)}
 }
 
 // run passes the events of each message to show, until show returns false. If the watch ends before, run
@@ -62,7 +66,7 @@ func (w *watcher) run(ctx context.Context, show func([]Event) bool) error {
 		return err
 	}
 	defer w.client.watches.remove()
-	delays := newStreamDelays()
+	delays := newDelays(firstStreamDelay, maxStreamDelay)
 	for n := 0; ; n++ {
 		startedAt := time.Now()
 		e := w.follow(ctx, n, show)
@@ -103,23 +107,13 @@ func (w *watcher) prepareRetry(ctx context.Context, e *Error, attempts int, dela
 
 var errNotBegun = fmt.Errorf("no node has begun the watch in time: %w", context.DeadlineExceeded)
 
-// newStreamDelays returns the delays between two streams: 50 to 150 ms at first, later up to 7.5 s. So the
-// watches of a node that has failed do not all come to the next one at the same moment.
-func newStreamDelays() *backoff.ExponentialBackOff {
-	delays := &backoff.ExponentialBackOff{
-		InitialInterval: 100 * time.Millisecond, RandomizationFactor: 0.5, Multiplier: 2, MaxInterval: 5 * time.Second,
-	}
-	delays.Reset()
-	return delays
-}
-
 // follow opens stream number n, and shows its events until the stream ends. follow returns nil if show has
 // returned false.
 func (w *watcher) follow(ctx context.Context, n int, show func([]Event) bool) *Error {
-	op := w.operation()
-	s, e := w.client.openStream(ctx, &attempt{op: op, server: w.servers[n%len(w.servers)]}, w.openTimeout(n+1))
+	op, server := w.operation(), w.servers[n%len(w.servers)]
+	s, e := w.client.openStream(ctx, &attempt{op: op, server: server}, w.openTimeout(n+1))
 	if ctx.Err() == nil {
-		w.client.servers.observe(w.servers[n%len(w.servers)], e == nil || e.Status != 0)
+		w.client.servers.observe(server, e == nil || e.Status != 0)
 	}
 	if e != nil {
 		return e
@@ -158,14 +152,6 @@ func (w *watcher) openTimeout(attempts int) time.Duration {
 // operation returns the request for the next stream.
 func (w *watcher) operation() *operation {
 	body := maps.Clone(w.request)
-	name, text := "prefix", mapjson.KeyOf([]byte(w.target.text))
-	if w.target.isKey {
-		name = "key"
-	}
-	if body[name] = text.Text; text.Base64 != nil {
-		delete(body, name)
-		body[name+"_base64"] = text.Base64
-	}
 	if w.progress.cursor != "" {
 		body["cursor"] = w.progress.cursor
 	}
@@ -175,3 +161,21 @@ func (w *watcher) operation() *operation {
 	op.key = w.target.text
 	return op
 }
+
+// watchLimit counts the watches and waits of a client. Each has a connection of its own.
+type watchLimit struct {
+	limit int64
+	open  atomic.Int64
+}
+
+// add returns an error if there are too many.
+func (l *watchLimit) add(operation, key string) error {
+	if l.open.Add(1) <= l.limit {
+		return nil
+	}
+	l.open.Add(-1)
+	return &Error{Operation: operation, Key: key, Kind: ErrUnavailable,
+		Detail: fmt.Sprintf("%d watches and waits are open; end some, or raise Config.MaxWatches", l.limit)}
+}
+
+func (l *watchLimit) remove() { l.open.Add(-1) }
