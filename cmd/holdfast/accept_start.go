@@ -20,12 +20,12 @@ type acceptStartCommand struct {
 }
 
 // Run accepts a data directory that the coordinators refused because they cannot verify it.
-func (c *acceptStartCommand) Run(ctx context.Context, t *terminal) error {
+func (c *acceptStartCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
 	switch {
 	case c.All && c.Node+c.Store != "":
 		return usageError(errors.New("--all takes no node and no --store"))
 	case c.All:
-		return c.acceptAll(ctx, t)
+		return c.acceptAll(ctx, t, server)
 	case c.Node == "":
 		return usageError(errors.New("give a node, or --all"))
 	}
@@ -37,20 +37,13 @@ func (c *acceptStartCommand) Run(ctx context.Context, t *terminal) error {
 		}
 		body["store_id"] = c.Store
 	}
-	node := nodeFlags{c.adminFlags, c.Node}
-	done, err := node.runCommand(ctx, "accept-start", body)
-	if err != nil {
-		return err
-	}
-	return node.printResult(t, done, "may start with that data directory. Its replicas are updated from others that are in sync")
+	return c.change(ctx, t, nodePath(c.Node, "accept-start"), body, c.Node+" may start with that data directory. Its replicas are updated from others that are in sync")
 }
 
 // acceptAll accepts the nodes at new addresses. A node with two histories, or with two directories, needs a
 // decision of its own.
-func (c *acceptStartCommand) acceptAll(ctx context.Context, t *terminal) error {
-	status, err := queryCluster(ctx, c.serverFlags, func(server *client.Client, ctx context.Context) (*clusterStatus, error) {
-		return getClusterStatus(ctx, server, c.serverFlags)
-	})
+func (c *acceptStartCommand) acceptAll(ctx context.Context, t *terminal, server *client.Client) error {
+	status, err := getClusterStatus(ctx, server, c.serverFlags)
 	if err != nil {
 		return err
 	}
@@ -78,19 +71,12 @@ func (c *acceptStartCommand) acceptAll(ctx context.Context, t *terminal) error {
 	}
 	results := []coordinator.AdminResult{}
 	for _, start := range starts {
-		node := nodeFlags{c.adminFlags, string(start.Node)}
-		if node.OperationID != "" {
-			node.OperationID += "-" + node.Node
-		}
-		done, err := node.runCommand(ctx, "accept-start", map[string]string{"store_id": start.Store.String()})
-		if err != nil {
+		var done coordinator.AdminResult
+		node, body := string(start.Node), map[string]string{"store_id": start.Store.String()}
+		if err := c.forPart(node).apply(ctx, nodePath(node, "accept-start"), body, &done); err != nil {
 			return fmt.Errorf("stopped after %s: %w", plural(len(results), "node", "nodes"), err)
 		}
 		results = append(results, done)
 	}
-	if c.JSON {
-		return printJSON(t.out, results)
-	}
-	_, err = fmt.Fprintf(t.out, "Accepted %s.\n", plural(len(results), "node", "nodes"))
-	return err
+	return c.printResult(t, results, "Accepted "+plural(len(results), "node", "nodes")+".")
 }

@@ -1,11 +1,13 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"crypto/rand"
 	"fmt"
 	"net/url"
 	"strings"
-	"text/tabwriter"
+	"time"
 
 	"github.com/alecthomas/kong"
 
@@ -13,28 +15,32 @@ import (
 	"github.com/holdfast-io/holdfast/transport/access"
 )
 
-// changeAccess sends a change of users, tokens or roles, and prints what the operator must know.
+// changeAccess sends a change of users, tokens or roles, and prints the result.
 func (f adminFlags) changeAccess(ctx context.Context, t *terminal, path string, body any, result string) error {
-	var done coordinator.AccessResult
-	if err := f.applySlowly(ctx, path, body, &done); err != nil {
+	done, err := f.applyAccess(ctx, t, path, body)
+	if err != nil {
 		return err
 	}
-	printAccessNotes(t, &done)
-	if f.JSON {
-		return printJSON(t.out, done)
-	}
-	_, err := fmt.Fprintln(t.out, result)
-	return err
+	return f.printResult(t, done, result)
 }
 
-// printAccessNotes prints warnings, and which nodes and coordinators may still judge by the old rights.
-func printAccessNotes(t *terminal, done *coordinator.AccessResult) {
+// accessAttemptTime is how long each attempt at a change of access may take: the coordinator waits for the nodes.
+const accessAttemptTime = 6 * time.Second
+
+// applyAccess sends a change of users, tokens, roles or certificates. It prints warnings, and which nodes and
+// coordinators may still judge by the old rights.
+func (f adminFlags) applyAccess(ctx context.Context, t *terminal, path string, body any) (done coordinator.AccessResult, err error) {
+	request := &adminRequest{path: path, operationID: cmp.Or(f.OperationID, rand.Text()), minAttempt: accessAttemptTime}
+	if err := f.send(ctx, request, body, &done); err != nil {
+		return done, err
+	}
 	for _, warning := range done.Warnings {
 		fmt.Fprintf(t.err, "Warning: %s.\n", warning)
 	}
 	if len(done.MissingNodes) > 0 {
 		fmt.Fprintf(t.err, "Warning: these servers have not confirmed the change, and may still judge by the old rights: %s.\n", strings.Join(done.MissingNodes, ", "))
 	}
+	return done, nil
 }
 
 type userCommand struct {
@@ -74,15 +80,11 @@ func (c *userListCommand) Run(ctx context.Context, t *terminal) error {
 	if err := c.getFromCoordinators(ctx, "/v1/users", &list); err != nil {
 		return err
 	}
-	if c.JSON {
-		return printJSON(t.out, list)
-	}
-	table := tabwriter.NewWriter(t.out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(table, "USER\tROLE")
+	rows := table{{"USER", "ROLE"}}
 	for _, u := range list.Users {
-		fmt.Fprintf(table, "%s\t%s\n", u.Name, u.Role)
+		rows.add(u.Name, u.Role)
 	}
-	return table.Flush()
+	return c.printTable(t, list, rows)
 }
 
 type roleCommand struct {
@@ -147,17 +149,13 @@ func (c *roleListCommand) Run(ctx context.Context, t *terminal) error {
 	if err := c.getFromCoordinators(ctx, "/v1/roles", &list); err != nil {
 		return err
 	}
-	if c.JSON {
-		return printJSON(t.out, list)
-	}
-	table := tabwriter.NewWriter(t.out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(table, "ROLE\tCAPABILITY\tGRANTS")
+	rows := table{{"ROLE", "CAPABILITY", "GRANTS"}}
 	for _, r := range list.Roles {
 		var grants []string
 		for _, g := range r.Grants {
 			grants = append(grants, fmt.Sprintf("%v:%s", g.Verbs, pairWord(g.Prefix)))
 		}
-		fmt.Fprintf(table, "%s\t%v\t%s\n", r.Name, r.Capability, dash(strings.Join(grants, " ")))
+		rows.add(r.Name, r.Capability, strings.Join(grants, " "))
 	}
-	return table.Flush()
+	return c.printTable(t, list, rows)
 }

@@ -64,3 +64,12 @@ func isUnspecified(host string) bool {
 	ip, err := netip.ParseAddr(host)
 	return host == "" || err == nil && ip.WithZone("").Unmap().IsUnspecified()
 }
+
+// checkAboveZero returns an error if a flag's value is zero or negative. The configuration
+// structs treat zero as "use the default", but an operator who sets zero means zero.
+func checkAboveZero[T int | time.Duration](flag string, value T) error {
+	if value <= 0 {
+		return fmt.Errorf("--%s %v: want a value above 0", flag, value)
+	}
+	return nil
+}

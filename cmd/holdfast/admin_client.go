@@ -1,12 +1,14 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
@@ -16,37 +18,29 @@ import (
 type serverFlags struct {
 	Server  []string      `placeholder:"URL" env:"HOLDFAST_SERVER" default:"127.0.0.1:7070" help:"Servers to ask, nodes or coordinators. The next one is asked if one does not answer."`
 	Timeout time.Duration `placeholder:"DURATION" default:"10s" help:"Longest wait for the answer."`
-	JSON    bool          `name:"json" help:"Print JSON."`
+	outputFlags
 	credentialFlags
 }
 
-// client returns a client for the servers, and a context with the timeout. Call the function to
-// release both.
-func (f serverFlags) client(ctx context.Context) (*client.Client, context.Context, context.CancelFunc, error) {
-	c, err := f.newClient(ctx, f.Server)
-	if err != nil {
-		return nil, nil, nil, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, f.Timeout)
-	return c, ctx, func() { cancel(); c.Close() }, nil
-}
-
-// newClient returns a client for some servers, with the credentials of the command.
-func (f serverFlags) newClient(ctx context.Context, servers []string) (*client.Client, error) {
+// newClient returns a client for the servers, with the credentials of the command. The timeout limits each of
+// the client's operations.
+func (f serverFlags) newClient(ctx context.Context) (*client.Client, error) {
 	own := credentialsOf(ctx)
 	c, err := client.New(client.Config{
-		Servers: servers, Certificates: own.certificates, Token: own.token, Transport: own.transport, Timeout: f.Timeout, FailFast: true,
+		Servers: f.Server, Certificates: own.certificates, Token: own.token, Transport: own.transport, Timeout: f.Timeout, FailFast: true,
 	})
 	return c, usageError(err)
 }
 
 // queryCluster runs a query about the cluster with a client for the servers.
 func queryCluster[T any](ctx context.Context, f serverFlags, query func(*client.Client, context.Context) (*T, error)) (*T, error) {
-	c, ctx, end, err := f.client(ctx)
+	c, err := f.newClient(ctx)
 	if err != nil {
 		return nil, err
 	}
-	defer end()
+	defer c.Close()
+	ctx, cancel := context.WithTimeout(ctx, f.Timeout)
+	defer cancel()
 	answer, err := query(c, ctx)
 	return answer, dataError(err)
 }
@@ -78,32 +72,37 @@ type problem struct {
 
 // Error implements error.
 func (p *problem) Error() string {
-	text := p.Detail
-	if text == "" {
-		text = p.Title
-	}
-	if text == "" {
-		text = http.StatusText(p.Status)
-	}
-	return fmt.Sprintf("%s (%d %s)", text, p.Status, p.Code)
+	return fmt.Sprintf("%s (%d %s)", cmp.Or(p.Detail, p.Title, http.StatusText(p.Status)), p.Status, p.Code)
 }
 
-// getJSON decodes the response of a GET request into a value; nil ignores the body. It returns an
-// error response as a *problem.
-func getJSON(ctx context.Context, address string, into any) error {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, address, http.NoBody)
+// These header fields have the ID of the server that sent a response.
+const (
+	nodeHeader        = "Holdfast-Node"
+	coordinatorHeader = "Holdfast-Coordinator"
+)
+
+// ask sends a request without a body, and decodes the response into a value; nil ignores the body. It returns an
+// error response as a *problem. The header is nil if no response came.
+func ask(ctx context.Context, method, address string, into any) (http.Header, error) {
+	req, err := http.NewRequestWithContext(ctx, method, address, http.NoBody)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	resp, err := credentialsOf(ctx).do(req)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	if resp.Header.Get("Holdfast-Coordinator") == "" && resp.Header.Get("Holdfast-Node") == "" {
+	if resp.Header.Get(coordinatorHeader) == "" && resp.Header.Get(nodeHeader) == "" {
 		resp.Body.Close()
-		return fmt.Errorf("%s: status %d, but not from a Holdfast server", address, resp.StatusCode)
+		return resp.Header, fmt.Errorf("%s: status %d, but not from a Holdfast server", address, resp.StatusCode)
 	}
-	return decodeResponse(resp, into)
+	return resp.Header, decodeResponse(resp, into)
+}
+
+// getJSON is ask for a GET request.
+func getJSON(ctx context.Context, address string, into any) error {
+	_, err := ask(ctx, http.MethodGet, address, into)
+	return err
 }
 
 // decodeResponse decodes the body of a response, and closes it. It returns an error response as a
@@ -143,9 +142,7 @@ func (f serverFlags) firstAnswer(ctx context.Context, request func(ctx context.C
 	defer cancel()
 	var errs []error
 	for i, server := range servers {
-		// Share the time that is left, so that a server that hangs leaves some for the others.
-		left, _ := ctx.Deadline()
-		attemptCtx, cancelAttempt := context.WithTimeout(ctx, time.Until(left)/time.Duration(len(servers)-i))
+		attemptCtx, cancelAttempt := context.WithTimeout(ctx, timeShare(ctx, len(servers)-i))
 		err := request(attemptCtx, server)
 		cancelAttempt()
 		var p *problem
@@ -160,14 +157,32 @@ func (f serverFlags) firstAnswer(ctx context.Context, request func(ctx context.C
 	return exitError{fmt.Errorf("no server answered: %w", errors.Join(errs...)), exitNotApplied}
 }
 
-func printJSON(w io.Writer, value any) error { return encodeJSON(w, value, "  ") }
+// timeShare divides the time until the deadline among servers, so that a server that hangs leaves some for the others.
+func timeShare(ctx context.Context, servers int) time.Duration {
+	deadline, _ := ctx.Deadline()
+	return time.Until(deadline) / time.Duration(servers)
+}
 
-// printJSONLine prints a value on one line.
-func printJSONLine(w io.Writer, value any) error { return encodeJSON(w, value, "") }
+// sameScheme returns the address of another server of the cluster, with the scheme of the servers that
+// the command was given.
+func (f serverFlags) sameScheme(addr string) string {
+	if len(f.Server) > 0 && strings.HasPrefix(f.Server[0], "https://") {
+		return "https://" + addr
+	}
+	return addr
+}
 
-func encodeJSON(w io.Writer, value any, indent string) error {
-	encoder := json.NewEncoder(w)
-	encoder.SetIndent("", indent)
-	encoder.SetEscapeHTML(false)
-	return encoder.Encode(value)
+// pollInterval is the time between two requests of a command that waits.
+const pollInterval = 300 * time.Millisecond
+
+// sleep waits for d. It returns an error if ctx ends first.
+func sleep(ctx context.Context, d time.Duration) error {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-timer.C:
+		return nil
+	}
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/json"
@@ -25,27 +26,30 @@ type adminFlags struct {
 // preview asks the coordinators what a command would do. If a command with the same operation ID was
 // applied before, they return its result.
 func (f adminFlags) preview(ctx context.Context, path string, body, into any) error {
-	a := &adminRequest{path: path, operationID: f.OperationID, readOnly: true}
-	return f.send(ctx, a, body, into)
+	return f.send(ctx, &adminRequest{path: path, operationID: f.OperationID, readOnly: true}, body, into)
 }
 
 // apply sends a command to the coordinators until one returns its result, or the timeout ends. The
 // command is applied at most once.
 func (f adminFlags) apply(ctx context.Context, path string, body, into any) error {
-	a := &adminRequest{path: path, operationID: f.OperationID}
-	if a.operationID == "" {
-		a.operationID = rand.Text()
-	}
-	return f.send(ctx, a, body, into)
+	return f.send(ctx, &adminRequest{path: path, operationID: cmp.Or(f.OperationID, rand.Text())}, body, into)
 }
 
-// applySlowly is apply for a command that waits for the nodes. Its attempts may take longer.
-func (f adminFlags) applySlowly(ctx context.Context, path string, body, into any) error {
-	a := &adminRequest{path: path, operationID: f.OperationID, minAttempt: 6 * time.Second}
-	if a.operationID == "" {
-		a.operationID = rand.Text()
+// change applies a command, and prints its result. text describes the result.
+func (f adminFlags) change(ctx context.Context, t *terminal, path string, body any, text string) error {
+	var done coordinator.AdminResult
+	if err := f.apply(ctx, path, body, &done); err != nil {
+		return err
 	}
-	return f.send(ctx, a, body, into)
+	return f.printResult(t, done, text)
+}
+
+// forPart returns the flags for one of several requests of a command. Each part has an operation ID of its own.
+func (f adminFlags) forPart(name string) adminFlags {
+	if f.OperationID != "" {
+		f.OperationID += "-" + name
+	}
+	return f
 }
 
 // retryInterval is the pause after all coordinators were asked and one of them may have applied the
@@ -72,9 +76,7 @@ func (f adminFlags) send(ctx context.Context, a *adminRequest, body, into any) e
 	}
 	for {
 		for i, server := range servers {
-			// Share the time that is left, so that a server that hangs leaves some for the others.
-			left, _ := ctx.Deadline()
-			attemptCtx, cancelAttempt := context.WithTimeout(ctx, max(a.minAttempt, time.Until(left)/time.Duration(len(servers)-i)))
+			attemptCtx, cancelAttempt := context.WithTimeout(ctx, max(a.minAttempt, timeShare(ctx, len(servers)-i)))
 			err := a.sendOnce(attemptCtx, server, text, into)
 			cancelAttempt()
 			if done, err := a.classify(err); done {

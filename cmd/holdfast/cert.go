@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"path/filepath"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/holdfast-io/holdfast/transport/certs"
@@ -113,7 +112,7 @@ func (c *certCreateFollowerCommand) Run(t *terminal) error {
 
 type certListCommand struct {
 	CertsDir directory `required:"" placeholder:"DIR" help:"Directory of the certificates."`
-	JSON     bool      `name:"json" help:"Print JSON."`
+	outputFlags
 }
 
 // Run lists the certificates.
@@ -122,13 +121,9 @@ func (c *certListCommand) Run(t *terminal) error {
 	if err != nil {
 		return err
 	}
-	if c.JSON {
-		return printJSON(t.out, map[string]any{"certificates": all})
-	}
-	table := tabwriter.NewWriter(t.out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(table, "FILE\tOWNER\tENDS\tSERIAL\tHOSTS")
+	rows := table{{"FILE", "OWNER", "ENDS", "SERIAL", "HOSTS"}}
 	for _, one := range all {
-		fmt.Fprintf(table, "%s\t%s\t%s\t%s\t%s\n", one.File, one.Owner, one.Ends.Format(time.DateOnly), one.Serial, dash(strings.Join(one.Hosts, " ")))
+		rows.add(one.File, one.Owner, one.Ends.Format(time.DateOnly), one.Serial, strings.Join(one.Hosts, " "))
 	}
-	return table.Flush()
+	return c.printTable(t, map[string]any{"certificates": all}, rows)
 }

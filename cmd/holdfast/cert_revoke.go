@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"strings"
-	"text/tabwriter"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator"
@@ -59,13 +58,9 @@ func (c *certRevokedCommand) Run(ctx context.Context, t *terminal) error {
 	if err := c.getFromCoordinators(ctx, "/v1/certificates", &list); err != nil {
 		return err
 	}
-	if c.JSON {
-		return printJSON(t.out, list)
-	}
-	table := tabwriter.NewWriter(t.out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(table, "CERTIFICATES OF\tREVOKED")
+	rows := table{{"CERTIFICATES OF", "REVOKED"}}
 	for _, r := range list.Revoked {
-		fmt.Fprintf(table, "%s\t%s\n", r.Subject, time.UnixMilli(int64(r.RevokedAt)).UTC().Format(time.DateTime))
+		rows.add(r.Subject, time.UnixMilli(int64(r.RevokedAt)).UTC().Format(time.DateTime))
 	}
-	return table.Flush()
+	return c.printTable(t, list, rows)
 }

@@ -41,26 +41,13 @@ func (f serverFlags) namedCoordinators(ctx context.Context) []string {
 	var requests sync.WaitGroup
 	for i, server := range servers {
 		requests.Go(func() {
-			if !isCoordinator(ctx, server) {
+			if header, _ := ask(ctx, http.MethodHead, server+"/v1/cluster", nil); header.Get(coordinatorHeader) == "" {
 				servers[i] = ""
 			}
 		})
 	}
 	requests.Wait()
 	return slices.DeleteFunc(servers, func(server string) bool { return server == "" })
-}
-
-func isCoordinator(ctx context.Context, server string) bool {
-	req, err := http.NewRequestWithContext(ctx, http.MethodHead, server+"/v1/cluster", http.NoBody)
-	if err != nil {
-		return false
-	}
-	resp, err := credentialsOf(ctx).do(req)
-	if err != nil {
-		return false
-	}
-	defer resp.Body.Close()
-	return resp.Header.Get("Holdfast-Coordinator") != ""
 }
 
 // getFromCoordinators decodes a coordinator's response to a GET request into a value.

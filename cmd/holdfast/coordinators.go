@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net/url"
-	"text/tabwriter"
 
 	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/coordinator/datadir"
@@ -23,21 +22,17 @@ type coordinatorsListCommand struct {
 }
 
 // Run lists the coordinators.
-func (c *coordinatorsListCommand) Run(ctx context.Context, t *terminal) error {
-	cluster, err := queryCluster(ctx, c.serverFlags, (*client.Client).Cluster)
+func (c *coordinatorsListCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
+	cluster, err := server.Cluster(ctx)
 	if err != nil {
-		return err
+		return dataError(err)
 	}
 	c.refreshFromLeader(ctx, cluster)
-	if c.JSON {
-		return printJSON(t.out, map[string]any{"leader": cluster.Leader, "coordinators": cluster.Coordinators})
-	}
-	table := tabwriter.NewWriter(t.out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(table, "COORDINATOR\tSTATE\tPEER ADDRESS\tHTTP ADDRESS")
+	rows := table{{"COORDINATOR", "STATE", "PEER ADDRESS", "HTTP ADDRESS"}}
 	for _, one := range cluster.Coordinators {
-		fmt.Fprintf(table, "%s\t%s\t%s\t%s\n", dash(one.ID), one.State, one.PeerAddr, dash(one.HTTPAddr))
+		rows.add(one.ID, one.State, one.PeerAddr, one.HTTPAddr)
 	}
-	return table.Flush()
+	return c.printTable(t, map[string]any{"leader": cluster.Leader, "coordinators": cluster.Coordinators}, rows)
 }
 
 // coordinatorFlags are the flags of admin commands for one coordinator.
@@ -47,15 +42,7 @@ type coordinatorFlags struct {
 }
 
 func (f coordinatorFlags) runCommand(ctx context.Context, t *terminal, action, result string) error {
-	var done coordinator.AdminResult
-	if err := f.apply(ctx, "/v1/coordinators/"+url.PathEscape(f.Coordinator)+"/"+action, nil, &done); err != nil {
-		return err
-	}
-	if f.JSON {
-		return printJSON(t.out, done)
-	}
-	_, err := fmt.Fprintf(t.out, "%s %s\n", f.Coordinator, result)
-	return err
+	return f.change(ctx, t, "/v1/coordinators/"+url.PathEscape(f.Coordinator)+"/"+action, nil, f.Coordinator+" "+result)
 }
 
 type coordinatorsRemoveCommand struct{ coordinatorFlags }
@@ -74,7 +61,7 @@ func (c *coordinatorsAddCommand) Run(ctx context.Context, t *terminal) error {
 
 type coordinatorsMarkRestoredCommand struct {
 	DataDir directory `required:"" env:"-" placeholder:"DIR" help:"The coordinator's data directory. The coordinator must not run."`
-	JSON    bool      `help:"Print JSON."`
+	outputFlags
 }
 
 // Run marks the directory. It asks no server.
@@ -86,9 +73,5 @@ func (c *coordinatorsMarkRestoredCommand) Run(_ context.Context, t *terminal) er
 	if err != nil {
 		return err
 	}
-	if c.JSON {
-		return printJSON(t.out, marked)
-	}
-	_, err = fmt.Fprintf(t.out, "Coordinator %s is marked as restored. Mark the directories of the other coordinators too, start them all, then run: holdfast recover-map\n", marked.ID)
-	return err
+	return c.printResult(t, marked, fmt.Sprintf("Coordinator %s is marked as restored. Mark the directories of the other coordinators too, start them all, then run: holdfast recover-map", marked.ID))
 }

@@ -6,9 +6,6 @@ import (
 	"fmt"
 	"net/http"
 	"os"
-	"strings"
-
-	"github.com/alecthomas/kong"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/transport/certs"
@@ -19,10 +16,10 @@ import (
 // other users of the machine can see a command's flags.
 const tokenVariable = "HOLDFAST_TOKEN"
 
-// credentialFlags say who the user of a client command is. newCredentials finds them by their tag.
+// credentialFlags say who the user of a client command is.
 type credentialFlags struct {
-	CertsDir  directory `placeholder:"DIR" credentials:"certificates" help:"Directory with ca.crt, for servers with certificates. The command shows client.crt, if the directory has it."`
-	TokenFile directory `placeholder:"FILE" credentials:"token" computed:"HOLDFAST_TOKEN" help:"File with the token to send, for servers with certificates. Without it, the token in HOLDFAST_TOKEN is sent."`
+	CertsDir  directory `placeholder:"DIR" help:"Directory with ca.crt, for servers with certificates. The command shows client.crt, if the directory has it."`
+	TokenFile directory `placeholder:"FILE" computed:"HOLDFAST_TOKEN" help:"File with the token to send, for servers with certificates. Without it, the token in HOLDFAST_TOKEN is sent."`
 }
 
 // credentials are what a command checks servers with, and what it shows them.
@@ -55,32 +52,26 @@ func credentialsWith(certificates *certs.Store, token *client.Token, transport h
 	return c
 }
 
-// newCredentials returns the credentials of the selected command. Commands that are no clients have none.
-// closeAll releases them.
-func newCredentials(command *kong.Context, transport http.RoundTripper) (c *credentials, closeAll func(), err error) {
-	paths := map[string]string{}
-	for _, flag := range command.Flags() {
-		if path, ok := command.FlagValue(flag).(directory); ok && flag.Tag.Has("credentials") {
-			paths[flag.Tag.Get("credentials")] = string(path)
-		}
-	}
-	file, isClient := paths["token"]
-	if !isClient {
-		return credentialsWith(nil, nil, nil), func() {}, nil
-	}
-	token, err := newToken(file)
+// openCredentials reads the token and the certificates. The caller closes the credentials.
+func (f credentialFlags) openCredentials(transport http.RoundTripper) (*credentials, error) {
+	token, err := newToken(string(f.TokenFile))
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	dir := paths["certificates"]
-	if dir == "" {
-		return credentialsWith(nil, token, transport), func() {}, nil
+	if f.CertsDir == "" {
+		return credentialsWith(nil, token, transport), nil
 	}
-	certificates, err := certs.Open(certs.Config{Dir: dir, Role: certs.Client})
+	certificates, err := certs.Open(certs.Config{Dir: string(f.CertsDir), Role: certs.Client})
 	if err != nil {
-		return nil, nil, fmt.Errorf("--certs-dir: %w", err)
+		return nil, fmt.Errorf("--certs-dir: %w", err)
 	}
-	return credentialsWith(certificates, token, nil), certificates.Close, nil
+	return credentialsWith(certificates, token, nil), nil
+}
+
+func (c *credentials) close() {
+	if c.certificates != nil {
+		c.certificates.Close()
+	}
 }
 
 // newToken returns the token in a file, or that of the environment, or nil.
@@ -99,7 +90,7 @@ func newToken(file string) (*client.Token, error) {
 	return token, nil
 }
 
-// credentialsOf returns the credentials that runCommand has added to the context.
+// credentialsOf returns the credentials that runParsed has added to the context.
 func credentialsOf(ctx context.Context) *credentials {
 	if c, ok := ctx.Value(credentialsKey{}).(*credentials); ok {
 		return c
@@ -122,13 +113,4 @@ func (c *credentials) do(r *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 	return resp, certs.ExplainHTTP(err)
-}
-
-// sameScheme returns the address of another server of the cluster, with the scheme of the servers that
-// the command was given.
-func (f serverFlags) sameScheme(addr string) string {
-	if len(f.Server) > 0 && strings.HasPrefix(f.Server[0], "https://") {
-		return "https://" + addr
-	}
-	return addr
 }

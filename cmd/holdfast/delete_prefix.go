@@ -13,18 +13,13 @@ const previewedKeys = 10
 
 // deletePrefix deletes all keys with a prefix. Unless --yes is given, it first shows some of them and
 // asks.
-func (c *deleteCommand) deletePrefix(ctx context.Context, t *terminal, prefix string) error {
+func (c *deleteCommand) deletePrefix(ctx context.Context, t *terminal, server *client.Client, prefix string) error {
 	if prefix == "" { // an unset shell variable gives an empty prefix
 		return usageError(errors.New("--prefix is empty, which means all keys; nothing was deleted"))
 	}
 	if c.Key != "" || c.IfAbsent || len(c.IfMatch) > 0 || c.IdempotencyKey != nil {
 		return usageError(errors.New("--prefix deletes many keys, and takes no key, condition or --idempotency-key; leave them out"))
 	}
-	server, _, end, err := c.client(ctx)
-	if err != nil {
-		return err
-	}
-	defer end()
 	if !c.Yes {
 		count, err := previewKeys(ctx, t, server, prefix)
 		if err != nil || count == 0 {

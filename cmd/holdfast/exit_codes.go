@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/holdfast-io/holdfast/coordinator/mapclient"
+	"github.com/holdfast-io/holdfast/dataplane/client"
 )
 
 // The exit codes. The table exitCodes explains them.
@@ -87,4 +88,27 @@ func exitCodeOf(err error) int {
 		return exitIncarnationRefused
 	}
 	return exitFailure
+}
+
+// dataError gives an error of the client its exit code, unless it has one.
+func dataError(err error) error {
+	switch {
+	case err == nil || errors.As(err, new(exitError)):
+		return err
+	case errors.Is(err, client.ErrNotFound):
+		return exitError{err, exitFailure}
+	case errors.Is(err, client.ErrPreconditionFailed):
+		return exitError{err, exitPrecondition}
+	case errors.Is(err, client.ErrOutcomeUnknown):
+		return exitError{err, exitOutcomeUnknown}
+	case isInvalidRequest(err):
+		return exitError{err, exitUsage}
+	}
+	return exitError{err, exitNotApplied}
+}
+
+// isInvalidRequest reports whether the server refused the request itself, such as a value that is
+// too large. Repeating it does not help.
+func isInvalidRequest(err error) bool {
+	return errors.Is(err, client.ErrInvalid) || errors.Is(err, client.ErrPermissionDenied)
 }

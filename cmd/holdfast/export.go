@@ -33,12 +33,7 @@ type exportCommand struct {
 }
 
 // Run prints keys with their values, one on each line. Keys that change meanwhile may be old or new.
-func (c *exportCommand) Run(ctx context.Context, t *terminal) error {
-	server, _, end, err := c.client(ctx)
-	if err != nil {
-		return err
-	}
-	defer end()
+func (c *exportCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
 	out := bufio.NewWriter(t.out)
 	for i, err := range server.List(ctx, c.Prefix, client.WithValues()) {
 		if err == nil {
@@ -48,6 +43,6 @@ func (c *exportCommand) Run(ctx context.Context, t *terminal) error {
 			return errors.Join(dataError(err), out.Flush())
 		}
 	}
-	_, err = out.WriteString(exportEnd + "\n")
+	_, err := out.WriteString(exportEnd + "\n")
 	return errors.Join(err, out.Flush())
 }

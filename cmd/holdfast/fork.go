@@ -12,7 +12,7 @@ import (
 type forkCommand struct {
 	ClusterID string      `name:"cluster-id" required:"" env:"-" placeholder:"ID" help:"ID of the new cluster, such as staging-1. Give the same on every machine. No other cluster may have it."`
 	Dirs      []directory `arg:"" name:"dir" help:"Copied data directories of nodes, which must not run. The coordinators' directories are not needed."`
-	JSON      bool        `help:"Print JSON."`
+	outputFlags
 }
 
 // Run gives the directories the new cluster ID. It asks no server.
@@ -31,17 +31,9 @@ func (c *forkCommand) Run(_ context.Context, t *terminal) error {
 	if err != nil {
 		return err
 	}
-	if c.JSON {
-		return printJSON(t.out, struct {
-			ClusterID string             `json:"cluster_id"`
-			Settings  partition.Settings `json:"settings"`
-		}{c.ClusterID, s})
-	}
-	_, err = fmt.Fprintf(t.out, `Forked %s into cluster %s. When all nodes are forked:
+	return c.printResult(t, map[string]any{"cluster_id": c.ClusterID, "settings": s}, fmt.Sprintf(`Forked %s into cluster %s. When all nodes are forked:
   1. Start new coordinators with empty directories and
      --cluster-id %[2]s --partitions %d --replication-factor %d --min-in-sync %d
   2. Start the nodes.
-  3. Run holdfast recover-map, with --server at a new coordinator.
-`, plural(len(dirs), "node", "nodes"), c.ClusterID, s.Partitions, s.ReplicationFactor, s.MinInSync)
-	return err
+  3. Run holdfast recover-map, with --server at a new coordinator.`, plural(len(dirs), "node", "nodes"), c.ClusterID, s.Partitions, s.ReplicationFactor, s.MinInSync))
 }

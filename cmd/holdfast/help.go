@@ -61,16 +61,12 @@ func limitText(v *kong.Value) string {
 }
 
 type versionCommand struct {
-	JSON bool `name:"json" help:"Print JSON."`
+	outputFlags
 }
 
 // Run prints the version.
 func (c *versionCommand) Run(t *terminal) error {
-	if c.JSON {
-		return printJSON(t.out, map[string]string{"version": version, "go": runtime.Version(), "os": runtime.GOOS, "arch": runtime.GOARCH})
-	}
-	_, err := fmt.Fprintln(t.out, versionText())
-	return err
+	return c.printResult(t, map[string]string{"version": version, "go": runtime.Version(), "os": runtime.GOOS, "arch": runtime.GOARCH}, versionText())
 }
 
 func versionText() string {

@@ -28,17 +28,12 @@ type importCommand struct {
 
 // Run sets the keys of an export. It goes on after a failure, and prints the lines that failed, so that
 // they can be imported again. After them it prints the last line of an export, if it has read it.
-func (c *importCommand) Run(ctx context.Context, t *terminal) error {
+func (c *importCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
 	in, err := t.openInput(c.File)
 	if err != nil {
 		return err
 	}
 	defer in.Close()
-	server, _, end, err := c.client(ctx)
-	if err != nil {
-		return err
-	}
-	defer end()
 	i := importer{server: server, failed: t.out, progress: newImportProgress(t.err, sizeOf(in))}
 	if i.progress.bars != nil && isTerminal(t.out) {
 		i.failed = i.progress.bars // the bars print other lines above themselves
@@ -134,7 +129,7 @@ func (i *importer) run(ctx context.Context, in io.Reader) (complete bool, err er
 
 // importLines writes some lines.
 func (i *importer) importLines(ctx context.Context, lines []string) {
-	batch := importBatch{importer: i}
+	var batch []importLine
 	bytes := 0
 	for _, line := range lines {
 		bytes += len(line) + 1
@@ -143,9 +138,9 @@ func (i *importer) importLines(ctx context.Context, lines []string) {
 			i.note(line, err)
 			continue
 		}
-		batch.lines, batch.operations = append(batch.lines, line), append(batch.operations, operation)
+		batch = append(batch, importLine{line, operation})
 	}
-	batch.write(ctx, 1)
+	i.write(ctx, batch, 1)
 	i.progress.add(len(lines), bytes)
 }
 

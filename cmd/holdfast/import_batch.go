@@ -18,43 +18,41 @@ const importAttempts = 3
 // errExpired says that the value of a line has ended since the export. That is no failure.
 var errExpired = errors.New("the value has expired")
 
-// importBatch has lines of an export, and their operations.
-type importBatch struct {
-	*importer
-	lines      []string
-	operations []client.Op
+// importLine is a line of an export, with its operation.
+type importLine struct {
+	text      string
+	operation client.Op
 }
 
-func (b *importBatch) slice(from, to int) *importBatch {
-	return &importBatch{b.importer, b.lines[from:to], b.operations[from:to]}
-}
-
-// write writes the keys, and notes the result of each. It repeats only those whose outcome is unknown.
-func (b *importBatch) write(ctx context.Context, attempt int) {
-	if len(b.lines) == 0 {
+// write writes the keys in one batch, and notes the result of each. It repeats only those whose outcome is unknown.
+func (i *importer) write(ctx context.Context, lines []importLine, attempt int) {
+	if len(lines) == 0 {
 		return
 	}
-	results, err := b.server.Batch(ctx, b.operations)
-	if results == nil && isInvalidRequest(err) && len(b.lines) > 1 {
+	operations := make([]client.Op, len(lines))
+	for n, line := range lines {
+		operations[n] = line.operation
+	}
+	results, err := i.server.Batch(ctx, operations)
+	if results == nil && isInvalidRequest(err) && len(lines) > 1 {
 		// Nothing was applied. One of the lines is not valid, or two have the same key.
-		middle := len(b.lines) / 2
-		b.slice(0, middle).write(ctx, attempt)
-		b.slice(middle, len(b.lines)).write(ctx, attempt)
+		i.write(ctx, lines[:len(lines)/2], attempt)
+		i.write(ctx, lines[len(lines)/2:], attempt)
 		return
 	}
-	again := importBatch{importer: b.importer}
-	for n, line := range b.lines {
+	var again []importLine
+	for n, line := range lines {
 		failure := err
 		if results != nil {
 			failure = results[n].Err
 		}
 		if errors.Is(failure, client.ErrOutcomeUnknown) && attempt < importAttempts && ctx.Err() == nil {
-			again.lines, again.operations = append(again.lines, line), append(again.operations, b.operations[n])
+			again = append(again, line)
 			continue
 		}
-		b.note(line, failure)
+		i.note(line.text, failure)
 	}
-	again.write(ctx, attempt+1)
+	i.write(ctx, again, attempt+1)
 }
 
 // parseExportLine returns the operation that sets the key of a line. The decoder refuses texts that are not

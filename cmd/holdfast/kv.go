@@ -24,6 +24,17 @@ func (f dataFlags) options() []client.Option {
 	return nil
 }
 
+// printWrite prints what the flags ask for after a write: its route, its result as JSON, both or nothing.
+func (f dataFlags) printWrite(t *terminal, result dataResult, route string) error {
+	if f.Verbose {
+		fmt.Fprintln(t.err, route)
+	}
+	if f.JSON {
+		return printJSON(t.out, result)
+	}
+	return nil
+}
+
 // dataResult is the JSON output of a data command.
 type dataResult struct {
 	mapjson.Key
@@ -61,29 +72,6 @@ func newDataResult(key string, r client.ResponseInfo) dataResult {
 		Millis: float64(r.Duration.Microseconds()) / 1000}
 }
 
-// dataError gives an error of the client its exit code, unless it has one.
-func dataError(err error) error {
-	switch {
-	case err == nil || errors.As(err, new(exitError)):
-		return err
-	case errors.Is(err, client.ErrNotFound):
-		return exitError{err, exitFailure}
-	case errors.Is(err, client.ErrPreconditionFailed):
-		return exitError{err, exitPrecondition}
-	case errors.Is(err, client.ErrOutcomeUnknown):
-		return exitError{err, exitOutcomeUnknown}
-	case isInvalidRequest(err):
-		return exitError{err, exitUsage}
-	}
-	return exitError{err, exitNotApplied}
-}
-
-// isInvalidRequest reports whether the server refused the request itself, such as a value that is
-// too large. Repeating it does not help.
-func isInvalidRequest(err error) bool {
-	return errors.Is(err, client.ErrInvalid) || errors.Is(err, client.ErrPermissionDenied)
-}
-
 type getCommand struct {
 	dataFlags
 	Key   string `arg:"" help:"The key."`
@@ -91,12 +79,7 @@ type getCommand struct {
 }
 
 // Run prints the value, byte for byte.
-func (c *getCommand) Run(ctx context.Context, t *terminal) error {
-	server, ctx, end, err := c.client(ctx)
-	if err != nil {
-		return err
-	}
-	defer end()
+func (c *getCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
 	options := c.options()
 	if c.Stale {
 		options = append(options, client.Stale())
@@ -174,7 +157,7 @@ type putCommand struct {
 }
 
 // Run sets the key.
-func (c *putCommand) Run(ctx context.Context, t *terminal) error {
+func (c *putCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
 	options, err := c.writeFlags.options()
 	if err != nil {
 		return err
@@ -194,24 +177,13 @@ func (c *putCommand) Run(ctx context.Context, t *terminal) error {
 	} else if value, err = t.readValue(ctx); err != nil {
 		return err
 	}
-	server, ctx, end, err := c.client(ctx)
-	if err != nil {
-		return err
-	}
-	defer end()
 	w, err := server.Put(ctx, c.Key, value, append(options, c.dataFlags.options()...)...)
 	if err != nil {
 		return dataError(err)
 	}
-	if c.Verbose {
-		fmt.Fprintln(t.err, explainRoute(w.Info, true))
-	}
-	if !c.JSON {
-		return nil
-	}
 	out := newDataResult(c.Key, w.Info)
 	out.Created, out.ETag = &w.Created, w.ETag
-	return printJSON(t.out, out)
+	return c.printWrite(t, out, explainRoute(w.Info, true))
 }
 
 type touchCommand struct {
@@ -222,7 +194,7 @@ type touchCommand struct {
 }
 
 // Run changes when the value expires.
-func (c *touchCommand) Run(ctx context.Context, t *terminal) error {
+func (c *touchCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
 	options, err := c.writeFlags.options()
 	if err != nil {
 		return err
@@ -233,24 +205,13 @@ func (c *touchCommand) Run(ctx context.Context, t *terminal) error {
 			return usageError(fmt.Errorf("ttl %q: want a duration such as 30s, or none", c.TTL))
 		}
 	}
-	server, ctx, end, err := c.client(ctx)
-	if err != nil {
-		return err
-	}
-	defer end()
 	touched, err := server.Touch(ctx, c.Key, ttl, append(options, c.dataFlags.options()...)...)
 	if err != nil {
 		return dataError(err)
 	}
-	if c.Verbose {
-		fmt.Fprintln(t.err, explainRoute(touched.Info, true))
-	}
-	if !c.JSON {
-		return nil
-	}
 	out := newDataResult(c.Key, touched.Info)
 	out.ETag = touched.ETag
-	return printJSON(t.out, out)
+	return c.printWrite(t, out, explainRoute(touched.Info, true))
 }
 
 type deleteCommand struct {
@@ -262,9 +223,9 @@ type deleteCommand struct {
 }
 
 // Run deletes the key. It succeeds if the key does not exist, as in HTTP.
-func (c *deleteCommand) Run(ctx context.Context, t *terminal) error {
+func (c *deleteCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
 	if c.Prefix != nil {
-		return c.deletePrefix(ctx, t, *c.Prefix)
+		return c.deletePrefix(ctx, t, server, *c.Prefix)
 	}
 	if c.Key == "" {
 		return usageError(errors.New("give a key, or --prefix"))
@@ -273,25 +234,13 @@ func (c *deleteCommand) Run(ctx context.Context, t *terminal) error {
 	if err != nil {
 		return err
 	}
-	server, ctx, end, err := c.client(ctx)
-	if err != nil {
-		return err
-	}
-	defer end()
 	d, err := server.Delete(ctx, c.Key, append(options, c.dataFlags.options()...)...)
 	if err != nil {
 		return dataError(err)
 	}
-	if c.Verbose {
-		fmt.Fprintln(t.err, explainRoute(d.Info, d.Existed))
-		if !d.Existed {
-			fmt.Fprintln(t.err, "the key did not exist")
-		}
+	out, route := newDataResult(c.Key, d.Info), explainRoute(d.Info, d.Existed)
+	if out.Existed = &d.Existed; !d.Existed {
+		route += "\nthe key did not exist"
 	}
-	if c.JSON {
-		out := newDataResult(c.Key, d.Info)
-		out.Existed = &d.Existed
-		return printJSON(t.out, out)
-	}
-	return nil
+	return c.printWrite(t, out, route)
 }

@@ -44,17 +44,12 @@ func newListedItem(i *client.Item, withValue bool) listedItem {
 }
 
 // Run prints the keys.
-func (c *listCommand) Run(ctx context.Context, t *terminal) error {
+func (c *listCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
 	if c.Limit < 0 {
 		return usageError(fmt.Errorf("--limit %d: want 0 or more", c.Limit))
 	}
-	server, _, end, err := c.client(ctx)
-	if err != nil {
-		return err
-	}
-	defer end()
 	out := bufio.NewWriter(t.out)
-	err = c.print(ctx, server, out)
+	err := c.print(ctx, server, out)
 	return errors.Join(err, out.Flush())
 }
 

@@ -21,24 +21,34 @@ type logFlags struct {
 func (f logFlags) open(t *terminal, flags func(*commandLine) logFlags) (log *slog.Logger, closeLog func()) {
 	signal.Ignore(syscall.SIGPIPE)
 	logger := logging.New(t.err, f.LogLevel, f.LogFormat == "json")
+	stop := onHangup(func() {
+		line := &commandLine{}
+		if _, err := newParser(line, io.Discard, io.Discard).Parse(t.args); err != nil {
+			logger.Error("cannot reload the log level; keeping the current one", "err", err)
+			return
+		}
+		logger.Level.Set(flags(line).LogLevel)
+		logger.Info("log level reloaded", "log_level", flags(line).LogLevel)
+	})
+	return logger.Logger, func() {
+		stop()
+		logger.Close()
+	}
+}
+
+// onHangup calls reload after each SIGHUP. stop ends the calls, and waits for the last one.
+func onHangup(reload func()) (stop func()) {
 	hangups, done := make(chan os.Signal, 1), make(chan struct{})
 	signal.Notify(hangups, syscall.SIGHUP)
 	go func() {
 		defer close(done)
 		for range hangups {
-			line := &commandLine{}
-			if _, err := newParser(line, io.Discard, io.Discard).Parse(t.args); err != nil {
-				logger.Error("cannot reload the log level; keeping the current one", "err", err)
-				continue
-			}
-			logger.Level.Set(flags(line).LogLevel)
-			logger.Info("log level reloaded", "log_level", flags(line).LogLevel)
+			reload()
 		}
 	}()
-	return logger.Logger, func() {
+	return func() {
 		signal.Stop(hangups)
 		close(hangups)
 		<-done
-		logger.Close()
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"text/tabwriter"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
@@ -17,7 +16,7 @@ type nodeSetFlags struct {
 	Server  []string      `placeholder:"URL" env:"HOLDFAST_SERVER" default:"127.0.0.1:7070" help:"Nodes to ask. compact and quarantine empty work only on the node's own machine."`
 	All     bool          `env:"-" help:"Ask every node of the cluster."`
 	Timeout time.Duration `placeholder:"DURATION" default:"30m" help:"Longest wait for all nodes together."`
-	JSON    bool          `name:"json" help:"Print JSON."`
+	outputFlags
 	credentialFlags
 }
 
@@ -50,20 +49,11 @@ func (f nodeSetFlags) nodes(ctx context.Context) ([]string, error) {
 func requestNode(ctx context.Context, method, address string, into any) (id string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, nodeTimeout)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, method, address, http.NoBody)
-	if err != nil {
-		return "", err
-	}
-	resp, err := credentialsOf(ctx).do(req)
-	if err != nil {
-		return "", err
-	}
-	id = resp.Header.Get("Holdfast-Node")
-	if id == "" {
-		_ = resp.Body.Close()
+	header, err := ask(ctx, method, address, into)
+	if header != nil && header.Get(nodeHeader) == "" {
 		return "", fmt.Errorf("%s is not a data node; name one with --server", address)
 	}
-	return id, decodeResponse(resp, into)
+	return header.Get(nodeHeader), err
 }
 
 // forEachNode calls request with each node, and print with the node's ID and its answer. With --json,
@@ -157,42 +147,41 @@ type quarantineAnswer struct {
 	Bytes int64                     `json:"bytes"`
 }
 
+// askQuarantines sends each node a request about its quarantine. See forEachNode.
+func (f nodeSetFlags) askQuarantines(ctx context.Context, t *terminal, method, path string, print func(id string, q quarantineAnswer) error) error {
+	servers, err := f.nodes(ctx)
+	if err != nil {
+		return err
+	}
+	return forEachNode(ctx, t, f, servers, func(ctx context.Context, server string) (id string, q quarantineAnswer, err error) {
+		id, err = requestNode(ctx, method, server+path, &q)
+		return id, q, err
+	}, print)
+}
+
 type quarantineListCommand struct{ nodeSetFlags }
 
 // Run lists the files.
 func (c *quarantineListCommand) Run(ctx context.Context, t *terminal) error {
-	servers, err := c.nodes(ctx)
-	if err != nil {
-		return err
-	}
-	table := tabwriter.NewWriter(t.out, 0, 0, 2, ' ', 0)
-	if !c.JSON {
-		fmt.Fprintln(table, "NODE\tPARTITION\tSIZE\tMODIFIED\tFILE IN THE DATA DIRECTORY")
-	}
-	err = forEachNode(ctx, t, c.nodeSetFlags, servers, func(ctx context.Context, server string) (id string, q quarantineAnswer, err error) {
-		id, err = requestNode(ctx, http.MethodGet, server+"/v1/quarantine", &q)
-		return id, q, err
-	}, func(id string, q quarantineAnswer) error {
+	rows, answers := table{{"NODE", "PARTITION", "SIZE", "MODIFIED", "FILE IN THE DATA DIRECTORY"}}, 0
+	err := c.askQuarantines(ctx, t, http.MethodGet, "/v1/quarantine", func(id string, q quarantineAnswer) error {
+		answers++
 		for _, f := range q.Files {
-			fmt.Fprintf(table, "%s\t%v\t%v\t%s\t%s\n", id, f.Partition, byteSize(f.Bytes), f.Modified.UTC().Format(time.DateTime), f.Path)
+			rows.add(id, f.Partition, byteSize(f.Bytes), f.Modified.UTC().Format(time.DateTime), f.Path)
 		}
 		return nil
 	})
-	return errors.Join(err, table.Flush())
+	if answers == 0 { // all nodes have failed, or the output is JSON
+		return err
+	}
+	return errors.Join(err, rows.print(t.out))
 }
 
 type quarantineEmptyCommand struct{ nodeSetFlags }
 
 // Run deletes the files.
 func (c *quarantineEmptyCommand) Run(ctx context.Context, t *terminal) error {
-	servers, err := c.nodes(ctx)
-	if err != nil {
-		return err
-	}
-	return forEachNode(ctx, t, c.nodeSetFlags, servers, func(ctx context.Context, server string) (id string, q quarantineAnswer, err error) {
-		id, err = requestNode(ctx, http.MethodPost, server+"/v1/quarantine/empty", &q)
-		return id, q, err
-	}, func(id string, q quarantineAnswer) error {
+	return c.askQuarantines(ctx, t, http.MethodPost, "/v1/quarantine/empty", func(id string, q quarantineAnswer) error {
 		_, err := fmt.Fprintf(t.out, "%s: deleted %s, %v\n", id, plural(len(q.Files), "file", "files"), byteSize(q.Bytes))
 		return err
 	})

@@ -16,21 +16,11 @@ type nodeFlags struct {
 }
 
 func (f nodeFlags) runCommand(ctx context.Context, action string, body any) (done coordinator.AdminResult, err error) {
-	err = f.apply(ctx, f.path(action), body, &done)
+	err = f.apply(ctx, nodePath(f.Node, action), body, &done)
 	return done, err
 }
 
-func (f nodeFlags) path(action string) string {
-	return "/v1/nodes/" + url.PathEscape(f.Node) + "/" + action
-}
-
-func (f nodeFlags) printResult(t *terminal, done coordinator.AdminResult, result string) error {
-	if f.JSON {
-		return printJSON(t.out, done)
-	}
-	_, err := fmt.Fprintf(t.out, "%s %s\n", f.Node, result)
-	return err
-}
+func nodePath(node, action string) string { return "/v1/nodes/" + url.PathEscape(node) + "/" + action }
 
 type drainCommand struct {
 	nodeFlags
@@ -51,11 +41,7 @@ type undrainCommand struct{ nodeFlags }
 
 // Run makes a node active again.
 func (c *undrainCommand) Run(ctx context.Context, t *terminal) error {
-	done, err := c.runCommand(ctx, "undrain", nil)
-	if err != nil {
-		return err
-	}
-	return c.printResult(t, done, "is active and gets replicas again")
+	return c.change(ctx, t, nodePath(c.Node, "undrain"), nil, c.Node+" is active and gets replicas again")
 }
 
 type weightCommand struct {
@@ -69,7 +55,7 @@ func (c *weightCommand) Run(ctx context.Context, t *terminal) error {
 	if err != nil {
 		return err
 	}
-	return c.printResult(t, done, fmt.Sprintf("has weight %d", done.Weight))
+	return c.printResult(t, done, fmt.Sprintf("%s has weight %d", c.Node, done.Weight))
 }
 
 type removeCommand struct {
@@ -95,7 +81,10 @@ func (c *removeCommand) Run(ctx context.Context, t *terminal) error {
 	if err := c.remove(ctx, t); err != nil || !c.Revoke {
 		return err
 	}
-	return c.revoke(ctx, t)
+	if _, err := c.forPart("revoke").applyAccess(ctx, t, "/v1/certificates/revoke", map[string]string{"subject": "node/" + c.Node}); err != nil {
+		return fmt.Errorf("%s is removed, but its certificates are still valid: %w", c.Node, err)
+	}
+	return nil
 }
 
 func (c *removeCommand) remove(ctx context.Context, t *terminal) error {
@@ -109,28 +98,14 @@ func (c *removeCommand) remove(ctx context.Context, t *terminal) error {
 	return c.waitForMembership(ctx, t, c.Detach, done, func(n *nodeSummary) bool { return n == nil }, "is removed")
 }
 
-// revoke revokes the certificates of the removed node.
-func (c *removeCommand) revoke(ctx context.Context, t *terminal) error {
-	f := c.adminFlags
-	if f.OperationID != "" {
-		f.OperationID += "-revoke"
-	}
-	var done coordinator.AccessResult
-	if err := f.applySlowly(ctx, "/v1/certificates/revoke", map[string]string{"subject": "node/" + c.Node}, &done); err != nil {
-		return fmt.Errorf("%s is removed, but its certificates are still valid: %w", c.Node, err)
-	}
-	printAccessNotes(t, &done)
-	return nil
-}
-
 // removeLost removes a node with its replicas, after it showed the possible loss of data.
 func (c *removeCommand) removeLost(ctx context.Context, t *terminal) error {
 	var preview coordinator.AdminResult
-	if err := c.preview(ctx, c.path("remove"), removeRequest{Lost: true}, &preview); err != nil {
+	if err := c.preview(ctx, nodePath(c.Node, "remove"), removeRequest{Lost: true}, &preview); err != nil {
 		return err
 	}
 	if preview.Done { // an earlier command with this operation ID was applied
-		return c.printResult(t, preview, "is removed")
+		return c.printResult(t, preview, c.Node+" is removed")
 	}
 	fmt.Fprintf(t.err, "The process of %s must be stopped for good. Possible data loss: %s.\n", c.Node, preview.MayLose)
 	if !c.Yes {
@@ -138,9 +113,5 @@ func (c *removeCommand) removeLost(ctx context.Context, t *terminal) error {
 			return err
 		}
 	}
-	done, err := c.runCommand(ctx, "remove", removeRequest{Lost: true, Confirm: true, Incarnation: preview.Incarnation})
-	if err != nil {
-		return err
-	}
-	return c.printResult(t, done, "is removed")
+	return c.change(ctx, t, nodePath(c.Node, "remove"), removeRequest{Lost: true, Confirm: true, Incarnation: preview.Incarnation}, c.Node+" is removed")
 }

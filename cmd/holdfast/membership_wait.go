@@ -13,7 +13,7 @@ import (
 // the meantime. An error says that the wait failed; the command was applied in any case.
 func (f nodeFlags) waitForMembership(ctx context.Context, t *terminal, detach bool, done coordinator.AdminResult, reached func(*nodeSummary) bool, result string) error {
 	if detach {
-		return f.printResult(t, done, fmt.Sprintf("is %v. To follow the moves: holdfast moves --watch", done.Membership))
+		return f.printResult(t, done, fmt.Sprintf("%s is %v. To follow the moves: holdfast moves --watch", f.Node, done.Membership))
 	}
 	shown := newMoveDisplay(t.err)
 	defer shown.close()
@@ -28,7 +28,7 @@ func (f nodeFlags) waitForMembership(ctx context.Context, t *terminal, detach bo
 			return exitError{fmt.Errorf("%s is %v now, because another command replaced this one", f.Node, node.Membership), exitPrecondition}
 		case reached(node):
 			shown.close()
-			return f.printResult(t, done, result)
+			return f.printResult(t, done, f.Node+" "+result)
 		case node == nil:
 			return exitError{fmt.Errorf("%s is no longer in the cluster, because another command replaced this one", f.Node), exitPrecondition}
 		}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"net"
 	"sync"
@@ -165,13 +164,4 @@ func (c *nodeCommand) config(log *slog.Logger, fail func(error)) dataplane.Confi
 		config.Timings.SlowReplicaAfter = -1 // no replica is ever removed for being slow
 	}
 	return config
-}
-
-// checkAboveZero returns an error if a flag's value is zero or negative. The configuration
-// structs treat zero as "use the default", but an operator who sets zero means zero.
-func checkAboveZero[T int | time.Duration](flag string, value T) error {
-	if value <= 0 {
-		return fmt.Errorf("--%s %v: want a value above 0", flag, value)
-	}
-	return nil
 }

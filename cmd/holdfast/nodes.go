@@ -3,9 +3,7 @@ package main
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"slices"
-	"text/tabwriter"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/partition"
@@ -30,30 +28,21 @@ func (c *nodesCommand) Run(ctx context.Context, t *terminal) error {
 	if err != nil {
 		return err
 	}
-	if c.JSON {
-		return printJSON(t.out, map[string]any{"nodes": nodes})
-	}
-	withMetadata := slices.ContainsFunc(nodes, func(n nodeSummary) bool { return len(n.Metadata) > 0 })
-	table := tabwriter.NewWriter(t.out, 0, 0, 2, ' ', 0)
-	fmt.Fprint(table, "NODE\tSTATE\tMEMBERSHIP\tZONE\tWEIGHT\tPRIMARIES\tIN SYNC\tLEARNERS\tADDRESS")
-	if withMetadata {
-		fmt.Fprint(table, "\tMETADATA")
-	}
-	fmt.Fprintln(table)
+	rows := table{{"NODE", "STATE", "MEMBERSHIP", "ZONE", "WEIGHT", "PRIMARIES", "IN SYNC", "LEARNERS", "ADDRESS", "METADATA"}}
 	for _, n := range nodes {
-		fmt.Fprintf(table, "%s\t%s\t%v\t%s\t%d\t%d\t%d\t%d\t%s",
-			n.ID, n.State, n.Membership, dash(n.Zone), n.Weight, n.Primaries, n.Replicas, n.Learners, nodeAddress(&n.Node))
-		if withMetadata {
-			fmt.Fprint(table, "\t", dash(pairList(n.Metadata)))
-		}
-		fmt.Fprintln(table)
+		rows.add(n.ID, n.State, n.Membership, n.Zone, n.Weight, n.Primaries, n.Replicas, n.Learners, nodeAddress(&n.Node), pairList(n.Metadata))
 	}
-	return table.Flush()
+	if !slices.ContainsFunc(nodes, func(n nodeSummary) bool { return len(n.Metadata) > 0 }) {
+		for i, row := range rows {
+			rows[i] = row[:len(row)-1]
+		}
+	}
+	return c.printTable(t, map[string]any{"nodes": nodes}, rows)
 }
 
 // nodeAddress returns the address of a node. Servers that use the library have only services.
 func nodeAddress(n *mapjson.Node) string {
-	return dash(cmp.Or(n.HTTPAddr, n.PeerAddr, pairList(n.Services)))
+	return cmp.Or(n.HTTPAddr, n.PeerAddr, pairList(n.Services), "-")
 }
 
 // nodeSummaries returns the nodes, and the version of the partition map that they are from. The
@@ -67,25 +56,25 @@ func (f serverFlags) nodeSummaries(ctx context.Context) ([]nodeSummary, uint64, 
 	if err != nil {
 		return nil, 0, err
 	}
+	primaries, replicas, learners := countReplicas(partitions.Partitions)
 	summaries := make([]nodeSummary, len(nodes.Nodes))
-	byID := map[partition.NodeID]*nodeSummary{}
 	for i, n := range nodes.Nodes {
-		summaries[i].Node = n
-		byID[n.ID] = &summaries[i]
-	}
-	count := func(id partition.NodeID, field func(*nodeSummary) *int) {
-		if n := byID[id]; n != nil {
-			*field(n)++
-		}
-	}
-	for _, p := range partitions.Partitions {
-		count(p.Primary, func(n *nodeSummary) *int { return &n.Primaries })
-		for _, id := range p.Replicas {
-			count(id, func(n *nodeSummary) *int { return &n.Replicas })
-		}
-		for _, id := range p.Learners {
-			count(id, func(n *nodeSummary) *int { return &n.Learners })
-		}
+		summaries[i] = nodeSummary{Node: n, Primaries: primaries[n.ID], Replicas: replicas[n.ID], Learners: learners[n.ID]}
 	}
 	return summaries, min(nodes.Version, partitions.Version), nil
+}
+
+// countReplicas returns how many primaries, replicas in sync and learners each node has.
+func countReplicas(partitions []mapjson.Partition) (primaries, replicas, learners map[partition.NodeID]int) {
+	primaries, replicas, learners = map[partition.NodeID]int{}, map[partition.NodeID]int{}, map[partition.NodeID]int{}
+	for _, p := range partitions {
+		primaries[p.Primary]++
+		for _, id := range p.Replicas {
+			replicas[id]++
+		}
+		for _, id := range p.Learners {
+			learners[id]++
+		}
+	}
+	return primaries, replicas, learners
 }

@@ -1,13 +1,12 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
-	"text/tabwriter"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/partition"
-	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
 type partitionsCommand struct {
@@ -16,7 +15,7 @@ type partitionsCommand struct {
 }
 
 // Run lists the partitions.
-func (c *partitionsCommand) Run(ctx context.Context, t *terminal) error {
+func (c *partitionsCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
 	only := partition.ID(0)
 	if c.Partition != "" {
 		id, err := partition.ParseID(c.Partition)
@@ -25,9 +24,9 @@ func (c *partitionsCommand) Run(ctx context.Context, t *terminal) error {
 		}
 		only = id
 	}
-	answer, err := queryCluster(ctx, c.serverFlags, (*client.Client).Partitions)
+	answer, err := server.Partitions(ctx)
 	if err != nil {
-		return err
+		return dataError(err)
 	}
 	if c.Partition != "" {
 		if int(only) >= len(answer.Partitions) {
@@ -35,15 +34,11 @@ func (c *partitionsCommand) Run(ctx context.Context, t *terminal) error {
 		}
 		answer.Partitions = answer.Partitions[only : only+1]
 	}
-	if c.JSON {
-		return printJSON(t.out, answer)
-	}
-	table := tabwriter.NewWriter(t.out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(table, "PARTITION\tEPOCH\tPRIMARY\tIN SYNC\tLEARNERS\tELIGIBLE")
+	rows := table{{"PARTITION", "EPOCH", "PRIMARY", "IN SYNC", "LEARNERS", "ELIGIBLE"}}
 	for _, p := range answer.Partitions {
-		fmt.Fprintf(table, "%v\t%d\t%s\t%s\t%s\t%s\n", p.ID, p.Epoch, dash(string(p.Primary)), nodeList(p.Replicas), nodeList(p.Learners), nodeList(p.Eligible))
+		rows.add(p.ID, p.Epoch, p.Primary, nodeList(p.Replicas), nodeList(p.Learners), nodeList(p.Eligible))
 	}
-	return table.Flush()
+	return c.printTable(t, answer, rows)
 }
 
 type locateCommand struct {
@@ -52,16 +47,10 @@ type locateCommand struct {
 }
 
 // Run shows the partition of a key.
-func (c *locateCommand) Run(ctx context.Context, t *terminal) error {
-	l, err := queryCluster(ctx, c.serverFlags, func(server *client.Client, ctx context.Context) (*mapjson.Location, error) {
-		return server.Locate(ctx, c.Key)
-	})
+func (c *locateCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
+	l, err := server.Locate(ctx, c.Key)
 	if err != nil {
-		return err
+		return dataError(err)
 	}
-	if c.JSON {
-		return printJSON(t.out, l)
-	}
-	_, err = fmt.Fprintf(t.out, "%q is in %v: primary %s, in sync %s, epoch %d\n", c.Key, l.Partition, orDefault(string(l.Primary), "none"), nodeList(l.Replicas), l.Epoch)
-	return err
+	return c.printResult(t, l, fmt.Sprintf("%q is in %v: primary %s, in sync %s, epoch %d", c.Key, l.Partition, cmp.Or(l.Primary, "none"), nodeList(l.Replicas), l.Epoch))
 }

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"fmt"
 	"io"
 	"os"
@@ -15,52 +14,6 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
-
-// pollInterval is the time between two requests of a command that waits.
-const pollInterval = 300 * time.Millisecond
-
-// watch shows moves until none is in progress or planned, three times in a row.
-func (c *movesListCommand) watch(ctx context.Context, t *terminal) error {
-	shown := newMoveDisplay(t.out)
-	defer shown.close()
-	for quiet := 0; quiet < 3; {
-		moves, err := c.moves(ctx)
-		if err != nil {
-			return err
-		}
-		shown.update(moves)
-		left := len(moves.Moves)
-		if r := moves.Rebalance; left == 0 && !r.Paused && r.MaxConcurrentMoves > 0 && r.MaxConcurrentMovesPerNode > 0 {
-			// The throttle may delay the next move, so look at the plan too.
-			var plan mapjson.Plan
-			if err := c.getFromCoordinators(ctx, "/v1/plan", &plan); err != nil {
-				return err
-			}
-			left = plan.Underway + len(plan.Moves)
-		}
-		if quiet++; left > 0 {
-			quiet = 0
-		}
-		if err := sleep(ctx, pollInterval); err != nil {
-			return err
-		}
-	}
-	shown.close()
-	_, err := fmt.Fprintln(t.out, "No moves left.")
-	return err
-}
-
-// sleep waits for d. It returns an error if ctx ends first.
-func sleep(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-timer.C:
-		return nil
-	}
-}
 
 // moveDisplay shows moves: as progress bars on a terminal, otherwise with one line when a move starts
 // and one when it ends.

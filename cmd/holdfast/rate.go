@@ -12,7 +12,6 @@ import (
 type rateEstimator struct {
 	inBytes bool // the samples are bytes, not entries
 	first   sample
-	last    sample
 }
 
 type sample struct {
@@ -37,17 +36,16 @@ func (p *rateEstimator) update(t time.Time, now mapjson.Progress) string {
 	if inBytes := now.TotalBytes > 0; p.first.at.IsZero() || inBytes != p.inBytes {
 		p.inBytes, p.first = inBytes, seen
 	}
-	p.last = seen
-	elapsed := p.last.at.Sub(p.first.at).Seconds()
+	elapsed := seen.at.Sub(p.first.at).Seconds()
 	if elapsed <= 0 {
 		return ""
 	}
 	text := ""
-	if rate := float64(p.last.done-p.first.done) / elapsed; p.inBytes && rate > 0 {
+	if rate := float64(seen.done-p.first.done) / elapsed; p.inBytes && rate > 0 {
 		text = fmt.Sprintf(", %v/s", byteSize(rate))
 	}
-	if rate := float64(p.first.left-p.last.left) / elapsed; rate > 0 && p.last.left > 0 {
-		left := time.Duration(float64(p.last.left) / rate * float64(time.Second))
+	if rate := float64(p.first.left-seen.left) / elapsed; rate > 0 && seen.left > 0 {
+		left := time.Duration(float64(seen.left) / rate * float64(time.Second))
 		text += fmt.Sprintf(", %v left", max(left, time.Second).Round(time.Second))
 	}
 	return text

@@ -1,11 +1,10 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
-	"text/tabwriter"
 
-	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
@@ -62,22 +61,18 @@ func (c *movesListCommand) Run(ctx context.Context, t *terminal) error {
 	if c.JSON {
 		return printJSON(t.out, moves)
 	}
-	table := tabwriter.NewWriter(t.out, 0, 0, 2, ' ', 0)
+	var rows table
 	if len(moves.Moves) > 0 {
-		fmt.Fprintln(table, "PARTITION\tFROM\tTO\tSTEP\tPROGRESS\tREASON")
+		rows.add("PARTITION", "FROM", "TO", "STEP", "PROGRESS", "REASON")
 	}
 	for _, v := range moves.Moves {
-		to := v.To
-		if v.Primary != "" {
-			to = v.Primary
-		}
 		progress := progressText(v)
 		if v.StuckReason != "" {
 			progress += ", stuck: " + v.StuckReason
 		}
-		fmt.Fprintf(table, "%v\t%s\t%s\t%s\t%s\t%s\n", v.Partition, dash(string(v.From)), dash(string(to)), v.Step, progress, v.Reason)
+		rows.add(v.Partition, v.From, cmp.Or(v.Primary, v.To), v.Step, progress, v.Reason)
 	}
-	if err := table.Flush(); err != nil {
+	if err := rows.print(t.out); err != nil {
 		return err
 	}
 	r := moves.Rebalance
@@ -87,6 +82,37 @@ func (c *movesListCommand) Run(ctx context.Context, t *terminal) error {
 	}
 	_, err = fmt.Fprintf(t.out, "%s in progress.%s Limits: %d moves at a time, %d for each node, %s.\n",
 		plural(len(moves.Moves), "move", "moves"), paused, r.MaxConcurrentMoves, r.MaxConcurrentMovesPerNode, throttleText(r.Throttle))
+	return err
+}
+
+// watch shows moves until none is in progress or planned, three times in a row.
+func (c *movesListCommand) watch(ctx context.Context, t *terminal) error {
+	shown := newMoveDisplay(t.out)
+	defer shown.close()
+	for quiet := 0; quiet < 3; {
+		moves, err := c.moves(ctx)
+		if err != nil {
+			return err
+		}
+		shown.update(moves)
+		left := len(moves.Moves)
+		if r := moves.Rebalance; left == 0 && !r.Paused && r.MaxConcurrentMoves > 0 && r.MaxConcurrentMovesPerNode > 0 {
+			// The throttle may delay the next move, so look at the plan too.
+			var plan mapjson.Plan
+			if err := c.getFromCoordinators(ctx, "/v1/plan", &plan); err != nil {
+				return err
+			}
+			left = plan.Underway + len(plan.Moves)
+		}
+		if quiet++; left > 0 {
+			quiet = 0
+		}
+		if err := sleep(ctx, pollInterval); err != nil {
+			return err
+		}
+	}
+	shown.close()
+	_, err := fmt.Fprintln(t.out, "No moves left.")
 	return err
 }
 
@@ -126,42 +152,22 @@ func (c *movesCancelCommand) Run(ctx context.Context, t *terminal) error {
 		}
 		partitions[i] = id
 	}
-	var done coordinator.AdminResult
-	if err := c.apply(ctx, "/v1/moves/cancel", map[string]any{"partitions": partitions}, &done); err != nil {
-		return err
-	}
-	if c.JSON {
-		return printJSON(t.out, done)
-	}
-	_, err := fmt.Fprintln(t.out, "Cancelled. For 10 minutes, the destination nodes get only replicas that no other node can take. To stop all moves: holdfast pause")
-	return err
-}
-
-// changeRebalance changes some of the settings for moves, and prints the result.
-func (f adminFlags) changeRebalance(ctx context.Context, t *terminal, change partition.RebalanceChange, result string) error {
-	var done coordinator.AdminResult
-	if err := f.apply(ctx, "/v1/rebalance", change, &done); err != nil {
-		return err
-	}
-	if f.JSON {
-		return printJSON(t.out, done)
-	}
-	_, err := fmt.Fprintln(t.out, result)
-	return err
+	return c.change(ctx, t, "/v1/moves/cancel", map[string]any{"partitions": partitions},
+		"Cancelled. For 10 minutes, the destination nodes get only replicas that no other node can take. To stop all moves: holdfast pause")
 }
 
 type pauseCommand struct{ adminFlags }
 
 // Run pauses rebalancing.
 func (c *pauseCommand) Run(ctx context.Context, t *terminal) error {
-	return c.changeRebalance(ctx, t, partition.RebalanceChange{Paused: new(true)}, "Paused: no new moves start. Moves in progress finish.")
+	return c.change(ctx, t, "/v1/rebalance", partition.RebalanceChange{Paused: new(true)}, "Paused: no new moves start. Moves in progress finish.")
 }
 
 type resumeCommand struct{ adminFlags }
 
 // Run ends a pause.
 func (c *resumeCommand) Run(ctx context.Context, t *terminal) error {
-	return c.changeRebalance(ctx, t, partition.RebalanceChange{Paused: new(false)}, "Resumed: new moves start when they are needed.")
+	return c.change(ctx, t, "/v1/rebalance", partition.RebalanceChange{Paused: new(false)}, "Resumed: new moves start when they are needed.")
 }
 
 type throttleCommand struct {
@@ -189,7 +195,7 @@ func (c *throttleCommand) Run(ctx context.Context, t *terminal) error {
 		change.MaxConcurrentMovesPerNode = &c.MaxConcurrentMovesPerNode
 		result += fmt.Sprintf(", %d for each node", c.MaxConcurrentMovesPerNode)
 	}
-	return c.changeRebalance(ctx, t, change, result+".")
+	return c.change(ctx, t, "/v1/rebalance", change, result+".")
 }
 
 func throttleText(throttle int64) string {

@@ -20,11 +20,7 @@ func (c *recoverCommand) Run(ctx context.Context, t *terminal) error {
 	if err != nil {
 		return err
 	}
-	done, err := c.recover(ctx, "/v1/recover", request)
-	if err != nil {
-		return err
-	}
-	return c.printRecovery(t, done)
+	return c.recover(ctx, t, "/v1/recover", request)
 }
 
 type unsafeRecoverCommand struct {
@@ -57,11 +53,7 @@ func (c *unsafeRecoverCommand) Run(ctx context.Context, t *terminal) error {
 			return err
 		}
 	}
-	done, err := c.recover(ctx, "/v1/unsafe-recover", confirmed(&preview))
-	if err != nil {
-		return err
-	}
-	return c.printRecovery(t, done)
+	return c.recover(ctx, t, "/v1/unsafe-recover", confirmed(&preview))
 }
 
 // previewText says what an unsafe recovery would do to a partition.
@@ -91,15 +83,15 @@ func confirmed(p *coordinator.PartitionRecovery) recoveryRequest {
 	return recoveryRequest{Partition: p.Partition, Node: p.Node, Epoch: p.Epoch, Confirm: true}
 }
 
-func (f adminFlags) recover(ctx context.Context, path string, r recoveryRequest) (done coordinator.PartitionRecovery, err error) {
-	err = f.apply(ctx, path, r, &done)
-	return done, err
+// recover promotes a replica, and prints the result.
+func (f adminFlags) recover(ctx context.Context, t *terminal, path string, request recoveryRequest) error {
+	var done coordinator.PartitionRecovery
+	if err := f.apply(ctx, path, request, &done); err != nil {
+		return err
+	}
+	return f.printRecovery(t, done)
 }
 
 func (f adminFlags) printRecovery(t *terminal, done coordinator.PartitionRecovery) error {
-	if f.JSON {
-		return printJSON(t.out, done)
-	}
-	_, err := fmt.Fprintf(t.out, "%v: %s is the primary, in epoch %d\n", done.Partition, done.Node, done.Epoch)
-	return err
+	return f.printResult(t, done, fmt.Sprintf("%v: %s is the primary, in epoch %d", done.Partition, done.Node, done.Epoch))
 }

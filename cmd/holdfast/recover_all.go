@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strconv"
 	"strings"
 
 	"github.com/holdfast-io/holdfast/coordinator"
@@ -27,20 +28,14 @@ func (c *unsafeRecoverCommand) recoverAll(ctx context.Context, t *terminal) erro
 		_, err := fmt.Fprintln(t.out, "Every partition has a live primary.")
 		return err
 	}
-	done := []coordinator.PartitionRecovery{}
+	done := make([]coordinator.PartitionRecovery, len(previews))
 	for i := range previews {
-		result, err := c.flagsFor(previews[i].Partition).recover(ctx, "/v1/unsafe-recover", confirmed(&previews[i]))
-		if err != nil {
-			return fmt.Errorf("stopped after %s: %w", plural(len(done), "partition", "partitions"), err)
+		if err := c.flagsFor(previews[i].Partition).apply(ctx, "/v1/unsafe-recover", confirmed(&previews[i]), &done[i]); err != nil {
+			return fmt.Errorf("stopped after %s: %w", plural(i, "partition", "partitions"), err)
 		}
-		done = append(done, result)
 	}
-	if c.JSON {
-		if err := printJSON(t.out, done); err != nil {
-			return err
-		}
-	} else {
-		fmt.Fprintf(t.out, "Recovered %s.\n", plural(len(done), "partition", "partitions"))
+	if err := c.printResult(t, done, "Recovered "+plural(len(done), "partition", "partitions")+"."); err != nil {
+		return err
 	}
 	if refused {
 		return exitError{errors.New("some partitions still have no live primary, for the reasons above"), exitPrecondition}
@@ -89,11 +84,7 @@ func (c *unsafeRecoverCommand) previewAll(ctx context.Context, t *terminal) (pre
 
 // flagsFor returns the flags for one partition of several, with an operation ID of its own.
 func (c *unsafeRecoverCommand) flagsFor(id partition.ID) adminFlags {
-	f := c.adminFlags
-	if f.OperationID != "" {
-		f.OperationID = fmt.Sprintf("%s-%d", f.OperationID, id)
-	}
-	return f
+	return c.forPart(strconv.Itoa(int(id)))
 }
 
 // partitionGroups collects the partitions for which the same text is printed.

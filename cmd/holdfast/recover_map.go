@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -11,9 +12,9 @@ import (
 
 type recoverMapCommand struct {
 	adminFlags
-	Lost   []string `env:"-" placeholder:"ID" help:"Nodes whose disks are lost for good, or whose reports must not count."`
-	DryRun bool     `env:"-" help:"Show the result, and change nothing."`
-	Yes    bool     `env:"-" help:"Do not ask for confirmation."`
+	Lost   []partition.NodeID `env:"-" placeholder:"ID" help:"Nodes whose disks are lost for good, or whose reports must not count."`
+	DryRun bool               `env:"-" help:"Show the result, and change nothing."`
+	Yes    bool               `env:"-" help:"Do not ask for confirmation."`
 }
 
 // recoverMapRequest is the body of the request.
@@ -25,16 +26,13 @@ type recoverMapRequest struct {
 
 // Run rebuilds the partition map from the nodes' reports, after it showed the result.
 func (c *recoverMapCommand) Run(ctx context.Context, t *terminal) error {
-	request := recoverMapRequest{}
-	for _, id := range c.Lost {
-		request.Lost = append(request.Lost, partition.NodeID(id))
-	}
+	request := recoverMapRequest{Lost: c.Lost}
 	var preview coordinator.MapRecovery
 	if err := c.preview(ctx, "/v1/recover-map", request, &preview); err != nil {
 		return err
 	}
 	if preview.Done { // an earlier command with this operation ID was applied
-		return c.printResult(t, preview)
+		return c.printRecovered(t, preview)
 	}
 	if c.DryRun && c.JSON {
 		return printJSON(t.out, preview)
@@ -58,7 +56,7 @@ func (c *recoverMapCommand) Run(ctx context.Context, t *terminal) error {
 	if err := c.apply(ctx, "/v1/recover-map", request, &done); err != nil {
 		return err
 	}
-	return c.printResult(t, done)
+	return c.printRecovered(t, done)
 }
 
 // checkReports returns an error if the coordinators need more from nodes or from the operator.
@@ -75,12 +73,8 @@ func checkReports(p *coordinator.MapRecovery) error {
 	return nil
 }
 
-func (c *recoverMapCommand) printResult(t *terminal, done coordinator.MapRecovery) error {
-	if c.JSON {
-		return printJSON(t.out, done)
-	}
-	_, err := fmt.Fprintf(t.out, "The partition map is recovered. Its version is %d.\n", done.Version)
-	return err
+func (c *recoverMapCommand) printRecovered(t *terminal, done coordinator.MapRecovery) error {
+	return c.printResult(t, done, fmt.Sprintf("The partition map is recovered. Its version is %d.", done.Version))
 }
 
 // printMapRecovery prints the effects of a recovery.
@@ -102,7 +96,7 @@ func printMapRecovery(w io.Writer, p *coordinator.MapRecovery) {
 	for i := range p.Partitions {
 		one := &p.Partitions[i]
 		fmt.Fprintf(w, "  %v: epoch %d in the map, %d on the nodes; new primary %s, in sync %s\n", one.ID, one.Epoch, one.Adopted,
-			orDefault(string(one.Primary), "none"), orDefault(sortedNodes(one.Replicas), "none"))
+			cmp.Or(string(one.Primary), "none"), cmp.Or(sortedNodes(one.Replicas), "none"))
 		if one.MayLose != "" {
 			losses++
 			fmt.Fprintf(w, "    possible data loss: %s\n", one.MayLose)

@@ -17,6 +17,7 @@ import (
 	"github.com/alecthomas/kong"
 
 	"github.com/holdfast-io/holdfast/cmd/internal/logging"
+	"github.com/holdfast-io/holdfast/dataplane/client"
 )
 
 // terminal is what a command reads from and writes to.
@@ -57,21 +58,47 @@ func runCommand(ctx context.Context, t *terminal, transport http.RoundTripper) (
 		fmt.Fprintf(t.err, "holdfast: %v%s\n", err, usageHint(err))
 		return exitUsage
 	}
-	credentials, closeCredentials, err := newCredentials(parsed, transport)
-	if err != nil {
-		fmt.Fprintf(t.err, "holdfast: %v\n", err)
-		return exitUsage
-	}
-	defer closeCredentials()
-	parsed.BindTo(context.WithValue(ctx, credentialsKey{}, credentials), (*context.Context)(nil))
-	parsed.Bind(t)
-	err = parsed.Run()
-	if text := errorMessage(err); text != "" {
+	err = runParsed(ctx, t, parsed, transport)
+	if err != nil && !errors.As(err, new(exitCode)) { // with an exitCode, the command has printed everything
 		stderr := logging.NewWriter(t.err) // a blocked reader must not keep a server from ending
-		fmt.Fprintf(stderr, "holdfast: %s\n", text)
+		fmt.Fprintf(stderr, "holdfast: %v\n", err)
 		stderr.Flush(time.Second)
 	}
 	return exitCodeOf(err)
+}
+
+// runParsed calls the Run method of the selected command. kong passes the arguments that the method asks for: the
+// context, the terminal, and for a command with serverFlags a client.
+func runParsed(ctx context.Context, t *terminal, parsed *kong.Context, transport http.RoundTripper) error {
+	command := parsed.Selected().Target.Addr().Interface()
+	if flags, ok := command.(withCredentialFlags); ok {
+		own, err := flags.openCredentials(transport)
+		if err != nil {
+			return usageError(err)
+		}
+		defer own.close()
+		ctx = context.WithValue(ctx, credentialsKey{}, own)
+	}
+	if flags, ok := command.(withServerFlags); ok {
+		server, err := flags.newClient(ctx)
+		if err != nil {
+			return err
+		}
+		defer server.Close()
+		parsed.Bind(server)
+	}
+	parsed.BindTo(ctx, (*context.Context)(nil))
+	return parsed.Run(t)
+}
+
+// withCredentialFlags is a command that embeds credentialFlags.
+type withCredentialFlags interface {
+	openCredentials(transport http.RoundTripper) (*credentials, error)
+}
+
+// withServerFlags is a command that embeds serverFlags.
+type withServerFlags interface {
+	newClient(ctx context.Context) (*client.Client, error)
 }
 
 func newParser(line *commandLine, out, errOut io.Writer, options ...kong.Option) *kong.Kong {
@@ -148,12 +175,4 @@ func decodeRawString(ctx *kong.DecodeContext, target reflect.Value) error {
 	}
 	target.SetString(text)
 	return nil
-}
-
-// errorMessage returns the text to print for an error; "" if the command has printed everything.
-func errorMessage(err error) string {
-	if err == nil || errors.As(err, new(exitCode)) {
-		return ""
-	}
-	return err.Error()
 }

@@ -6,9 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"os"
-	"os/signal"
-	"syscall"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -59,18 +56,9 @@ func (f securityFlags) openCertificates(role certs.Role, id, httpAddr string, lo
 		return nil, nil, usageError(fmt.Errorf("--certs-dir: %w", err))
 	}
 	registry.MustRegister(certmetrics.Collector(store))
-	hangups, done := make(chan os.Signal, 1), make(chan struct{})
-	signal.Notify(hangups, syscall.SIGHUP)
-	go func() {
-		defer close(done)
-		for range hangups {
-			_ = store.Reload() // Reload logs its error
-		}
-	}()
+	stop := onHangup(func() { _ = store.Reload() }) // Reload logs its error
 	return store, func() {
-		signal.Stop(hangups)
-		close(hangups)
-		<-done
+		stop()
 		store.Close()
 	}, nil
 }

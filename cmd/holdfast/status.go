@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -44,10 +45,8 @@ type clusterStatus struct {
 }
 
 // Run prints the state of the cluster. The exit code is 6 if it is degraded.
-func (c *statusCommand) Run(ctx context.Context, t *terminal) error {
-	s, err := queryCluster(ctx, c.serverFlags, func(server *client.Client, ctx context.Context) (*clusterStatus, error) {
-		return getClusterStatus(ctx, server, c.serverFlags)
-	})
+func (c *statusCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
+	s, err := getClusterStatus(ctx, server, c.serverFlags)
 	if err != nil {
 		return err
 	}
@@ -84,7 +83,7 @@ func (s *clusterStatus) print(w io.Writer) {
 		fmt.Fprintf(w, "%-12s  %s\n", title, s.nodeState(&s.Nodes[i]))
 	}
 	if c.Security == mapjson.SecurityNone || len(s.InsecureServers) > 0 {
-		servers := orDefault(shortList(s.InsecureServers), "the server that answered")
+		servers := cmp.Or(shortList(s.InsecureServers), "the server that answered")
 		fmt.Fprintf(w, "Security      none at %s: started with --insecure, without TLS and authorization\n", servers)
 	}
 	if !s.isUnknown() {
@@ -111,7 +110,7 @@ func (s *clusterStatus) print(w io.Writer) {
 func coordinatorStates(c *mapjson.Cluster) string {
 	var states []string
 	for _, one := range c.Coordinators {
-		text := orDefault(one.ID, one.PeerAddr)
+		text := cmp.Or(one.ID, one.PeerAddr)
 		switch {
 		case one.ID != "" && one.ID == c.Leader:
 			text += " (leader)"

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -12,7 +13,8 @@ import (
 // check fills Reasons with all faults of the cluster, and what to do about each.
 func (s *clusterStatus) check(partitions []mapjson.Partition) {
 	s.Reasons, s.Remarks = []string{}, []string{}
-	s.countReplicas(partitions)
+	s.primaries, s.replicas, _ = countReplicas(partitions)
+	s.findWeakPartitions(partitions)
 	s.findInsecureServers()
 	s.checkMap()
 	s.checkIncarnations()
@@ -26,9 +28,8 @@ func (s *clusterStatus) addReason(format string, args ...any) {
 	s.Reasons = append(s.Reasons, fmt.Sprintf(format, args...))
 }
 
-func (s *clusterStatus) countReplicas(partitions []mapjson.Partition) {
+func (s *clusterStatus) findWeakPartitions(partitions []mapjson.Partition) {
 	s.UnderReplicated, s.BelowMinInSync, s.WithoutPrimary = []partition.ID{}, []partition.ID{}, []partition.ID{}
-	s.primaries, s.replicas = map[partition.NodeID]int{}, map[partition.NodeID]int{}
 	for _, p := range partitions {
 		if p.Primary == "" {
 			s.WithoutPrimary = append(s.WithoutPrimary, p.ID)
@@ -38,10 +39,6 @@ func (s *clusterStatus) countReplicas(partitions []mapjson.Partition) {
 		}
 		if len(p.Replicas) < s.Cluster.Settings.MinInSync {
 			s.BelowMinInSync = append(s.BelowMinInSync, p.ID)
-		}
-		s.primaries[p.Primary]++
-		for _, r := range p.Replicas {
-			s.replicas[r]++
 		}
 	}
 }
@@ -59,7 +56,7 @@ func (s *clusterStatus) findInsecureServers() {
 		}
 	}
 	for _, c := range s.Cluster.Coordinators {
-		add(orDefault(c.ID, c.PeerAddr), c.HTTPAddr, c.PeerAddr)
+		add(cmp.Or(c.ID, c.PeerAddr), c.HTTPAddr, c.PeerAddr)
 	}
 	for _, n := range s.Nodes {
 		add(string(n.ID), n.HTTPAddr, n.PeerAddr)
@@ -112,7 +109,7 @@ func (s *clusterStatus) checkIncarnations() {
 		return
 	}
 	for _, n := range s.Cluster.ForeignNodes {
-		s.addReason("node %s belongs to another cluster, %s, and is refused: correct its --coordinators or its --data-dir", orDefault(n.Node, "without a name"), n.ClusterID)
+		s.addReason("node %s belongs to another cluster, %s, and is refused: correct its --coordinators or its --data-dir", cmp.Or(n.Node, "without a name"), n.ClusterID)
 	}
 }
 
@@ -133,9 +130,9 @@ func (s *clusterStatus) checkCoordinators() {
 	for _, c := range s.Cluster.Coordinators {
 		switch c.State {
 		case "unreachable":
-			s.addReason("coordinator %s is unreachable", orDefault(c.ID, c.PeerAddr))
+			s.addReason("coordinator %s is unreachable", cmp.Or(c.ID, c.PeerAddr))
 		case "lagging":
-			s.addReason("coordinator %s lags behind the leader by seconds: check its disk and its network", orDefault(c.ID, c.PeerAddr))
+			s.addReason("coordinator %s lags behind the leader by seconds: check its disk and its network", cmp.Or(c.ID, c.PeerAddr))
 		case "vacant":
 			s.addReason("coordinator %s was removed: start it with an empty data directory, then run holdfast coordinators add %s", c.ID, c.ID)
 		}

@@ -13,18 +13,20 @@ import (
 
 // getClusterStatus collects the state of the cluster from several servers.
 func getClusterStatus(ctx context.Context, c *client.Client, f serverFlags) (*clusterStatus, error) {
+	ctx, cancel := context.WithTimeout(ctx, f.Timeout)
+	defer cancel()
 	cluster, err := c.Cluster(ctx)
 	if err != nil {
-		return nil, err
+		return nil, dataError(err)
 	}
 	f.refreshFromLeader(ctx, cluster)
 	nodes, err := c.Nodes(ctx)
 	if err != nil {
-		return nil, err
+		return nil, dataError(err)
 	}
 	partitions, err := c.Partitions(ctx)
 	if err != nil {
-		return nil, err
+		return nil, dataError(err)
 	}
 	s := &clusterStatus{
 		Cluster: *cluster, Nodes: nodes.Nodes, Partitions: len(partitions.Partitions), UnsettledIncarnations: []state.UnsettledIncarnation{}, StuckMoves: []mapjson.Move{},

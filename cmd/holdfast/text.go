@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -19,18 +20,10 @@ func plural(n int, one, many string) string {
 	return fmt.Sprintf("%d %s", n, many)
 }
 
-func orDefault(text, otherwise string) string {
-	if text == "" {
-		return otherwise
-	}
-	return text
-}
-
-// dash returns "-" for an empty cell of a table.
-func dash(text string) string { return orDefault(text, "-") }
-
 // nodeList returns the nodes in their order, for a cell of a table.
-func nodeList(nodes []partition.NodeID) string { return dash(strings.Join(nodeNames(nodes), " ")) }
+func nodeList(nodes []partition.NodeID) string {
+	return cmp.Or(strings.Join(nodeNames(nodes), " "), "-")
+}
 
 // sortedNodes returns the nodes in alphabetical order, for a sentence.
 func sortedNodes(nodes []partition.NodeID) string {

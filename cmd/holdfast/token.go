@@ -3,15 +3,12 @@ package main
 import (
 	"context"
 	"crypto/rand"
-	"errors"
 	"fmt"
 	"net/url"
 	"strconv"
 	"strings"
-	"text/tabwriter"
 	"time"
 
-	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/transport/access"
 )
 
@@ -54,16 +51,13 @@ func (c *tokenCreateCommand) Run(ctx context.Context, t *terminal) error {
 	if c.TTL != 0 {
 		body["ttl"] = time.Duration(c.TTL).String()
 	}
-	var done coordinator.AccessResult
-	err := adminFlags{serverFlags: c.serverFlags}.applySlowly(ctx, "/v1/tokens", body, &done)
-	var failure exitError
-	if errors.As(err, &failure) && failure.code == exitOutcomeUnknown { // a repeated command would make another token
+	done, err := adminFlags{serverFlags: c.serverFlags}.applyAccess(ctx, t, "/v1/tokens", body)
+	if exitCodeOf(err) == exitOutcomeUnknown { // a repeated command would make another token
 		return exitError{fmt.Errorf("outcome unknown: token %s may have been created. Its secret is lost: revoke it if holdfast token list shows it, and create another", token.ID), exitOutcomeUnknown}
 	}
 	if err != nil {
 		return err
 	}
-	printAccessNotes(t, &done)
 	if c.JSON {
 		return printJSON(t.out, map[string]any{"id": token.ID, "token": text, "role": c.Role, "missing_nodes": done.MissingNodes})
 	}
@@ -98,17 +92,13 @@ func (c *tokenListCommand) Run(ctx context.Context, t *terminal) error {
 	if err := c.getFromCoordinators(ctx, "/v1/tokens", &list); err != nil {
 		return err
 	}
-	if c.JSON {
-		return printJSON(t.out, list)
-	}
-	table := tabwriter.NewWriter(t.out, 0, 0, 2, ' ', 0)
-	fmt.Fprintln(table, "TOKEN\tROLE\tCREATED\tEXPIRES")
+	rows := table{{"TOKEN", "ROLE", "CREATED", "EXPIRES"}}
 	for _, k := range list.Tokens {
 		expires := "never"
 		if !k.ExpiresAt.IsZero() {
 			expires = k.ExpiresAt.UTC().Format(time.DateTime)
 		}
-		fmt.Fprintf(table, "%s\t%s\t%s\t%s\n", k.ID, k.Role, k.CreatedAt.UTC().Format(time.DateTime), expires)
+		rows.add(k.ID, k.Role, k.CreatedAt.UTC().Format(time.DateTime), expires)
 	}
-	return table.Flush()
+	return c.printTable(t, list, rows)
 }

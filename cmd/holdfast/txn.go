@@ -19,7 +19,7 @@ type txnCommand struct {
 }
 
 // Run runs a transaction and prints its result, both in the JSON of the HTTP interface.
-func (c *txnCommand) Run(ctx context.Context, t *terminal) error {
+func (c *txnCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
 	in, err := t.openInput(c.File)
 	if err != nil {
 		return err
@@ -29,11 +29,6 @@ func (c *txnCommand) Run(ctx context.Context, t *terminal) error {
 	if err != nil {
 		return exitError{fmt.Errorf("read the transaction: %w; nothing was changed", err), exitNotApplied}
 	}
-	server, ctx, end, err := c.client(ctx)
-	if err != nil {
-		return err
-	}
-	defer end()
 	var options []client.Option
 	if c.IdempotencyKey != nil {
 		options = append(options, client.IdempotencyKey(*c.IdempotencyKey))

@@ -35,11 +35,11 @@ type watchedEvent struct {
 }
 
 // Run prints changes until the user stops it. If a node fails, it continues at another one.
-func (c *watchCommand) Run(ctx context.Context, t *terminal) error {
+func (c *watchCommand) Run(ctx context.Context, t *terminal, named *client.Client) error {
 	if c.Key != nil && c.Prefix != "" {
 		return usageError(errors.New("--key and a prefix exclude each other; give one of them"))
 	}
-	server, err := c.clientOfAllNodes(ctx)
+	server, err := c.clientOfAllNodes(ctx, named)
 	if err != nil {
 		return err
 	}
@@ -60,13 +60,8 @@ func (c *watchCommand) Run(ctx context.Context, t *terminal) error {
 }
 
 // clientOfAllNodes returns a client that also uses the nodes that are not named, if the named ones fail.
-func (c *watchCommand) clientOfAllNodes(ctx context.Context) (*client.Client, error) {
-	named, ctx, end, err := c.client(ctx)
-	if err != nil {
-		return nil, err
-	}
-	defer end()
-	servers, err := c.urls(ctx)
+func (f serverFlags) clientOfAllNodes(ctx context.Context, named *client.Client) (*client.Client, error) {
+	servers, err := f.urls(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -78,7 +73,8 @@ func (c *watchCommand) clientOfAllNodes(ctx context.Context) (*client.Client, er
 			}
 		}
 	}
-	return c.newClient(ctx, servers)
+	f.Server = servers
+	return f.newClient(ctx)
 }
 
 func (c *watchCommand) events(ctx context.Context, server *client.Client) iter.Seq2[client.Event, error] {
