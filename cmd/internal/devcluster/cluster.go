@@ -8,7 +8,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"path/filepath"
 	"sync"
@@ -44,8 +43,8 @@ type Cluster struct {
 }
 
 type server struct {
-	io.Closer
-	name string
+	name  string
+	close func() error
 }
 
 // New returns a cluster that does not run yet.
@@ -78,18 +77,13 @@ func (c *Cluster) startCoordinator(ctx context.Context, a Addresses) error {
 	if err != nil {
 		return fmt.Errorf("coordinator %s: %w", a.Name, err)
 	}
-	c.coordinators = append(c.coordinators, server{coordinatorCloser{running}, a.Name})
+	c.coordinators = append(c.coordinators, server{a.Name, func() error {
+		// A disk that hangs must not keep the process from exiting.
+		closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), coordinator.CloseTimeout)
+		defer cancel()
+		return running.Close(closing)
+	}})
 	return nil
-}
-
-// coordinatorCloser is a coordinator as an io.Closer.
-type coordinatorCloser struct{ *coordinator.Coordinator }
-
-// Close stops the coordinator. A disk that hangs does not keep the process from exiting.
-func (c coordinatorCloser) Close() error {
-	ctx, cancel := context.WithTimeout(context.Background(), coordinator.CloseTimeout)
-	defer cancel()
-	return c.Coordinator.Close(ctx)
 }
 
 // startNodes starts all nodes at the same time, because each waits for the others.
@@ -112,7 +106,7 @@ func (c *Cluster) startNodes(ctx context.Context, memoryLimit int64) error {
 	starting.Wait()
 	for i, n := range nodes {
 		if n != nil {
-			c.nodes = append(c.nodes, server{n, all[i].Name})
+			c.nodes = append(c.nodes, server{all[i].Name, n.Close})
 		}
 	}
 	return errors.Join(errs...)
@@ -175,7 +169,7 @@ func closeAll(servers []server) error {
 	var closing sync.WaitGroup
 	for i, s := range servers {
 		closing.Go(func() {
-			if err := s.Close(); err != nil {
+			if err := s.close(); err != nil {
 				errs[i] = fmt.Errorf("close %s: %w", s.name, err)
 			}
 		})
