@@ -5,11 +5,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"runtime"
 	"time"
-
-	"github.com/prometheus/client_golang/prometheus"
-	"github.com/prometheus/client_golang/prometheus/collectors"
 
 	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/coordinator/datadir"
@@ -100,15 +96,4 @@ func (c *coordinatorCommand) config(log *slog.Logger) coordinator.Config {
 		Timings:    coordinator.Timings{ReplaceAfter: c.ReplaceAfter, LeaderTimeout: coordinator.DedicatedLeaderTimeout, HTTPIdleTimeout: c.HTTPIdleTimeout},
 		Registerer: registry, Gatherer: registry, Logger: log,
 	}
-}
-
-// newRegistry returns the metrics of one server, with those of the Go runtime and of the process.
-func newRegistry() *prometheus.Registry {
-	registry := prometheus.NewRegistry()
-	build := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "holdfast_build_info", Help: "Always 1. The labels have the version of Holdfast and of Go.",
-		ConstLabels: prometheus.Labels{"version": version, "goversion": runtime.Version()},
-	}, func() float64 { return 1 })
-	registry.MustRegister(build, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
-	return registry
 }

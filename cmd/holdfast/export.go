@@ -4,7 +4,10 @@ import (
 	"bufio"
 	"context"
 	"errors"
+	"fmt"
 	"time"
+
+	"github.com/go-json-experiment/json"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
 )
@@ -45,4 +48,45 @@ func (c *exportCommand) Run(ctx context.Context, t *terminal, server *client.Cli
 	}
 	_, err := out.WriteString(exportEnd + "\n")
 	return errors.Join(err, out.Flush())
+}
+
+// errExpired says that the value of a line has ended since the export. That is no failure.
+var errExpired = errors.New("the value has expired")
+
+// parseExportLine returns the operation that sets the key of a line. The decoder refuses texts that are not
+// Unicode, and members that come twice or are unknown: another key could be written.
+func parseExportLine(line string) (client.Op, error) {
+	var item exportLine
+	if err := json.Unmarshal([]byte(line), &item, json.RejectUnknownMembers(true)); err != nil {
+		var semantic *json.SemanticError
+		if errors.As(err, &semantic) && semantic.Err != nil {
+			err = fmt.Errorf("%s: %w", semantic.JSONPointer, semantic.Err) // the message then names no Go types
+		}
+		return client.Op{}, fmt.Errorf("line %.80q: %w", line, err)
+	}
+	key, value := string(item.Bytes()), item.ValueBase64
+	if item.Value != nil {
+		value = []byte(*item.Value)
+	}
+	if key == "" || item.IsPrefix || value == nil {
+		return client.Op{}, fmt.Errorf("line %.80q has no key or no value: use the output of holdfast export", line)
+	}
+	var options []client.Option
+	if item.ContentType != "" {
+		options = append(options, client.ContentType(item.ContentType))
+	}
+	if item.Encoding != "" {
+		options = append(options, client.ContentEncoding(item.Encoding))
+	}
+	if item.ExpiresIn != nil {
+		return client.Op{}, fmt.Errorf("line %.80q has expires_in, and does not say since when: use expires_at, as holdfast export does", line)
+	}
+	if !item.ExpiresAt.IsZero() {
+		ttl := time.Until(item.ExpiresAt).Truncate(time.Millisecond)
+		if ttl <= 0 {
+			return client.Op{}, errExpired
+		}
+		options = append(options, client.TTL(ttl))
+	}
+	return client.PutOp(key, value, options...), nil
 }

@@ -9,6 +9,10 @@ import (
 	"os"
 	"strings"
 	"sync"
+	"sync/atomic"
+
+	"github.com/vbauerster/mpb/v8"
+	"github.com/vbauerster/mpb/v8/decor"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
 )
@@ -160,4 +164,91 @@ func (i *importer) note(line string, err error) {
 		i.firstErr = err
 	}
 	fmt.Fprintln(i.failed, line)
+}
+
+// importAttempts is how often a key is written whose outcome is unknown. The client itself repeats what was
+// not applied.
+const importAttempts = 3
+
+// importLine is a line of an export, with its operation.
+type importLine struct {
+	text      string
+	operation client.Op
+}
+
+// write writes the keys in one batch, and notes the result of each. It repeats only those whose outcome is unknown.
+func (i *importer) write(ctx context.Context, lines []importLine, attempt int) {
+	if len(lines) == 0 {
+		return
+	}
+	operations := make([]client.Op, len(lines))
+	for n, line := range lines {
+		operations[n] = line.operation
+	}
+	results, err := i.server.Batch(ctx, operations)
+	if results == nil && isInvalidRequest(err) && len(lines) > 1 {
+		// Nothing was applied. One of the lines is not valid, or two have the same key.
+		i.write(ctx, lines[:len(lines)/2], attempt)
+		i.write(ctx, lines[len(lines)/2:], attempt)
+		return
+	}
+	var again []importLine
+	for n, line := range lines {
+		failure := err
+		if results != nil {
+			failure = results[n].Err
+		}
+		if errors.Is(failure, client.ErrOutcomeUnknown) && attempt < importAttempts && ctx.Err() == nil {
+			again = append(again, line)
+			continue
+		}
+		i.note(line.text, failure)
+	}
+	i.write(ctx, again, attempt+1)
+}
+
+// importProgress shows how much of an export is imported, as a progress bar on a terminal. Its methods may
+// be called from any goroutine.
+type importProgress struct {
+	bars  *mpb.Progress // nil if there is no terminal
+	bar   *mpb.Bar
+	lines atomic.Int64
+}
+
+// newImportProgress returns the progress of an import of that many bytes; 0: unknown.
+func newImportProgress(w io.Writer, size int64) *importProgress {
+	p := &importProgress{bars: newBars(w)}
+	if p.bars == nil {
+		return p
+	}
+	left := decor.AverageETA(decor.ET_STYLE_GO, decor.WCSyncSpace)
+	if size == 0 {
+		left = decor.Name("")
+	}
+	p.bar = p.bars.AddBar(size,
+		mpb.BarRemoveOnComplete(),
+		mpb.PrependDecorators(decor.Name("import", decor.WCSyncSpaceR)),
+		mpb.AppendDecorators(decor.Any(p.describe, decor.WCSyncSpaceR), left),
+	)
+	return p
+}
+
+func (p *importProgress) describe(s decor.Statistics) string {
+	return fmt.Sprintf("%s, %v", plural(int(p.lines.Load()), "key", "keys"), byteSize(s.Current))
+}
+
+// add notes that lines with that many bytes are done.
+func (p *importProgress) add(lines, bytes int) {
+	p.lines.Add(int64(lines))
+	if p.bar != nil {
+		p.bar.IncrBy(bytes)
+	}
+}
+
+// close removes the bar.
+func (p *importProgress) close() {
+	if p.bars != nil {
+		p.bar.Abort(true)
+		p.bars.Wait()
+	}
 }

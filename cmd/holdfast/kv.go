@@ -2,8 +2,10 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"time"
 	"unicode/utf8"
 
@@ -214,33 +216,45 @@ func (c *touchCommand) Run(ctx context.Context, t *terminal, server *client.Clie
 	return c.printWrite(t, out, explainRoute(touched.Info, true))
 }
 
-type deleteCommand struct {
-	dataFlags
-	writeFlags
-	Prefix *string `env:"-" placeholder:"TEXT" computed:"none" limit:"not empty" help:"Delete all keys that begin with this text, in place of one key. Shows them and asks first."`
-	Yes    bool    `env:"-" help:"With --prefix: do not ask."`
-	Key    string  `arg:"" optional:"" help:"The key."`
+// maxTransactionBytes is more than a node accepts. The node then says what its limit is.
+const maxTransactionBytes = 16<<20 + 1
+
+type txnCommand struct {
+	serverFlags
+	IdempotencyKey *string `env:"-" placeholder:"NAME" computed:"a random name" help:"Name of this transaction. It is applied only once if it is repeated with the same name within 10 minutes."`
+	File           string  `arg:"" optional:"" help:"File with the transaction as JSON: checks, then and else. Without it, or if it is -, the command reads standard input."`
 }
 
-// Run deletes the key. It succeeds if the key does not exist, as in HTTP.
-func (c *deleteCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
-	if c.Prefix != nil {
-		return c.deletePrefix(ctx, t, server, *c.Prefix)
-	}
-	if c.Key == "" {
-		return usageError(errors.New("give a key, or --prefix"))
-	}
-	options, err := c.writeFlags.options()
+// Run runs a transaction and prints its result, both in the JSON of the HTTP interface.
+func (c *txnCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
+	in, err := t.openInput(c.File)
 	if err != nil {
 		return err
 	}
-	d, err := server.Delete(ctx, c.Key, append(options, c.dataFlags.options()...)...)
+	defer in.Close()
+	transaction, err := readInterruptibly(ctx, func() ([]byte, error) { return io.ReadAll(io.LimitReader(in, maxTransactionBytes)) })
+	if err != nil {
+		return exitError{fmt.Errorf("read the transaction: %w; nothing was changed", err), exitNotApplied}
+	}
+	var options []client.Option
+	if c.IdempotencyKey != nil {
+		options = append(options, client.IdempotencyKey(*c.IdempotencyKey))
+	}
+	response, err := server.TxnJSON(ctx, transaction, options...)
 	if err != nil {
 		return dataError(err)
 	}
-	out, route := newDataResult(c.Key, d.Info), explainRoute(d.Info, d.Existed)
-	if out.Existed = &d.Existed; !d.Existed {
-		route += "\nthe key did not exist"
+	if _, err := t.out.Write(response); err != nil {
+		return err
 	}
-	return c.printWrite(t, out, route)
+	var result struct {
+		Succeeded bool `json:"succeeded"`
+	}
+	if err := json.Unmarshal(response, &result); err != nil {
+		return fmt.Errorf("response of the node: %w", err)
+	}
+	if !result.Succeeded {
+		return exitCode(exitPrecondition)
+	}
+	return nil
 }

@@ -20,13 +20,6 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/client"
 )
 
-// terminal is what a command reads from and writes to.
-type terminal struct {
-	in       io.Reader
-	out, err io.Writer
-	args     []string // the command line
-}
-
 // run runs the program and returns its exit code. The first SIGINT or SIGTERM ends the command, the
 // second one kills the process.
 func run(args []string, in io.Reader, out, errOut io.Writer) (code int) {

@@ -5,8 +5,6 @@ import (
 	"crypto/rand"
 	"fmt"
 	"net/url"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/holdfast-io/holdfast/transport/access"
@@ -16,24 +14,6 @@ type tokenCommand struct {
 	Create tokenCreateCommand `cmd:"" help:"Create a bearer token, and print it."`
 	List   tokenListCommand   `cmd:"" help:"List the tokens without their secrets."`
 	Revoke tokenRevokeCommand `cmd:"" help:"End a token."`
-}
-
-// lifetime is a duration that may be in days: 30d.
-type lifetime time.Duration
-
-// UnmarshalText implements encoding.TextUnmarshaler.
-func (l *lifetime) UnmarshalText(text []byte) error {
-	if days, inDays := strings.CutSuffix(string(text), "d"); inDays {
-		n, err := strconv.ParseUint(days, 10, 16)
-		if err != nil {
-			return fmt.Errorf("%q: want a number of days such as 30d, or a duration such as 12h", text)
-		}
-		*l = lifetime(time.Duration(n) * 24 * time.Hour)
-		return nil
-	}
-	d, err := time.ParseDuration(string(text))
-	*l = lifetime(d)
-	return err
 }
 
 type tokenCreateCommand struct {

@@ -1,6 +1,8 @@
 package main
 
-import "testing"
+import (
+	"testing"
+)
 
 func TestByteSizeNeedsUnit(t *testing.T) {
 	t.Parallel()

@@ -2,15 +2,25 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"os"
 	"strings"
+	"text/tabwriter"
 
 	"github.com/holdfast-io/holdfast/dataplane/gateway"
 )
+
+// terminal is what a command reads from and writes to.
+type terminal struct {
+	in       io.Reader
+	out, err io.Writer
+	args     []string // the command line
+}
 
 // errInterrupted says that a signal came while the command waited for input.
 var errInterrupted = errors.New("interrupted")
@@ -72,4 +82,56 @@ func (t *terminal) confirm(ctx context.Context) error {
 		return exitError{errors.New("nothing was changed, because the answer was not yes"), exitNotApplied}
 	}
 	return nil
+}
+
+// outputFlags say how a command prints its result.
+type outputFlags struct {
+	JSON bool `name:"json" help:"Print JSON."`
+}
+
+// printResult prints a result: as JSON, or as a line of text.
+func (f outputFlags) printResult(t *terminal, result any, text string) error {
+	if f.JSON {
+		return printJSON(t.out, result)
+	}
+	_, err := fmt.Fprintln(t.out, text)
+	return err
+}
+
+// printTable prints a result: as JSON, or as a table.
+func (f outputFlags) printTable(t *terminal, result any, rows table) error {
+	if f.JSON {
+		return printJSON(t.out, result)
+	}
+	return rows.print(t.out)
+}
+
+// table has rows of cells. The first row has the titles.
+type table [][]any
+
+func (t *table) add(cells ...any) { *t = append(*t, cells) }
+
+// print aligns the columns, and prints "-" for an empty cell.
+func (t table) print(w io.Writer) error {
+	aligned := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	for _, row := range t {
+		cells := make([]string, len(row))
+		for i, cell := range row {
+			cells[i] = cmp.Or(fmt.Sprint(cell), "-")
+		}
+		fmt.Fprintln(aligned, strings.Join(cells, "\t"))
+	}
+	return aligned.Flush()
+}
+
+func printJSON(w io.Writer, value any) error { return encodeJSON(w, value, "  ") }
+
+// printJSONLine prints a value on one line.
+func printJSONLine(w io.Writer, value any) error { return encodeJSON(w, value, "") }
+
+func encodeJSON(w io.Writer, value any, indent string) error {
+	encoder := json.NewEncoder(w)
+	encoder.SetIndent("", indent)
+	encoder.SetEscapeHTML(false)
+	return encoder.Encode(value)
 }

@@ -8,6 +8,37 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/client"
 )
 
+type deleteCommand struct {
+	dataFlags
+	writeFlags
+	Prefix *string `env:"-" placeholder:"TEXT" computed:"none" limit:"not empty" help:"Delete all keys that begin with this text, in place of one key. Shows them and asks first."`
+	Yes    bool    `env:"-" help:"With --prefix: do not ask."`
+	Key    string  `arg:"" optional:"" help:"The key."`
+}
+
+// Run deletes the key. It succeeds if the key does not exist, as in HTTP.
+func (c *deleteCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
+	if c.Prefix != nil {
+		return c.deletePrefix(ctx, t, server, *c.Prefix)
+	}
+	if c.Key == "" {
+		return usageError(errors.New("give a key, or --prefix"))
+	}
+	options, err := c.writeFlags.options()
+	if err != nil {
+		return err
+	}
+	d, err := server.Delete(ctx, c.Key, append(options, c.dataFlags.options()...)...)
+	if err != nil {
+		return dataError(err)
+	}
+	out, route := newDataResult(c.Key, d.Info), explainRoute(d.Info, d.Existed)
+	if out.Existed = &d.Existed; !d.Existed {
+		route += "\nthe key did not exist"
+	}
+	return c.printWrite(t, out, route)
+}
+
 // previewedKeys is how many of the keys are shown before they are deleted.
 const previewedKeys = 10
 

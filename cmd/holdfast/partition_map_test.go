@@ -7,6 +7,31 @@ import (
 	"testing/synctest"
 )
 
+// The table shows what servers with the library have registered.
+func TestNodesShowsMetadata(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		server := newFakeNode(t, map[string]string{
+			"GET /v1/partitions": `{"partitions":[]}`,
+			"GET /v1/nodes": `{"nodes":[{"id":"n1","state":"live","weight":1,"services":{"kv":"h:80"},"metadata":{"b":"2\u001b[2J","a":"1"}},
+			{"id":"n2","state":"live","weight":1,"http_addr":"h:81"}]}`,
+		}, 200)
+		code, out, errOut := execute(t, "", "nodes", "--server", server)
+		want := []string{
+			"NODE STATE MEMBERSHIP ZONE WEIGHT PRIMARIES IN SYNC LEARNERS ADDRESS METADATA",
+			`n1 live active - 1 0 0 0 kv=h:80 a=1 b="2\x1b[2J"`,
+			"n2 live active - 1 0 0 0 h:81 -",
+		}
+		lines := strings.Split(strings.TrimSpace(out), "\n")
+		for i := range lines {
+			lines[i] = strings.Join(strings.Fields(lines[i]), " ")
+		}
+		if got := strings.Join(lines, "\n"); code != exitOK || got != strings.Join(want, "\n") {
+			t.Errorf("got exit code %d and\n%s\n%s\nwant\n%s", code, got, errOut, strings.Join(want, "\n"))
+		}
+	})
+}
+
 func TestPartitionsAndLocatePrintReplicas(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

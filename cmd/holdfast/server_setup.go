@@ -1,0 +1,209 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"net/netip"
+	"os"
+	"os/signal"
+	"runtime"
+	"strconv"
+	"syscall"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+
+	"github.com/holdfast-io/holdfast/cmd/internal/logging"
+	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/certs/certmetrics"
+	"github.com/holdfast-io/holdfast/transport/httpaccess"
+)
+
+// addressFlags are what other processes use to reach a server. AllowedHosts keeps out web pages that
+// reach the server through a DNS name of their own (DNS rebinding).
+type addressFlags struct {
+	AdvertiseHTTPAddr string   `name:"advertise-http-addr" placeholder:"HOST:PORT" computed:"the address of --http-addr" help:"HTTP address that other processes use for this server. Required if --http-addr listens on all interfaces."`
+	AdvertisePeerAddr string   `placeholder:"HOST:PORT" computed:"the address of --peer-addr" help:"Peer address that other processes use for this server. Required if --peer-addr listens on all interfaces."`
+	AllowedHosts      []string `placeholder:"HOST" help:"Host names that HTTP clients may use for this server, such as the name of a load balancer. IP addresses, localhost and the advertised name are always allowed. * allows every name."`
+
+	HTTPIdleTimeout time.Duration `name:"http-idle-timeout" placeholder:"DURATION" default:"2m" limit:"above 0" help:"Time after which this server closes an idle HTTP connection. It must be longer than the idle timeout of a load balancer."`
+}
+
+// validate reports all faults of the flags.
+func (f addressFlags) validate(http, peer string) error {
+	return errors.Join(
+		validateAddressPair("http-addr", http, "advertise-http-addr", f.AdvertiseHTTPAddr),
+		validateAddressPair("peer-addr", peer, "advertise-peer-addr", f.AdvertisePeerAddr),
+		checkAboveZero("http-idle-timeout", f.HTTPIdleTimeout))
+}
+
+func validateAddressPair(listenFlag, listen, advertiseFlag, advertise string) error {
+	host, err := splitAddress(listen)
+	if err != nil {
+		return fmt.Errorf("--%s: %w", listenFlag, err)
+	}
+	if advertise == "" {
+		if isUnspecified(host) {
+			return fmt.Errorf("--%s %s listens on all interfaces, so other processes cannot connect to that address: set --%s to one that they can use", listenFlag, listen, advertiseFlag)
+		}
+		return nil
+	}
+	if host, err = splitAddress(advertise); err != nil {
+		return fmt.Errorf("--%s: %w", advertiseFlag, err)
+	}
+	if isUnspecified(host) {
+		return fmt.Errorf("--%s %s: other processes cannot connect to that address; name a host", advertiseFlag, advertise)
+	}
+	return nil
+}
+
+// splitAddress returns the host of HOST:PORT.
+func splitAddress(address string) (host string, err error) {
+	host, port, err := net.SplitHostPort(address)
+	if err != nil {
+		return "", fmt.Errorf("%q: want HOST:PORT", address)
+	}
+	if n, err := strconv.Atoi(port); err != nil || n < 0 || n > 65535 {
+		return "", fmt.Errorf("%q: want a port from 0 to 65535", address)
+	}
+	return host, nil
+}
+
+// isUnspecified reports whether a host means all interfaces: "", 0.0.0.0 or ::.
+func isUnspecified(host string) bool {
+	ip, err := netip.ParseAddr(host)
+	return host == "" || err == nil && ip.WithZone("").Unmap().IsUnspecified()
+}
+
+// checkAboveZero returns an error if a flag's value is zero or negative. The configuration
+// structs treat zero as "use the default", but an operator who sets zero means zero.
+func checkAboveZero[T int | time.Duration](flag string, value T) error {
+	if value <= 0 {
+		return fmt.Errorf("--%s %v: want a value above 0", flag, value)
+	}
+	return nil
+}
+
+// securityFlags say how a server protects its connections.
+type securityFlags struct {
+	CertsDir    directory `placeholder:"DIR" help:"Directory with ca.crt, node.crt and node.key, as holdfast cert creates them. Required if other machines can reach this server."`
+	ClusterName string    `placeholder:"NAME" help:"Name of the cluster in its certificates. Required with --certs-dir."`
+	Insecure    bool      `help:"Run without TLS and without authorization, although other machines can reach this server."`
+}
+
+// warnInsecure warns that the server has no protection. --log-level does not apply: the operator must learn of it
+// at every start.
+func warnInsecure(log *slog.Logger) {
+	warning := slog.NewRecord(time.Now(), slog.LevelWarn,
+		"--insecure: this server uses no TLS and no authorization; whoever reaches its ports can read and change everything", 0)
+	_ = log.Handler().Handle(context.Background(), warning) // a log never fails
+}
+
+// openCertificates opens the server's certificates, or returns nil if it has none. SIGHUP reads them
+// again. The caller closes them after the server.
+func (f securityFlags) openCertificates(role certs.Role, id, httpAddr string, log *slog.Logger, registry prometheus.Registerer) (store *certs.Store, closeStore func(), err error) {
+	switch {
+	case f.CertsDir == "" && f.ClusterName != "":
+		return nil, nil, usageError(errors.New("--cluster-name needs --certs-dir"))
+	case f.CertsDir == "" && f.Insecure:
+		warnInsecure(log)
+		return nil, func() {}, nil
+	case f.CertsDir == "":
+		return nil, func() {}, nil
+	case f.Insecure:
+		return nil, nil, usageError(errors.New("--insecure does not go together with --certs-dir"))
+	case f.ClusterName == "":
+		return nil, nil, usageError(errors.New("--certs-dir needs --cluster-name, the name of the cluster in its certificates"))
+	}
+	host, _, err := net.SplitHostPort(httpAddr)
+	if err != nil {
+		return nil, nil, usageError(err)
+	}
+	store, err = certs.Open(certs.Config{
+		Dir: string(f.CertsDir), Cluster: f.ClusterName, Role: role, Name: id, Hosts: []string{host}, Logger: log,
+	})
+	if err != nil {
+		return nil, nil, usageError(fmt.Errorf("--certs-dir: %w", err))
+	}
+	registry.MustRegister(certmetrics.Collector(store))
+	stop := onHangup(func() { _ = store.Reload() }) // Reload logs its error
+	return store, func() {
+		stop()
+		store.Close()
+	}, nil
+}
+
+// authorizationFlags are the flags of nodes and coordinators for users, tokens and roles.
+type authorizationFlags struct {
+	AuditLog           string        `placeholder:"FILE" computed:"off" help:"File that gets admin commands and refused requests, one JSON object on each line."`
+	TrustedProxies     []network     `placeholder:"ADDRESS" help:"Addresses or networks of proxies whose X-Forwarded-For header is believed. The client's address is used in the audit log, and to delay clients with wrong tokens."`
+	AccessTableTimeout time.Duration `placeholder:"DURATION" default:"0" help:"Time without contact to the coordinators after which tokens are refused with status 503, because they may be revoked. 0: they stay valid."`
+}
+
+// settings returns the settings with authorization switched off.
+func (f authorizationFlags) settings() httpaccess.Settings {
+	s := httpaccess.Settings{AuditLog: f.AuditLog, TableTimeout: f.AccessTableTimeout}
+	for _, n := range f.TrustedProxies {
+		s.TrustedProxies = append(s.TrustedProxies, netip.Prefix(n))
+	}
+	return s
+}
+
+// logFlags are the log flags of coordinators and nodes.
+type logFlags struct {
+	LogLevel  slog.Level `placeholder:"LEVEL" default:"info" limit:"debug, info, warn or error" help:"Lowest level that is logged. SIGHUP reloads it from the configuration file."`
+	LogFormat string     `placeholder:"FORMAT" default:"text" enum:"text,json" help:"Format of the log."`
+}
+
+// open opens the server's log. From then on, the server continues when its terminal closes or the
+// reader of its log ends. SIGHUP reloads the log level; flags selects the server's own log flags.
+func (f logFlags) open(t *terminal, flags func(*commandLine) logFlags) (log *slog.Logger, closeLog func()) {
+	signal.Ignore(syscall.SIGPIPE)
+	logger := logging.New(t.err, f.LogLevel, f.LogFormat == "json")
+	stop := onHangup(func() {
+		line := &commandLine{}
+		if _, err := newParser(line, io.Discard, io.Discard).Parse(t.args); err != nil {
+			logger.Error("cannot reload the log level; keeping the current one", "err", err)
+			return
+		}
+		logger.Level.Set(flags(line).LogLevel)
+		logger.Info("log level reloaded", "log_level", flags(line).LogLevel)
+	})
+	return logger.Logger, func() {
+		stop()
+		logger.Close()
+	}
+}
+
+// onHangup calls reload after each SIGHUP. stop ends the calls, and waits for the last one.
+func onHangup(reload func()) (stop func()) {
+	hangups, done := make(chan os.Signal, 1), make(chan struct{})
+	signal.Notify(hangups, syscall.SIGHUP)
+	go func() {
+		defer close(done)
+		for range hangups {
+			reload()
+		}
+	}()
+	return func() {
+		signal.Stop(hangups)
+		close(hangups)
+		<-done
+	}
+}
+
+// newRegistry returns the metrics of one server, with those of the Go runtime and of the process.
+func newRegistry() *prometheus.Registry {
+	registry := prometheus.NewRegistry()
+	build := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "holdfast_build_info", Help: "Always 1. The labels have the version of Holdfast and of Go.",
+		ConstLabels: prometheus.Labels{"version": version, "goversion": runtime.Version()},
+	}, func() float64 { return 1 })
+	registry.MustRegister(build, collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	return registry
+}
