@@ -371,6 +371,7 @@ linters:
           files: ["**/dataplane/client/*_test.go"]
           deny: *project
           allow:
+            - github.com/holdfast-io/holdfast/internal/wait$
             - github.com/holdfast-io/holdfast/partition
             - github.com/holdfast-io/holdfast/transport/memnet
             - github.com/holdfast-io/holdfast/dataplane/client$
