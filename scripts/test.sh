@@ -39,7 +39,7 @@ go_test() {
 
 # The simulator has one goroutine, and these packages have none: the race detector has nothing to find in them.
 sequential='partition.*|transport/access|docs|dataplane/simulation|dataplane/(replica|routing|entry|codec|wire|transaction)|coordinator/(state|liveness|rebalance|ownership|protocol|internal/pack)'
-planting='scripts/(chaos|simulate|internal/(mutation|overlay))'
+planting='scripts/(chaos|simulate|internal/overlay)'
 
 kind=${1:-}
 shift || true

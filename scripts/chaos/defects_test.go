@@ -7,7 +7,6 @@ import (
 	"testing"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
-	"github.com/holdfast-io/holdfast/scripts/internal/mutation"
 	"github.com/holdfast-io/holdfast/scripts/internal/overlay"
 	"github.com/holdfast-io/holdfast/scripts/internal/powerfs"
 )
@@ -35,12 +34,12 @@ func TestLiesMatchTheirFiles(t *testing.T) {
 // The edits quote lines of the sources, which may change. Each edited package must also compile.
 func TestDefectsCompile(t *testing.T) {
 	t.Chdir("../..")
-	var edited []mutation.Mutation
+	var edited []overlay.Mutation
 	for _, d := range slices.Concat(faultDefects, powerDefects, exampleDefects) {
-		edited = append(edited, mutation.Mutation{Name: d.name, Edits: d.edits})
+		edited = append(edited, overlay.Mutation{Name: d.name, Edits: d.edits})
 	}
 	_, errOwners := overlay.Write(t.TempDir(), recordOwners)
-	if err := errors.Join(mutation.Check(".", edited), errOwners); err != nil {
+	if err := errors.Join(overlay.Check(".", edited), errOwners); err != nil {
 		t.Error(err)
 	}
 }

@@ -14,13 +14,12 @@ import (
 	"strings"
 	"time"
 
-	"github.com/holdfast-io/holdfast/scripts/internal/mutation"
 	"github.com/holdfast-io/holdfast/scripts/internal/overlay"
 )
 
 // mutation returns the edits that leave the rule out.
-func (r *rule) mutation() mutation.Mutation {
-	m := mutation.Mutation{Name: r.name}
+func (r *rule) mutation() overlay.Mutation {
+	m := overlay.Mutation{Name: r.name}
 	for _, e := range r.edits {
 		m.Edits = append(m.Edits, overlay.Edit{File: e.file, Old: e.old, New: e.new})
 	}
@@ -85,14 +84,15 @@ func (c *ruleCheck) selectRules() ([]rule, error) {
 
 // buildWithout builds a simulator without the rule. build has the arguments of the go command.
 func (r *rule) buildWithout(program string, build []string) error {
-	m := r.mutation()
-	return m.WithOverlay(func(flag string) error {
-		args := slices.Concat(build[:1], []string{flag, "-o", program}, build[1:])
-		if out, err := exec.CommandContext(context.Background(), "go", args...).CombinedOutput(); err != nil {
-			return fmt.Errorf("build the simulator: %w\n%s", err, out)
-		}
-		return nil
-	})
+	edited, err := overlay.Write(filepath.Dir(program), r.mutation().Edits)
+	if err != nil {
+		return err
+	}
+	args := slices.Concat(build[:1], []string{"-overlay", edited, "-o", program}, build[1:])
+	if out, err := exec.CommandContext(context.Background(), "go", args...).CombinedOutput(); err != nil {
+		return fmt.Errorf("build the simulator: %w\n%s", err, out)
+	}
+	return nil
 }
 
 // search runs the simulator with fresh seeds, and returns the number of schedules until one failed.

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/holdfast-io/holdfast/scripts/internal/mutation"
+	"github.com/holdfast-io/holdfast/scripts/internal/overlay"
 )
 
 const root = "../.."
@@ -15,7 +15,7 @@ const root = "../.."
 // prove nothing.
 func TestTableFitsSources(t *testing.T) {
 	t.Parallel()
-	var all []mutation.Mutation
+	var all []overlay.Mutation
 	names := map[string]bool{}
 	for _, r := range allRules() {
 		if names[r.name] {
@@ -24,7 +24,7 @@ func TestTableFitsSources(t *testing.T) {
 		names[r.name] = true
 		all = append(all, r.mutation())
 	}
-	if err := mutation.Check(root, all); err != nil {
+	if err := overlay.Check(root, all); err != nil {
 		t.Error(err)
 	}
 }

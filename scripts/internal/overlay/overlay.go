@@ -17,25 +17,43 @@ import (
 // Edit replaces a text that the file must have exactly once.
 type Edit struct{ File, Old, New string }
 
-// Write writes edited copies of the files into dir, and returns the path for the -overlay
-// flag. An edit applies to the result of earlier edits of the same file.
-func Write(dir string, edits []Edit) (string, error) {
-	copies := map[string]string{} // the keys are the sources
-	for i, e := range edits {
+// apply returns the edited texts by the absolute names of their files. An edit applies to the result of
+// earlier edits of the same file.
+func apply(edits []Edit) (map[string]string, error) {
+	texts := map[string]string{}
+	for _, e := range edits {
 		source, err := filepath.Abs(e.File)
 		if err != nil {
+			return nil, err
+		}
+		if _, ok := texts[source]; !ok {
+			text, err := os.ReadFile(source)
+			if err != nil {
+				return nil, err
+			}
+			texts[source] = string(text)
+		}
+		if n := strings.Count(texts[source], e.Old); n != 1 {
+			return nil, fmt.Errorf("%s has the text %d times, want once; update the table that has it: %q", e.File, n, e.Old)
+		}
+		texts[source] = strings.Replace(texts[source], e.Old, e.New, 1)
+	}
+	return texts, nil
+}
+
+// Write writes edited copies of the files into dir, and returns the path for the -overlay flag.
+func Write(dir string, edits []Edit) (string, error) {
+	texts, err := apply(edits)
+	if err != nil {
+		return "", fmt.Errorf("overlay: %w", err)
+	}
+	copies := map[string]string{} // the keys are the sources
+	for source, text := range texts {
+		edited := filepath.Join(dir, fmt.Sprintf("edited%d.go", len(copies)))
+		if err := os.WriteFile(edited, []byte(text), 0o600); err != nil {
 			return "", fmt.Errorf("overlay: %w", err)
 		}
-		from, edited := source, copies[source]
-		if edited != "" {
-			from = edited
-		} else {
-			edited = filepath.Join(dir, fmt.Sprintf("edited%d.go", i))
-			copies[source] = edited
-		}
-		if err := e.apply(from, edited); err != nil {
-			return "", fmt.Errorf("overlay: %w", err)
-		}
+		copies[source] = edited
 	}
 	text, err := json.Marshal(map[string]map[string]string{"Replace": copies})
 	if err != nil {
@@ -57,15 +75,4 @@ func Build(ctx context.Context, dir string, edits []Edit, packages, output strin
 		return fmt.Errorf("overlay: build %s: %w\n%s", packages, err, out)
 	}
 	return nil
-}
-
-func (e *Edit) apply(from, to string) error {
-	text, err := os.ReadFile(from)
-	if err != nil {
-		return err
-	}
-	if n := strings.Count(string(text), e.Old); n != 1 {
-		return fmt.Errorf("%s has the text %d times, want once; update the table that has it: %q", e.File, n, e.Old)
-	}
-	return os.WriteFile(to, []byte(strings.Replace(string(text), e.Old, e.New, 1)), 0o600)
 }

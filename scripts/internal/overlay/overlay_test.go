@@ -42,6 +42,16 @@ func TestEditMustFitOnce(t *testing.T) {
 	}
 }
 
+func TestCheckRejectsInvalidMutation(t *testing.T) {
+	t.Parallel()
+	for replacement, isValid := range map[string]bool{"os.ReadFile(e.File)": true, "os.ReadEverything(source)": false} {
+		m := overlay.Mutation{Name: replacement, Edits: []overlay.Edit{{File: "overlay.go", Old: "os.ReadFile(source)", New: replacement}}}
+		if err := overlay.Check(".", []overlay.Mutation{m}); (err == nil) != isValid {
+			t.Errorf("%s: got %v, want an error only if the edit does not compile", replacement, err)
+		}
+	}
+}
+
 func sourceFile(t *testing.T, text string) string {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "source.go")

@@ -1,6 +1,7 @@
-package mutation
+package overlay
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -16,9 +17,13 @@ import (
 	"path/filepath"
 	"runtime"
 	"slices"
-
-	"github.com/holdfast-io/holdfast/scripts/internal/overlay"
 )
+
+// Mutation is a planted defect.
+type Mutation struct {
+	Name  string
+	Edits []Edit // the files are relative to the module's root
+}
 
 // Check reports every mutation whose edits do not fit the sources, change nothing, or do not
 // compile. Such a mutation proves nothing. root is the module's root. Packages are checked one
@@ -72,32 +77,27 @@ func newChecker(root string, mutations []Mutation) (*checker, error) {
 	args := append([]string{"list", "-export", "-deps", "-json=ImportPath,Dir,Export,GoFiles,DepOnly"}, slices.Sorted(maps.Keys(folders))...)
 	list := exec.Command("go", args...)
 	list.Dir, list.Stderr = root, os.Stderr
-	out, err := list.StdoutPipe()
+	out, err := list.Output()
 	if err != nil {
-		return nil, err
-	}
-	if err := list.Start(); err != nil {
 		return nil, fmt.Errorf("go list: %w", err)
 	}
 	c := &checker{root: root, fset: token.NewFileSet(), packages: map[string]*sourcePackage{}}
 	exports := map[string]string{}
-	for d := json.NewDecoder(out); ; {
+	for d := json.NewDecoder(bytes.NewReader(out)); d.More(); {
 		var p listedPackage
-		if err := d.Decode(&p); errors.Is(err, io.EOF) {
-			break
-		} else if err != nil {
-			return nil, fmt.Errorf("go list: %w", errors.Join(err, list.Wait()))
+		if err := d.Decode(&p); err != nil {
+			return nil, fmt.Errorf("go list: %w", err)
 		}
 		exports[p.ImportPath] = p.Export
 		if p.DepOnly {
 			continue
 		}
 		if err := c.parse(&p); err != nil {
-			return nil, errors.Join(err, list.Wait())
+			return nil, err
 		}
 	}
 	c.imports = importer.ForCompiler(c.fset, "gc", func(path string) (io.ReadCloser, error) { return os.Open(exports[path]) })
-	return c, list.Wait()
+	return c, nil
 }
 
 func (c *checker) parse(p *listedPackage) error {
@@ -116,11 +116,6 @@ func (c *checker) parse(p *listedPackage) error {
 
 // check applies a mutation's edits, and type-checks the packages that they change.
 func (c *checker) check(m *Mutation) error {
-	dir, err := os.MkdirTemp("", "mutation-check-")
-	if err != nil {
-		return err
-	}
-	defer os.RemoveAll(dir)
 	edits := slices.Clone(m.Edits)
 	for i := range edits {
 		if edits[i].Old == edits[i].New {
@@ -128,7 +123,7 @@ func (c *checker) check(m *Mutation) error {
 		}
 		edits[i].File = filepath.Join(c.root, edits[i].File)
 	}
-	edited, err := editedFiles(dir, edits)
+	edited, err := apply(edits)
 	if err != nil {
 		return err
 	}
@@ -144,27 +139,12 @@ func (c *checker) check(m *Mutation) error {
 	return nil
 }
 
-// editedFiles writes edited copies, and returns their names by the names of the sources.
-func editedFiles(dir string, edits []overlay.Edit) (map[string]string, error) {
-	path, err := overlay.Write(dir, edits)
-	if err != nil {
-		return nil, err
-	}
-	text, err := os.ReadFile(path)
-	if err != nil {
-		return nil, err
-	}
-	var written struct{ Replace map[string]string }
-	err = json.Unmarshal(text, &written)
-	return written.Replace, err
-}
-
 // typeCheck type-checks a package with some of its files edited. An edited file for another
 // system is only parsed.
 func (c *checker) typeCheck(p *sourcePackage, edited map[string]string) error {
 	files := maps.Clone(p.files)
-	for source, replacement := range edited {
-		parsed, err := parser.ParseFile(c.fset, replacement, nil, parser.SkipObjectResolution)
+	for source, text := range edited {
+		parsed, err := parser.ParseFile(c.fset, source, text, parser.SkipObjectResolution)
 		if err != nil {
 			return err
 		}
