@@ -7,7 +7,6 @@ import (
 	"fmt"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/bench"
-
 	"github.com/holdfast-io/holdfast/scripts/internal/load"
 )
 

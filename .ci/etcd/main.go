@@ -15,6 +15,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/scripts/internal/bench"
 	"github.com/holdfast-io/holdfast/scripts/internal/cli"
+	"github.com/holdfast-io/holdfast/scripts/internal/load"
 )
 
 func main() { cli.Main("Compare transactions, ranges of keys and watches with etcd.", &etcdCommand{}) }
@@ -33,6 +34,8 @@ type etcdCommand struct {
 	Watches     int           `default:"50" help:"Watches of all keys."`
 	Writes      float64       `default:"1000" help:"Writes a second that the watches see."`
 	bench.ClusterFlags
+
+	writers int // counts the calls that write transactions; each call has keys of its own
 }
 
 // interfaceOf is an interface of a system.
@@ -131,19 +134,16 @@ func (e *etcdCommand) fill(ctx context.Context, i *interfaceOf) error {
 // compare measures all interfaces at one operation and number of connections.
 func (e *etcdCommand) compare(ctx context.Context, all []interfaceOf, operation string, connections int) error {
 	results := make([]bench.Figures, len(all))
-	calls := make([][]func(context.Context) error, len(all))
-	for n := range all {
-		i := &all[n]
-		for c := range connections {
-			s := i.open(i.Targets[c%len(i.Targets)])
-			defer s.Close()
-			calls[n] = append(calls[n], e.call(s, operation, fmt.Sprintf("%s-%d-%d-", i.name, connections, c)))
-		}
+	calls := make([][]load.Call, len(all))
+	for n, i := range all {
+		var closeAll func()
+		calls[n], closeAll = bench.Calls(i.Targets, i.open, connections, func(s bench.Store) load.Call { return e.call(s, operation) })
+		defer closeAll()
 	}
 	for range e.Rounds {
 		for n := range all {
 			i := &all[n]
-			err := i.WhileResumed(ctx, func() error { return results[n].AddRound(ctx, i.All, e.WarmUp, e.Duration, calls[n]) })
+			err := i.WhileResumed(ctx, func() error { return results[n].AddCalls(ctx, i.Processes, e.WarmUp, e.Duration, calls[n]) })
 			if err != nil {
 				return fmt.Errorf("%s, %s at %d connections: %w", i.name, operation, connections, err)
 			}
@@ -157,19 +157,21 @@ func (e *etcdCommand) compare(ctx context.Context, all []interfaceOf, operation 
 	return nil
 }
 
-// call returns a function that sends a request. prefix is for keys of its own.
-func (e *etcdCommand) call(s bench.Store, operation, prefix string) func(context.Context) error {
+// call returns a call that sends a request.
+func (e *etcdCommand) call(s bench.Store, operation string) load.Call {
 	if operation == "txn" {
 		const keys = 100
+		e.writers++
+		prefix := fmt.Sprintf("txn-%d-", e.writers)
 		value := e.value()
 		versions := make([]string, keys)
-		return func(ctx context.Context) (err error) {
+		return func(ctx context.Context, _ int) (err error) {
 			n := rand.IntN(keys)
 			versions[n], err = s.Replace(ctx, bench.KeyName(prefix, n), versions[n], value)
 			return err
 		}
 	}
-	prefix = bench.SpreadPrefix
+	prefix := bench.SpreadPrefix
 	if operation == "tag" {
 		prefix = taggedPrefix
 	}

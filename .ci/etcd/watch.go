@@ -2,18 +2,11 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"math/rand/v2"
-	"sync"
-	"sync/atomic"
-	"time"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/bench"
-
-	"golang.org/x/sync/errgroup"
-
-	"github.com/holdfast-io/holdfast/internal/wait"
+	"github.com/holdfast-io/holdfast/scripts/internal/load"
 )
 
 // watchWriters is how many requests the steady writes may have at a time.
@@ -28,11 +21,7 @@ func (e *etcdCommand) compareWatches(ctx context.Context, all []interfaceOf) err
 		for n := range all {
 			i := &all[n]
 			for number, watches := range numbers {
-				err := i.WhileResumed(ctx, func() error {
-					return withWatches(ctx, i, watches, func(events *atomic.Int64) error {
-						return e.writeSteadily(ctx, i, watches, events, &results[number][n])
-					})
-				})
+				err := i.WhileResumed(ctx, func() error { return e.writeSteadily(ctx, i, watches, &results[number][n]) })
 				if err != nil {
 					return fmt.Errorf("%s, %d watches: %w", i.name, watches, err)
 				}
@@ -56,78 +45,21 @@ func (e *etcdCommand) compareWatches(ctx context.Context, all []interfaceOf) err
 	return nil
 }
 
-// withWatches opens watches of all keys that writeSteadily writes, and calls do. events counts what all
-// watches together have seen.
-func withWatches(ctx context.Context, i *interfaceOf, watches int, do func(events *atomic.Int64) error) error {
-	var events atomic.Int64
-	var ready sync.WaitGroup
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	group, watching := errgroup.WithContext(ctx)
-	for n := range watches {
-		ready.Add(1)
-		group.Go(func() error {
-			once := sync.OnceFunc(ready.Done)
-			defer once()
-			s := i.open(i.Targets[n%len(i.Targets)])
-			defer s.Close()
-			err := s.Watch(watching, bench.SpreadPrefix, func(seen int) {
-				once()
-				events.Add(int64(seen))
-			})
-			if ctx.Err() != nil {
-				return nil // do has returned
-			}
-			return errors.Join(errors.New("a watch has ended"), err)
-		})
-	}
-	ready.Wait()
-	group.Go(func() error {
-		defer cancel()
-		return do(&events)
-	})
-	return group.Wait()
-}
-
-// writeSteadily adds a round of writes to the figures. The round ends when the watches have seen all.
-func (e *etcdCommand) writeSteadily(ctx context.Context, i *interfaceOf, watches int, events *atomic.Int64, f *bench.Figures) error {
-	var written, number atomic.Int64
-	var calls []func(context.Context) error
-	start := time.Now()
-	for w := range watchWriters {
-		s := i.open(i.Targets[w%len(i.Targets)])
-		defer s.Close()
-		calls = append(calls, func(ctx context.Context) error {
-			due := start.Add(time.Duration(float64(number.Add(1)) / e.Writes * float64(time.Second)))
-			if !wait.Sleep(ctx, time.Until(due)) {
-				return ctx.Err()
-			}
-			written.Add(1)
+// writeSteadily adds a round of writes to the figures. That many watches see each write, and the round ends
+// when they have seen all.
+func (e *etcdCommand) writeSteadily(ctx context.Context, i *interfaceOf, count int, f *bench.Figures) error {
+	watches := &bench.Watches{Count: count, Open: func(n int) (bench.Store, string) {
+		return i.open(i.Targets[n%len(i.Targets)]), bench.SpreadPrefix
+	}}
+	writers, closeAll := bench.Calls(i.Targets, i.open, watchWriters, func(s bench.Store) load.Call {
+		return func(ctx context.Context, _ int) error {
 			return s.Put(ctx, bench.KeyName(bench.SpreadPrefix, rand.IntN(e.Keys)), e.value())
-		})
-	}
-	before, err := bench.CPUTime(i.Processes)
-	if err != nil {
-		return err
-	}
-	latencies, elapsed, err := bench.Repeat(ctx, e.Duration, calls)
-	if err != nil {
-		return err
-	}
-	waiting, cancel := context.WithTimeout(ctx, bench.RequestTimeout)
-	defer cancel()
-	err = wait.Until(waiting, "the watches have seen all writes", func(context.Context) error {
-		if got, want := events.Load(), written.Load()*int64(watches); got != want {
-			return fmt.Errorf("got %d events, want %d", got, want)
 		}
-		return nil
 	})
-	if err != nil {
-		return err
-	}
-	after, err := bench.CPUTime(i.Processes)
-	f.CPU += after - before
-	f.Rates = append(f.Rates, float64(latencies.Count())/elapsed.Seconds())
-	f.Latencies.Merge(latencies)
-	return err
+	defer closeAll()
+	return watches.While(ctx, func(ctx context.Context) error {
+		return f.Add(i.Processes, func() (*load.Round, error) {
+			return watches.Write(ctx, load.Pace{Duration: e.Duration, Rate: e.Writes}, writers, count)
+		})
+	})
 }

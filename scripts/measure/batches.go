@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/bench"
-
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+	"github.com/holdfast-io/holdfast/scripts/internal/load"
 )
 
 // batchesCommand compares PUTs in batches with single ones. Flushes write values to the partitions'
@@ -34,7 +34,7 @@ func (b *batchesCommand) Run(ctx context.Context) error {
 		if err := bench.FillStore(ctx, c.HTTPAddresses(), bench.NewHoldfastStore, bench.SpreadPrefix, b.Keys, 1000, value); err != nil {
 			return err
 		}
-		if err := bench.WaitFlushed(ctx, c); err != nil {
+		if err := bench.WaitFlushed(ctx, c, time.Second); err != nil {
 			return err
 		}
 		fmt.Printf("%d keys, values of %d bytes, %d connections, %d rounds of %v\n\n", b.Keys, b.ValueSize, b.Connections, b.Rounds, b.Duration)
@@ -60,11 +60,8 @@ func (b *batchesCommand) Run(ctx context.Context) error {
 
 // measure adds a round to the figures.
 func (b *batchesCommand) measure(ctx context.Context, c *cluster.Cluster, size int, value []byte, f *bench.Figures) error {
-	var calls []func(context.Context) error
-	for i := range b.Connections {
-		s := bench.NewHoldfastStore(c.HTTPAddresses()[i%len(c.Nodes)])
-		defer s.Close()
-		calls = append(calls, func(ctx context.Context) error {
+	calls, closeAll := bench.Calls(c.HTTPAddresses(), bench.NewHoldfastStore, b.Connections, func(s bench.Store) load.Call {
+		return func(ctx context.Context, _ int) error {
 			if size == 1 {
 				return s.Put(ctx, bench.KeyName(bench.SpreadPrefix, rand.IntN(b.Keys)), value)
 			}
@@ -73,22 +70,14 @@ func (b *batchesCommand) measure(ctx context.Context, c *cluster.Cluster, size i
 				keys[bench.KeyName(bench.SpreadPrefix, rand.IntN(b.Keys))] = struct{}{}
 			}
 			return s.PutAll(ctx, slices.Collect(maps.Keys(keys)), value)
-		})
-	}
-	before, err := bench.CPUTime(c.Processes())
-	if err != nil {
-		return err
-	}
-	latencies, elapsed, err := bench.Repeat(ctx, b.Duration, calls)
-	if err != nil {
-		return err
-	}
-	if err := bench.WaitFlushed(ctx, c); err != nil {
-		return err
-	}
-	after, err := bench.CPUTime(c.Processes())
-	f.CPU += after - before
-	f.Rates = append(f.Rates, float64(latencies.Count())/elapsed.Seconds())
-	f.Latencies.Merge(latencies)
-	return err
+		}
+	})
+	defer closeAll()
+	return f.Add(c.Processes(), func() (*load.Round, error) {
+		round, err := load.Repeat(ctx, load.Pace{Duration: b.Duration}, calls)
+		if err != nil {
+			return nil, err
+		}
+		return round, bench.WaitFlushed(ctx, c, time.Second)
+	})
 }

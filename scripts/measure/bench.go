@@ -12,7 +12,6 @@ import (
 	"github.com/go-chi/chi/v5"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/bench"
-
 	"github.com/holdfast-io/holdfast/scripts/internal/load"
 )
 
@@ -70,7 +69,7 @@ func (b *benchCommand) readMany(ctx context.Context, systems []*bench.System) er
 			if err := bench.FillStore(ctx, s.Targets, bench.NewHoldfastStore, "many-1", b.ManyKeys, 1000, bytes.Repeat([]byte("v"), b.ValueSize)); err != nil {
 				return err
 			}
-			return bench.WaitFlushed(ctx, s.Cluster)
+			return bench.WaitFlushed(ctx, s.Cluster, time.Second)
 		})
 		if err != nil {
 			return fmt.Errorf("fill %s: %w", s.Name, err)
@@ -125,7 +124,7 @@ func (b *benchCommand) compare(ctx context.Context, systems []*bench.System, ope
 			ratio = fmt.Sprintf("%.2fx", rate/etcd)
 		}
 		fmt.Printf("%-8s %12d  %-9s %12.0f %6.0f%% %6.2f ms %7.2f ms %11.1f %6d MiB %13s\n", operation, connections, s.Name,
-			rate, (slices.Max(f.Rates)-slices.Min(f.Rates))/rate*100, bench.Milliseconds(f.Latencies.Percentile(50)), bench.Milliseconds(f.Latencies.Percentile(99)),
+			rate, (slices.Max(f.Rates)-slices.Min(f.Rates))/rate*100, f.Latencies.Milliseconds(50), f.Latencies.Milliseconds(99),
 			float64(f.CPU.Microseconds())/float64(f.Latencies.Count()), f.Memory>>20, ratio)
 	}
 	return nil
@@ -139,13 +138,18 @@ func (b *benchCommand) measure(ctx context.Context, s *bench.System, c load.Conf
 			return err
 		}
 	}
-	var r *load.Result
-	cpu, err := bench.CPUDuring(s.All, func() (err error) { r, err = bench.RunLoad(ctx, c); return err })
+	err := f.Add(s.Processes, func() (*load.Round, error) {
+		r, err := bench.RunLoad(ctx, c)
+		if err != nil {
+			return nil, err
+		}
+		if r.Misses > 0 {
+			return nil, fmt.Errorf("%d reads found no value", r.Misses)
+		}
+		return &r.Round, nil
+	})
 	if err != nil {
 		return err
-	}
-	if r.Misses > 0 {
-		return fmt.Errorf("%d reads found no value", r.Misses)
 	}
 	var memory int64
 	for _, p := range s.Processes {
@@ -156,9 +160,6 @@ func (b *benchCommand) measure(ctx context.Context, s *bench.System, c load.Conf
 		memory += resident
 	}
 	f.Memory = max(f.Memory, memory)
-	f.CPU += cpu
-	f.Rates = append(f.Rates, r.Rate())
-	f.Latencies.Merge(r.All())
 	return nil
 }
 

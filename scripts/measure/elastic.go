@@ -7,9 +7,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/holdfast-io/holdfast/scripts/internal/bench"
-
 	"github.com/holdfast-io/holdfast/internal/wait"
+	"github.com/holdfast-io/holdfast/scripts/internal/bench"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/scripts/internal/load"
 )
@@ -87,14 +86,17 @@ func (e *elasticCommand) load() load.Config {
 // change measures the steady load for 20 s, and then from a change until that many nodes
 // have equal numbers of replicas.
 func (e *elasticCommand) change(ctx context.Context, name string, nodes int, do func() error) error {
-	if err := e.waitForFlushes(ctx); err != nil {
+	flushing, cancel := context.WithTimeout(ctx, 5*time.Minute)
+	defer cancel()
+	// Flushes after the last change would disturb the measurement.
+	if err := bench.WaitFlushed(flushing, e.cluster, 3*time.Second); err != nil {
 		return err
 	}
-	quiet, err := e.measure(ctx, "no change", nil, func() error { wait.Sleep(ctx, 20*time.Second); return ctx.Err() })
+	quiet, err := e.measure(ctx, "no change", nil, func(ctx context.Context) error { wait.Sleep(ctx, 20*time.Second); return ctx.Err() })
 	if err != nil {
 		return err
 	}
-	_, err = e.measure(ctx, name, quiet, func() error {
+	_, err = e.measure(ctx, name, quiet, func(ctx context.Context) error {
 		if err := do(); err != nil {
 			return err
 		}
@@ -113,17 +115,15 @@ func (e *elasticCommand) change(ctx context.Context, name string, nodes int, do 
 
 // measure runs the steady load while do runs, and prints its latencies, compared with
 // those of an earlier measurement.
-func (e *elasticCommand) measure(ctx context.Context, name string, before *load.Result, do func() error) (*load.Result, error) {
-	loading, stop := context.WithCancel(ctx)
-	defer stop()
-	ended := make(chan *load.Result, 1)
-	go func() {
-		r, _ := load.Run(loading, e.load()) // the error is that stop was called
-		ended <- r
-	}()
-	cpu, err := bench.CPUDuring(e.cluster.Processes, do)
-	stop()
-	r := <-ended
+func (e *elasticCommand) measure(ctx context.Context, name string, before *load.Result, do func(context.Context) error) (*load.Result, error) {
+	var r *load.Result
+	var cpu time.Duration
+	err := bench.Beside(ctx,
+		func(ctx context.Context) (err error) { r, err = load.Run(ctx, e.load()); return err },
+		func(ctx context.Context) (err error) {
+			cpu, err = bench.CPUDuring(e.cluster.Processes, func() error { return do(ctx) })
+			return err
+		})
 	if err != nil {
 		return nil, err
 	}
@@ -132,39 +132,13 @@ func (e *elasticCommand) measure(ctx context.Context, name string, before *load.
 	}
 	fmt.Printf("%-10s %6.1f s %6.0f requests/s %5.2f cores %4d failed", name, r.Elapsed.Seconds(), r.Rate(), cpu.Seconds()/r.Elapsed.Seconds(), r.Failed())
 	for i, l := range []*load.Latencies{&r.Puts, &r.Gets} {
-		p99 := l.Percentile(99)
-		fmt.Printf("   %s p50 %.1f ms, p99 %.1f ms, max %.0f ms", []string{"PUT", "GET"}[i], bench.Milliseconds(l.Percentile(50)), bench.Milliseconds(p99), bench.Milliseconds(l.Max()))
+		fmt.Printf("   %s %v", []string{"PUT", "GET"}[i], l)
 		if before != nil {
-			fmt.Printf(" (p99 x %.1f)", float64(p99)/float64([]*load.Latencies{&before.Puts, &before.Gets}[i].Percentile(99)))
+			fmt.Printf(" (p99 x %.1f)", l.Milliseconds(99)/[]*load.Latencies{&before.Puts, &before.Gets}[i].Milliseconds(99))
 		}
 	}
 	fmt.Println()
 	return r, nil
-}
-
-// waitForFlushes waits until no node has flushed a memtable for 3 s. Flushes after the
-// last change would disturb the next measurement.
-func (e *elasticCommand) waitForFlushes(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
-	defer cancel()
-	last, since := -1.0, time.Now()
-	return e.cluster.Wait(ctx, "no memtable is flushed", func(ctx context.Context) error {
-		flushes := 0.0
-		for _, n := range e.cluster.Nodes {
-			metrics, err := n.Metrics(ctx)
-			if err != nil {
-				return err
-			}
-			flushes += metrics.Sum("holdfast_storage_flushes_total")
-		}
-		if flushes != last {
-			last, since = flushes, time.Now()
-		}
-		if time.Since(since) < 3*time.Second {
-			return fmt.Errorf("the last flush was %v ago", time.Since(since).Round(time.Second))
-		}
-		return nil
-	})
 }
 
 // returns kills a node, writes 10,000 values, starts the node again, and prints how long

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net/http"
 	"os/exec"
 	"path/filepath"
@@ -13,7 +12,6 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/bench"
-
 	"github.com/holdfast-io/holdfast/scripts/internal/cli"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 )
@@ -41,26 +39,14 @@ func (f *failoverCommand) Run(ctx context.Context) error {
 		o.Server = func(m *cluster.Member, coordinators []string) []string {
 			return []string{binary, "-id", m.Name, "-addr", m.HTTP, "-coordinators", strings.Join(coordinators, ",")}
 		}
-		c, err := cluster.New(o)
-		if err != nil {
-			return err
-		}
-		defer c.Close()
-		if err := c.Start(); err != nil {
-			return err
-		}
-		if err := c.Wait(ctx, "all replicas are in sync", c.FullyReplicated); err != nil {
-			return err
-		}
-		return f.steps(ctx, c)
+		return cluster.Run(ctx, o, func(c *cluster.Cluster) error { return f.steps(ctx, c) })
 	})
 }
 
 func (f *failoverCommand) steps(ctx context.Context, c *cluster.Cluster) error {
-	values := storedValues{client: &http.Client{Timeout: 20 * time.Second}, keys: make([]storedValue, f.Keys)}
-	defer values.client.CloseIdleConnections()
+	values := storedValues{keys: make([]storedValue, f.Keys)}
 	killed := c.Nodes[f.Servers/2]
-	all, others := c.HTTPAddresses(), addressesWithout(c, killed)
+	all, others := c.Nodes, slices.DeleteFunc(slices.Clone(c.Nodes), func(m *cluster.Member) bool { return m == killed })
 	fmt.Printf("%d servers, %d keys           right  failed  wrong     time  longest\n", f.Servers, f.Keys)
 	values.write(ctx, "writes", all)
 	values.read(ctx, "reads", all)
@@ -83,7 +69,6 @@ func (f *failoverCommand) steps(ctx context.Context, c *cluster.Cluster) error {
 
 // storedValues has what the servers should return.
 type storedValues struct {
-	client       *http.Client
 	keys         []storedValue
 	acknowledged int
 }
@@ -97,10 +82,10 @@ type storedValue struct {
 var errWrongValue = errors.New("the server does not return the last value")
 
 // write writes a new value to every key.
-func (v *storedValues) write(ctx context.Context, step string, servers []string) {
+func (v *storedValues) write(ctx context.Context, step string, servers []*cluster.Member) {
 	v.each(step, func(i int) error {
 		value := fmt.Sprintf("%s of key %d", step, i)
-		_, err := v.request(ctx, http.MethodPut, servers[i%len(servers)], i, value)
+		_, err := requestKey(ctx, http.MethodPut, servers[i%len(servers)], i, value)
 		if err != nil {
 			v.keys[i].possible = append(v.keys[i].possible, value)
 			return err
@@ -112,9 +97,9 @@ func (v *storedValues) write(ctx context.Context, step string, servers []string)
 }
 
 // read reads every key, and returns how many have not the right value.
-func (v *storedValues) read(ctx context.Context, step string, servers []string) (wrong int) {
+func (v *storedValues) read(ctx context.Context, step string, servers []*cluster.Member) (wrong int) {
 	return v.each(step, func(i int) error {
-		value, err := v.request(ctx, http.MethodGet, servers[i%len(servers)], i, "")
+		value, err := requestKey(ctx, http.MethodGet, servers[i%len(servers)], i, "")
 		if err == nil && value != v.keys[i].last && !slices.Contains(v.keys[i].possible, value) {
 			return errWrongValue
 		}
@@ -139,23 +124,18 @@ func (v *storedValues) each(step string, do func(i int) error) (wrong int) {
 	return wrong
 }
 
-// request sends one request and returns the body. A missing key is a wrong value.
-func (v *storedValues) request(ctx context.Context, method, server string, key int, body string) (string, error) {
-	r, err := http.NewRequestWithContext(ctx, method, fmt.Sprintf("http://%s/kv/key-%d", server, key), strings.NewReader(body))
-	if err != nil {
-		return "", err
-	}
-	answer, err := v.client.Do(r)
-	if err != nil {
-		return "", err
-	}
-	defer answer.Body.Close()
-	content, err := io.ReadAll(answer.Body)
+// requestKey sends one request and returns the body. A missing key is a wrong value.
+func requestKey(ctx context.Context, method string, server *cluster.Member, key int, body string) (string, error) {
+	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
+	defer cancel()
+	response, err := server.Do(ctx, method, fmt.Sprintf("/kv/key-%d", key), body)
 	switch {
-	case answer.StatusCode == http.StatusNotFound:
+	case err != nil:
+		return "", err
+	case response.Status == http.StatusNotFound:
 		return "", errWrongValue
-	case answer.StatusCode >= http.StatusMultipleChoices:
-		return "", errors.New(answer.Status)
+	case response.Status >= http.StatusMultipleChoices:
+		return "", fmt.Errorf("status %d", response.Status)
 	}
-	return string(content), err
+	return response.Body, nil
 }

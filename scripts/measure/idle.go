@@ -4,16 +4,12 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"path/filepath"
-	"strconv"
 	"time"
-
-	"github.com/holdfast-io/holdfast/scripts/internal/bench"
 
 	library "github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/internal/wait"
 	"github.com/holdfast-io/holdfast/partition"
-	"github.com/holdfast-io/holdfast/scripts/internal/cli"
+	"github.com/holdfast-io/holdfast/scripts/internal/bench"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 )
 
@@ -28,43 +24,26 @@ type idleCommand struct {
 
 // Run prints the CPU time and the memory of each process.
 func (i *idleCommand) Run(ctx context.Context) error {
+	self, err := os.Executable()
+	if err != nil {
+		return err
+	}
+	o := i.Options(i.Programs)
+	o.CoordinatorFlags = []string{"--application", idleApplication}
+	o.Server = func(m *cluster.Member, coordinators []string) []string {
+		return append([]string{self, "idle-program", m.Name}, coordinators...)
+	}
 	for _, partitions := range i.Partitions {
-		if err := i.measure(ctx, partitions); err != nil {
+		o.Partitions = partitions
+		if err := cluster.Run(ctx, o, func(c *cluster.Cluster) error { return printIdleCost(ctx, c, i.Duration) }); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (i *idleCommand) measure(ctx context.Context, partitions int) error {
-	self, err := os.Executable()
-	if err != nil {
-		return err
-	}
-	return cli.InDirectory(i.Dir, false, func(dir string) error {
-		o := i.Options(i.Programs)
-		o.Dir, o.Partitions = filepath.Join(dir, strconv.Itoa(partitions)), partitions
-		o.CoordinatorFlags = append(o.CoordinatorFlags, "--application", idleApplication)
-		o.Server = func(m *cluster.Member, coordinators []string) []string {
-			return append([]string{self, "idle-program", m.Name}, coordinators...)
-		}
-		c, err := cluster.New(o)
-		if err != nil {
-			return err
-		}
-		defer c.Close()
-		if err := c.Start(); err != nil {
-			return err
-		}
-		if err := c.Wait(ctx, "all replicas are in sync", c.FullyReplicated); err != nil {
-			return err
-		}
-		wait.Sleep(ctx, 5*time.Second) // the start leaves garbage to collect
-		return printIdleCost(ctx, c, i.Duration)
-	})
-}
-
 func printIdleCost(ctx context.Context, c *cluster.Cluster, duration time.Duration) error {
+	wait.Sleep(ctx, 5*time.Second) // the start leaves garbage to collect
 	var before []time.Duration
 	for _, m := range c.Members() {
 		used, err := m.CPU()

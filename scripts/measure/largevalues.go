@@ -1,18 +1,14 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"slices"
 	"time"
-
-	"github.com/holdfast-io/holdfast/scripts/internal/bench"
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/holdfast-io/holdfast/scripts/internal/bench"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/scripts/internal/load"
 )
@@ -36,17 +32,11 @@ type largeValuesCommand struct {
 	bench.ClusterFlags
 }
 
-// besideFigures are the measurements of one program beside a number of connections with
-// large values. Rates are successful requests a second.
-type besideFigures struct {
-	gets, puts, large          float64
-	getP99, putP99, largeP99   time.Duration
-	mapChanges                 uint64
-	cores                      float64 // the cores that all processes used
-	allocated                  float64 // bytes allocated by all nodes for each large value
-	memory                     int64   // resident bytes of the largest node
-	smallFailures, largeErrors uint64
-}
+// largeValuesColumns is the number of figures in a row of the table of medians.
+const largeValuesColumns = 6
+
+// largeValuesRow has what all rounds measured of one program beside a number of connections with large values.
+type largeValuesRow [largeValuesColumns][]float64
 
 // Run measures all programs, and prints a table of medians.
 func (l *largeValuesCommand) Run(ctx context.Context) error {
@@ -57,74 +47,48 @@ func (l *largeValuesCommand) Run(ctx context.Context) error {
 		}
 		l.Binary = []string{binary}
 	}
-	all := map[string][]besideFigures{} // the key is a row of the table
-	var rows []string
+	rows := make([][]largeValuesRow, len(l.Binary))
+	for p := range rows {
+		rows[p] = make([]largeValuesRow, len(l.Beside))
+	}
 	for range l.Rounds {
-		for _, program := range l.Binary {
+		for p, program := range l.Binary {
 			fmt.Println(program)
-			err := l.run(ctx, program, func(beside int, f besideFigures) {
-				row := fmt.Sprintf("%s beside %d", program, beside)
-				if !slices.Contains(rows, row) {
-					rows = append(rows, row)
-				}
-				all[row] = append(all[row], f)
-			})
-			if err != nil {
+			o := l.Options(3)
+			o.Binary = program
+			if err := cluster.Run(ctx, o, func(c *cluster.Cluster) error { return l.round(ctx, c, rows[p]) }); err != nil {
 				return err
 			}
 		}
 	}
 	fmt.Println("\nsmall GET p99  small PUT p99  small GET/s  small PUT/s  large PUT/s  map changes")
-	for _, row := range rows {
-		f := all[row]
-		fmt.Printf("%10.1f ms %11.1f ms %12.0f %12.0f %12.2f %12d  %s\n",
-			bench.Milliseconds(median(f, func(f besideFigures) time.Duration { return f.getP99 })),
-			bench.Milliseconds(median(f, func(f besideFigures) time.Duration { return f.putP99 })),
-			median(f, func(f besideFigures) float64 { return f.gets }), median(f, func(f besideFigures) float64 { return f.puts }),
-			median(f, func(f besideFigures) float64 { return f.large }), median(f, func(f besideFigures) uint64 { return f.mapChanges }), row)
+	for p, program := range l.Binary {
+		for b, row := range rows[p] {
+			for i, format := range [largeValuesColumns]string{"%10.1f ms", " %11.1f ms", " %12.0f", " %12.0f", " %12.2f", " %12.0f"} {
+				fmt.Printf(format, bench.Median(row[i]))
+			}
+			fmt.Printf("  %s beside %d\n", program, l.Beside[b])
+		}
 	}
 	return nil
 }
 
-func median[T cmp.Ordered](all []besideFigures, of func(besideFigures) T) T {
-	var values []T
-	for _, f := range all {
-		values = append(values, of(f))
+// round measures a new cluster. rows has an element for each number of connections with large values.
+func (l *largeValuesCommand) round(ctx context.Context, c *cluster.Cluster, rows []largeValuesRow) error {
+	fill := l.small(c, l.Writes, 0)
+	fill.InOrder, fill.Count = true, fill.Keys
+	if _, err := load.Run(ctx, fill); err != nil {
+		return err
 	}
-	slices.Sort(values)
-	return values[len(values)/2]
-}
-
-// run measures one program on a new cluster, and reports the figures.
-func (l *largeValuesCommand) run(ctx context.Context, program string, report func(beside int, f besideFigures)) error {
-	o := l.Options(3)
-	o.Binary = program
-	if l.Dir != "" { // a new cluster needs an empty directory
-		var err error
-		if o.Dir, err = os.MkdirTemp(l.Dir, "largevalues-"); err != nil {
+	for b, beside := range l.Beside {
+		if err := l.measure(ctx, c, beside, &rows[b]); err != nil {
+			return err
+		}
+		if err := c.WaitFullyReplicated(ctx); err != nil {
 			return err
 		}
 	}
-	return cluster.Run(ctx, o, func(c *cluster.Cluster) error {
-		fill := l.small(c, l.Writes, 0)
-		fill.InOrder, fill.Count = true, fill.Keys
-		if _, err := load.Run(ctx, fill); err != nil {
-			return err
-		}
-		for _, beside := range l.Beside {
-			f, err := l.measure(ctx, c, beside)
-			if err != nil {
-				return err
-			}
-			fmt.Printf("  beside %2d: GET %6.0f/s p99 %.1f ms, PUT %5.0f/s p99 %.1f ms, %d failed; large %5.2f/s p99 %.0f ms, %d failed, %.0f MiB allocated for each; %d map changes, %.1f cores, %d MiB resident\n",
-				beside, f.gets, bench.Milliseconds(f.getP99), f.puts, bench.Milliseconds(f.putP99), f.smallFailures, f.large, bench.Milliseconds(f.largeP99), f.largeErrors, f.allocated/(1<<20), f.mapChanges, f.cores, f.memory>>20)
-			report(beside, f)
-			if err := c.WaitFullyReplicated(ctx); err != nil {
-				return err
-			}
-		}
-		return nil
-	})
+	return nil
 }
 
 // small is a load of small requests.
@@ -135,69 +99,44 @@ func (l *largeValuesCommand) small(c *cluster.Cluster, connections int, reads fl
 	}
 }
 
-// measure measures small requests beside that many connections with large values.
-func (l *largeValuesCommand) measure(ctx context.Context, c *cluster.Cluster, beside int) (f besideFigures, err error) {
-	mapBefore, err := c.Partitions(ctx)
-	if err != nil {
-		return f, err
+// measure measures small requests beside that many connections with large values. It prints the figures, and
+// adds them to the row.
+func (l *largeValuesCommand) measure(ctx context.Context, c *cluster.Cluster, beside int, row *largeValuesRow) error {
+	const allocatedBytes = "go_memstats_alloc_bytes_total"
+	mapBefore, errMap := c.Partitions(ctx)
+	allocatedBefore, errAllocated := bench.SumMetric(ctx, c, allocatedBytes)
+	if err := errors.Join(errMap, errAllocated); err != nil {
+		return err
 	}
-	allocatedBefore, err := allocated(ctx, c)
-	if err != nil {
-		return f, err
-	}
-	gets, puts, large := &load.Result{}, &load.Result{}, &load.Result{Elapsed: l.Duration}
+	var gets, puts *load.Result
+	large := &load.Result{Round: load.Round{Elapsed: l.Duration}}
 	cpu, err := bench.CPUDuring(c.Processes, func() error {
 		group, ctx := errgroup.WithContext(ctx)
-		start := func(r *load.Result, config load.Config) {
-			group.Go(func() error {
-				result, err := load.Run(ctx, config)
-				if result != nil {
-					*r = *result
-				}
-				return err
-			})
-		}
-		start(gets, l.small(c, l.Reads, 1))
-		start(puts, l.small(c, l.Writes, 0))
+		group.Go(func() (err error) { gets, err = load.Run(ctx, l.small(c, l.Reads, 1)); return err })
+		group.Go(func() (err error) { puts, err = load.Run(ctx, l.small(c, l.Writes, 0)); return err })
 		if beside > 0 {
 			config := l.small(c, beside, 0)
 			config.Keys, config.KeyPrefix, config.ValueSize = 64, "large-", l.ValueSize
-			start(large, config)
+			group.Go(func() (err error) { large, err = load.Run(ctx, config); return err })
 		}
 		return group.Wait()
 	})
-	if err != nil {
-		return f, err
-	}
-	allocatedAfter, errAllocated := allocated(ctx, c)
+	allocatedAfter, errAllocated := bench.SumMetric(ctx, c, allocatedBytes)
 	mapAfter, errMap := c.Partitions(ctx)
-	f = besideFigures{
-		gets: gets.Rate(), puts: puts.Rate(), large: large.Rate(),
-		getP99: gets.Gets.Percentile(99), putP99: puts.Puts.Percentile(99), largeP99: large.Puts.Percentile(99),
-		mapChanges: mapAfter.Version - mapBefore.Version, cores: cpu.Seconds() / gets.Elapsed.Seconds(),
-		smallFailures: gets.Failed() + puts.Failed(), largeErrors: large.Failed(),
+	memory, errMemory := largestMemory(c)
+	if err := errors.Join(err, errAllocated, errMap, errMemory); err != nil {
+		return err
 	}
+	allocatedEach, mapChanges := 0.0, mapAfter.Version-mapBefore.Version
 	if n := large.Operations(); n > 0 {
-		f.allocated = (allocatedAfter - allocatedBefore) / float64(n)
+		allocatedEach = (allocatedAfter - allocatedBefore) / float64(n)
 	}
-	for _, n := range c.Nodes {
-		resident, err := n.Memory()
-		if err != nil {
-			return f, err
-		}
-		f.memory = max(f.memory, resident)
+	getP99, putP99 := gets.All.Milliseconds(99), puts.All.Milliseconds(99)
+	fmt.Printf("  beside %2d: GET %6.0f/s p99 %.1f ms, PUT %5.0f/s p99 %.1f ms, %d failed; ", beside, gets.Rate(), getP99, puts.Rate(), putP99, gets.Failed()+puts.Failed())
+	fmt.Printf("large %5.2f/s p99 %.0f ms, %d failed, %.0f MiB allocated for each; ", large.Rate(), large.All.Milliseconds(99), large.Failed(), allocatedEach/(1<<20))
+	fmt.Printf("%d map changes, %.1f cores, %d MiB resident\n", mapChanges, cpu.Seconds()/gets.Elapsed.Seconds(), memory>>20)
+	for i, figure := range [largeValuesColumns]float64{getP99, putP99, gets.Rate(), puts.Rate(), large.Rate(), float64(mapChanges)} {
+		row[i] = append(row[i], figure)
 	}
-	return f, errors.Join(errAllocated, errMap)
-}
-
-// allocated returns how many bytes the nodes have allocated since they started.
-func allocated(ctx context.Context, c *cluster.Cluster) (sum float64, err error) {
-	for _, n := range c.Nodes {
-		metrics, err := n.Metrics(ctx)
-		if err != nil {
-			return 0, err
-		}
-		sum += metrics.Sum("go_memstats_alloc_bytes_total")
-	}
-	return sum, nil
+	return nil
 }

@@ -11,9 +11,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/holdfast-io/holdfast/scripts/internal/bench"
-
 	"github.com/holdfast-io/holdfast/internal/wait"
+	"github.com/holdfast-io/holdfast/scripts/internal/bench"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/scripts/internal/load"
 )
@@ -46,7 +45,7 @@ func (l *listingCommand) measure(ctx context.Context, c *cluster.Cluster, keys i
 		return err
 	}
 	fmt.Printf("%d keys, values of %d bytes, written in %.0f s\n", keys, l.ValueSize, time.Since(start).Seconds())
-	if err := bench.WaitFlushed(ctx, c); err != nil {
+	if err := bench.WaitFlushed(ctx, c, time.Second); err != nil {
 		return err
 	}
 	fmt.Println("stream            keys/s   CPU of a key   memory of the nodes before and at most")
@@ -60,14 +59,12 @@ func (l *listingCommand) measure(ctx context.Context, c *cluster.Cluster, keys i
 	fmt.Println("pages at a time" + bench.FiguresHeader)
 	for _, connections := range l.Connections {
 		f := bench.Figures{}
-		var calls []func(context.Context) error
-		for i := range connections {
-			s := bench.NewHoldfastStore(c.HTTPAddresses()[i%len(c.Nodes)])
-			defer s.Close()
-			calls = append(calls, bench.RandomPage(s, bench.SpreadPrefix, keys, l.Page))
-		}
+		calls, closeAll := bench.Calls(c.HTTPAddresses(), bench.NewHoldfastStore, connections, func(s bench.Store) load.Call {
+			return bench.RandomPage(s, bench.SpreadPrefix, keys, l.Page)
+		})
+		defer closeAll()
 		for range l.Rounds {
-			if err := f.AddRound(ctx, c.Processes, time.Second, l.Duration, calls); err != nil {
+			if err := f.AddCalls(ctx, c.Processes(), time.Second, l.Duration, calls); err != nil {
 				return err
 			}
 		}

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/bench"
-
 	"github.com/holdfast-io/holdfast/scripts/internal/load"
 )
 
@@ -45,7 +44,6 @@ func (l *loadCommand) Run(ctx context.Context) error {
 
 func printLatencies(name string, l *load.Latencies) {
 	if l.Count() > 0 {
-		fmt.Printf("%s  %9d   p50 %8.2f ms   p99 %8.2f ms   max %8.2f ms\n",
-			name, l.Count(), bench.Milliseconds(l.Percentile(50)), bench.Milliseconds(l.Percentile(99)), bench.Milliseconds(l.Max()))
+		fmt.Printf("%s  %9d   %v\n", name, l.Count(), l)
 	}
 }

@@ -9,12 +9,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/holdfast-io/holdfast/scripts/internal/bench"
-
-	"golang.org/x/sync/errgroup"
-
 	"github.com/holdfast-io/holdfast/internal/wait"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/scripts/internal/bench"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/scripts/internal/load"
 )
@@ -77,9 +74,9 @@ func printInterval(ctx context.Context, c *cluster.Cluster, phase string, start 
 	if err != nil {
 		return err
 	}
-	latencies := r.All()
+	latencies := &r.All
 	fmt.Printf("%-6s %5.0fs %12.0f %6.2f ms %6.2f ms %6.1f ms  ", phase, time.Since(start).Seconds(), r.Rate(),
-		bench.Milliseconds(latencies.Percentile(50)), bench.Milliseconds(latencies.Percentile(99)), bench.Milliseconds(latencies.Max()))
+		latencies.Milliseconds(50), latencies.Milliseconds(99), latencies.Milliseconds(100))
 	for _, n := range c.Nodes {
 		resident, _ := n.Memory() // 0 while the node is down
 		fmt.Printf("%6d", resident>>20)
@@ -94,18 +91,14 @@ func printInterval(ctx context.Context, c *cluster.Cluster, phase string, start 
 // kill kills a node under load, starts it again, and prints how long it takes until all
 // replicas are in sync. The load goes to the other nodes.
 func (m *memoryCommand) kill(ctx context.Context, c *cluster.Cluster, n *cluster.Member, start time.Time) error {
-	group, ctx := errgroup.WithContext(ctx)
-	loading, stop := context.WithCancel(ctx)
-	group.Go(func() error {
-		for loading.Err() == nil {
+	return bench.Beside(ctx, func(loading context.Context) error {
+		for loading.Err() == nil { // the last interval is completed
 			if err := printInterval(ctx, c, "kill", start, m.load(addressesWithout(c, n))); err != nil {
 				return err
 			}
 		}
 		return nil
-	})
-	group.Go(func() error {
-		defer stop()
+	}, func(ctx context.Context) error {
 		before, err := incarnation(ctx, c, n)
 		if err != nil {
 			return err
@@ -127,7 +120,6 @@ func (m *memoryCommand) kill(ctx context.Context, c *cluster.Cluster, n *cluster
 			n.Name, ready.Sub(started).Seconds(), inSync.Sub(started).Seconds())
 		return nil
 	})
-	return group.Wait()
 }
 
 // recoveryTimes returns when a node that has just started was ready, and when all replicas

@@ -12,8 +12,6 @@ import (
 	"strconv"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/holdfast-io/holdfast/scripts/internal/load"
 )
 
@@ -43,27 +41,34 @@ const SpreadPrefix = "key-"
 // KeyName returns the key with a number. Keys sort as their numbers do.
 func KeyName(prefix string, number int) string { return fmt.Sprintf("%s%09d", prefix, number) }
 
+// Calls opens stores, spread over the targets, and returns a call for each store.
+func Calls(targets []string, open func(target string) Store, count int, newCall func(s Store) load.Call) (calls []load.Call, closeAll func()) {
+	stores := make([]Store, count)
+	for i := range stores {
+		stores[i] = open(targets[i%len(targets)])
+		calls = append(calls, newCall(stores[i]))
+	}
+	return calls, func() {
+		for _, s := range stores {
+			s.Close()
+		}
+	}
+}
+
 // FillStore writes keys with the numbers from 0, in batches. open returns a store for a target.
 func FillStore(ctx context.Context, targets []string, open func(target string) Store, prefix string, keys, batch int, value []byte) error {
-	const writers = 8
-	group, ctx := errgroup.WithContext(ctx)
-	for w := range writers {
-		group.Go(func() error {
-			s := open(targets[w%len(targets)])
-			defer s.Close()
-			for first := w * batch; first < keys; first += writers * batch {
-				names := make([]string, min(batch, keys-first))
-				for n := range names {
-					names[n] = KeyName(prefix, first+n)
-				}
-				if err := s.PutAll(ctx, names, value); err != nil {
-					return err
-				}
+	calls, closeAll := Calls(targets, open, 8, func(s Store) load.Call {
+		return func(ctx context.Context, number int) error {
+			names := make([]string, min(batch, keys-number*batch))
+			for n := range names {
+				names[n] = KeyName(prefix, number*batch+n)
 			}
-			return nil
-		})
-	}
-	return group.Wait()
+			return s.PutAll(ctx, names, value)
+		}
+	})
+	defer closeAll()
+	_, err := load.Repeat(ctx, load.Pace{Count: (keys + batch - 1) / batch}, calls)
+	return err
 }
 
 // HoldfastStore uses Holdfast's HTTP interface.
@@ -173,9 +178,9 @@ func WatchLines(ctx context.Context, c *load.Conn, r *load.Request, started, cha
 	}
 }
 
-// RandomPage returns a function that reads a page at a random place.
-func RandomPage(s Store, prefix string, keys, page int) func(context.Context) error {
-	return func(ctx context.Context) error {
+// RandomPage returns a call that reads a page at a random place.
+func RandomPage(s Store, prefix string, keys, page int) load.Call {
+	return func(ctx context.Context, _ int) error {
 		n, err := s.Page(ctx, prefix, KeyName(prefix, rand.IntN(max(1, keys-page))), page)
 		if err == nil && n != page {
 			err = fmt.Errorf("got %d keys, want %d", n, page)

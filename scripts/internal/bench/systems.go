@@ -32,9 +32,6 @@ type System struct {
 	Cluster   *cluster.Cluster                                                     // Cluster is nil if the system is not Holdfast
 }
 
-// All returns the processes.
-func (s *System) All() []*cluster.Process { return s.Processes }
-
 func (s *System) close() {
 	for _, p := range s.Processes {
 		p.End(5 * time.Second)
@@ -239,23 +236,29 @@ func (f *ClusterFlags) Options(nodes int) cluster.Options {
 	return cluster.Options{Dir: f.Dir, Nodes: nodes, NodeFlags: strings.Fields(f.NodeFlags)}
 }
 
-// WaitFlushed waits until no node flushes values. It asks rarely, because the answers take CPU time.
-func WaitFlushed(ctx context.Context, c *cluster.Cluster) error {
+// WaitFlushed waits until no node has flushed values for the quiet time. It asks rarely, because the answers
+// take CPU time.
+func WaitFlushed(ctx context.Context, c *cluster.Cluster, quiet time.Duration) error {
 	for last := -1.0; ; {
-		flushes := 0.0
-		for _, n := range c.Nodes {
-			metrics, err := n.Metrics(ctx)
-			if err != nil {
-				return err
-			}
-			flushes += metrics.Sum("holdfast_storage_flushes_total")
-		}
-		if flushes == last {
-			return nil
+		flushes, err := SumMetric(ctx, c, "holdfast_storage_flushes_total")
+		if err != nil || flushes == last {
+			return err
 		}
 		last = flushes
-		if !wait.Sleep(ctx, time.Second) {
-			return ctx.Err()
+		if !wait.Sleep(ctx, quiet) {
+			return fmt.Errorf("wait for the end of flushes: %w", ctx.Err())
 		}
 	}
+}
+
+// SumMetric returns the sum of a metric over all nodes.
+func SumMetric(ctx context.Context, c *cluster.Cluster, name string) (sum float64, err error) {
+	for _, n := range c.Nodes {
+		metrics, err := n.Metrics(ctx)
+		if err != nil {
+			return 0, err
+		}
+		sum += metrics.Sum(name)
+	}
+	return sum, nil
 }

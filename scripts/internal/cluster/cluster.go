@@ -320,12 +320,17 @@ func (m *Member) Wipe() error {
 }
 
 // Run starts a cluster, waits until it is fully replicated, calls use, and ends all
-// processes. Without a directory it uses a temporary one.
+// processes. Each run has a new directory in o.Dir. Without o.Dir, the directory is temporary.
 func Run(ctx context.Context, o Options, use func(c *Cluster) error) (err error) {
-	if o.Dir == "" {
-		if o.Dir, err = os.MkdirTemp("", "holdfast-cluster-"); err != nil {
-			return err
-		}
+	parent := cmp.Or(o.Dir, os.TempDir())
+	isTemporary := o.Dir == ""
+	if err := os.MkdirAll(parent, 0o755); err != nil {
+		return err
+	}
+	if o.Dir, err = os.MkdirTemp(parent, "holdfast-cluster-"); err != nil {
+		return err
+	}
+	if isTemporary {
 		defer func() { err = errors.Join(err, os.RemoveAll(o.Dir)) }()
 	}
 	c, err := New(o)
@@ -336,7 +341,12 @@ func Run(ctx context.Context, o Options, use func(c *Cluster) error) (err error)
 	if err := c.Start(); err != nil {
 		return err
 	}
-	if err := c.WaitFullyReplicated(ctx); err != nil {
+	if o.Server == nil { // other programs need not have /readyz
+		if err := c.WaitReady(ctx); err != nil {
+			return err
+		}
+	}
+	if err := c.Wait(ctx, "all replicas are in sync", c.FullyReplicated); err != nil {
 		return err
 	}
 	return use(c)

@@ -1,6 +1,7 @@
 package load
 
 import (
+	"fmt"
 	"time"
 
 	"github.com/HdrHistogram/hdrhistogram-go"
@@ -28,12 +29,12 @@ func (l *Latencies) Merge(o *Latencies) { l.histogram().Merge(o.histogram()) }
 // Count returns the number of durations.
 func (l *Latencies) Count() int64 { return l.histogram().TotalCount() }
 
-// Max returns the longest duration.
-func (l *Latencies) Max() time.Duration {
-	return time.Duration(l.histogram().Max()) * time.Microsecond
+// Milliseconds returns the duration that p percent of all did not exceed.
+func (l *Latencies) Milliseconds(p float64) float64 {
+	return float64(l.histogram().ValueAtPercentile(p)) / 1000
 }
 
-// Percentile returns the duration that p percent of all did not exceed.
-func (l *Latencies) Percentile(p float64) time.Duration {
-	return time.Duration(l.histogram().ValueAtPercentile(p)) * time.Microsecond
+// String returns the median, the 99th percentile and the maximum.
+func (l *Latencies) String() string {
+	return fmt.Sprintf("p50 %7.2f ms   p99 %7.2f ms   max %7.2f ms", l.Milliseconds(50), l.Milliseconds(99), l.Milliseconds(100))
 }

@@ -1,8 +1,8 @@
 // Package load sends requests to HTTP key-value servers and measures them. scripts/measure
 // runs the package on the machine of the servers, so the load must use little CPU time.
 //
-// It writes requests itself, and parses responses with net/http. A small request at 64
-// connections costs it 27 µs of CPU time. net/http's client would need 54 µs, fasthttp's
+// The package writes requests itself, and parses responses with net/http. A small request at 64
+// connections costs 27 µs of CPU time. net/http's client would need 54 µs, fasthttp's
 // messages 23 µs, and an epoll loop 18 µs. A Holdfast cluster spends 30 µs on a GET and
 // 120 µs on a PUT.
 package load
@@ -14,7 +14,6 @@ import (
 	"math/rand/v2"
 	"net"
 	"sync"
-	"sync/atomic"
 	"time"
 )
 
@@ -62,25 +61,11 @@ func (c *Config) validate() error {
 
 // Result is what a run measured.
 type Result struct {
-	Elapsed    time.Duration
+	Round
 	Puts, Gets Latencies         // only requests that succeeded count
 	Misses     int               // reads that found no value
 	Errors     map[string]uint64 // failed requests by reason: "status 503", "timeout"
 }
-
-// Operations returns how many requests succeeded.
-func (r *Result) Operations() int64 { return r.Puts.Count() + r.Gets.Count() }
-
-// All returns the latencies of all requests that succeeded.
-func (r *Result) All() *Latencies {
-	all := &Latencies{}
-	all.Merge(&r.Puts)
-	all.Merge(&r.Gets)
-	return all
-}
-
-// Rate returns successful requests a second.
-func (r *Result) Rate() float64 { return float64(r.Operations()) / r.Elapsed.Seconds() }
 
 // Failed returns how many requests failed.
 func (r *Result) Failed() (n uint64) {
@@ -93,9 +78,7 @@ func (r *Result) Failed() (n uint64) {
 // run is the state that the connections share.
 type run struct {
 	Config
-	value  []byte
-	start  time.Time
-	issued atomic.Int64 // requests that were started
+	value []byte
 
 	mu     sync.Mutex
 	result Result
@@ -116,32 +99,21 @@ func Run(ctx context.Context, c Config) (*Result, error) {
 	for i := range r.value {
 		r.value[i] = 'a' + byte(rand.IntN(26))
 	}
-	connections := make([]*connection, c.Connections)
-	defer func() {
-		for _, one := range connections {
-			if one != nil {
-				one.Close()
-			}
-		}
-	}()
-	for i := range connections {
-		connections[i] = &connection{run: r, Conn: Conn{Target: c.Targets[i%len(c.Targets)], Timeout: c.Timeout, Dial: c.Dial}}
-		if err := connections[i].dial(); err != nil {
+	conns := make([]Conn, c.Connections)
+	for i := range conns {
+		conns[i] = Conn{Target: c.Targets[i%len(c.Targets)], Timeout: c.Timeout, Dial: c.Dial}
+		if err := conns[i].dial(); err != nil {
 			return nil, fmt.Errorf("load: %w", err)
 		}
+		defer conns[i].Close()
 	}
-	running, stop := context.WithCancel(ctx)
-	defer stop()
-	if c.Count == 0 {
-		running, stop = context.WithTimeout(ctx, c.Duration)
-		defer stop()
-	}
-	r.start = time.Now()
-	var sending sync.WaitGroup
-	for _, one := range connections {
-		sending.Go(func() { one.loop(running) })
-	}
-	sending.Wait()
-	r.result.Elapsed = time.Since(r.start)
-	return &r.result, ctx.Err()
+	pace := Pace{Duration: c.Duration, Count: c.Count, Rate: c.Rate}
+	elapsed, err := pace.run(ctx, len(conns), func(ctx context.Context, worker, number int, due time.Time) error {
+		r.request(ctx, &conns[worker], number, due)
+		return nil
+	})
+	r.result.Elapsed = elapsed
+	r.result.All.Merge(&r.result.Puts)
+	r.result.All.Merge(&r.result.Gets)
+	return &r.result, err
 }

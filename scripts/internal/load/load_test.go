@@ -3,6 +3,7 @@ package load_test
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"io"
 	"net/http"
 	"net/http/httptest"
@@ -150,7 +151,25 @@ func TestRateIsKept(t *testing.T) {
 		t.Fatal(err)
 	}
 	// The last request is due after 19 ms, and answered after 400 ms.
-	if got := r.Puts.Max(); got < 300*time.Millisecond {
-		t.Errorf("the slowest request took %v; the time that it waited for its connection is missing", got)
+	if got := r.Puts.Milliseconds(100); got < 300 {
+		t.Errorf("the slowest request took %v ms; the time that it waited for its connection is missing", got)
+	}
+}
+
+func TestRepeatCountsCallsAndEndsAtAnError(t *testing.T) {
+	t.Parallel()
+	failure := errors.New("failure")
+	call := func(_ context.Context, number int) error {
+		if number == 100 {
+			return failure
+		}
+		return nil
+	}
+	calls := []load.Call{call, call}
+	if r, err := load.Repeat(t.Context(), load.Pace{Count: 100}, calls); err != nil || r.Operations() != 100 {
+		t.Errorf("got %d calls, %v; want 100", r.Operations(), err)
+	}
+	if _, err := load.Repeat(t.Context(), load.Pace{Duration: time.Hour}, calls); !errors.Is(err, failure) {
+		t.Errorf("got %v, want the error of the call", err)
 	}
 }

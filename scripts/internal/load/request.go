@@ -1,0 +1,86 @@
+package load
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/holdfast-io/holdfast/internal/wait"
+)
+
+// request sends the request with a number, and records the result. The latency counts from the time at which
+// the request was due.
+func (r *run) request(ctx context.Context, conn *Conn, number int, due time.Time) {
+	key := number % r.Keys
+	if !r.InOrder {
+		key = rand.IntN(r.Keys)
+	}
+	if r.Reconnect {
+		conn.Close()
+	}
+	read := rand.Float64() < r.Reads
+	found, err := r.send(conn, r.KeyPrefix+strconv.Itoa(r.FirstKey+key), read)
+	r.record(read, found, err, time.Since(due))
+	if err != nil && conn.conn == nil {
+		wait.Sleep(ctx, 50*time.Millisecond) // the server may be down
+	}
+}
+
+// send sends a request. found reports whether a read returned a value.
+func (r *run) send(conn *Conn, key string, read bool) (found bool, err error) {
+	request := Request{Method: http.MethodPut, Path: "/v1/kv/" + key, Body: r.value}
+	switch {
+	case r.Etcd:
+		entry := map[string][]byte{"key": []byte(key), "value": r.value}
+		request.Method, request.Path = http.MethodPost, "/v3/kv/put"
+		if read {
+			request.Path = "/v3/kv/range" // etcd's reads are linearizable by default
+			delete(entry, "value")
+		}
+		request.Body, _ = json.Marshal(entry) // etcd wants base64, which byte slices become
+	case read:
+		request.Method, request.Body = http.MethodGet, nil
+	}
+	body, err := conn.Do(&request)
+	var status *StatusError
+	if read && errors.As(err, &status) && status.Status == http.StatusNotFound {
+		return false, nil
+	}
+	return err == nil && (!r.Etcd || bytes.Contains(body, []byte(`"kvs"`))), err
+}
+
+func (r *run) record(read, found bool, err error, took time.Duration) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	switch {
+	case err != nil:
+		r.result.Errors[reason(err)]++
+	case read:
+		if !found {
+			r.result.Misses++
+		}
+		r.result.Gets.Record(took)
+	default:
+		r.result.Puts.Record(took)
+	}
+}
+
+// reason shortens an error, so that equal ones are counted together.
+func reason(err error) string {
+	text := err.Error()
+	switch {
+	case errors.Is(err, os.ErrDeadlineExceeded):
+		return "timeout"
+	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
+		return "connection closed"
+	}
+	return strings.TrimSpace(text[strings.LastIndex(text, ": ")+1:])
+}
