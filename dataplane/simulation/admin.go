@@ -23,8 +23,8 @@ const (
 	commandPending commandOutcome = iota
 	commandApplied
 	commandRefused
-	commandNotApplied // it was not applied and never will be
-	commandUnknown    // it may have been applied, or may still be
+	commandNotApplied // the command was not applied and never will be
+	commandUnknown    // the command may have been applied, or may still be
 )
 
 // adminCommand is an admin command. Each attempt sends the same operation ID, until one of
@@ -36,13 +36,13 @@ type adminCommand struct {
 	seenMap *partition.Map // the map that the operator had read
 
 	outcome      commandOutcome
-	deadline     instant                // no attempt begins after it
+	deadline     instant                // no attempt begins after the deadline
 	maybeApplied bool                   // an attempt may have been applied
 	applications int                    // log entries with this ID that changed the map
-	result       *state.OperationRecord // nil: none yet
+	result       *state.OperationRecord // the result is nil until the command has one
 }
 
-// runAdminCommand sends an admin command, and repeats it until it has a result or its time
+// runAdminCommand sends an admin command, and repeats the command until it has a result or its time
 // is over.
 func (w *world) runAdminCommand(command state.Command) *adminCommand {
 	a := &adminCommand{
@@ -92,7 +92,7 @@ func (a *adminCommand) attempt() {
 		send()
 	case w.chance(0.5):
 		w.coverage[adminAttemptsLost]++
-	default: // it arrives after the operator has stopped waiting
+	default: // the attempt arrives after the operator has stopped waiting
 		w.coverage[adminAttemptsLate]++
 		w.after(w.between(adminAttemptTimeout, 4*time.Second), send)
 	}

@@ -161,7 +161,7 @@ func TestAllReplicasReturn(t *testing.T) {
 	t.Parallel()
 	runSeeds(t, 15, func(w *world) {
 		w.settings.MinInSync = max(w.settings.MinInSync, min(2, w.settings.ReplicationFactor))
-		w.recoveryPeriod = 90 * time.Second // longer than any backoff
+		w.recoveryPeriod = 90 * time.Second // the period is longer than any backoff
 	}, func(_ *world, r *Result) {
 		if r.Failure == "" && r.Coverage[schedulesFullyReplicated] == 0 {
 			t.Errorf("seed %d: a replica is out of sync at the end", r.Seed)
@@ -176,7 +176,7 @@ func TestOnlyUnusableReplicaIsReplacedByEligibleOne(t *testing.T) {
 	runSeeds(t, 3, func(w *world) {
 		var promote func(n *node)
 		promote = func(n *node) {
-			if s, _ := n.process.group(0).Status(0); !s.Invalid {
+			if s, _ := n.process.replicasWith(0).Status(0); !s.Invalid {
 				w.after(10*time.Millisecond, func() { promote(n) })
 				return
 			}

@@ -16,7 +16,7 @@ import (
 type key struct {
 	name      []byte
 	partition partition.ID
-	etags     []entry.ETag // the last few that clients have seen
+	etags     []entry.ETag // the last few ETags that clients have seen
 }
 
 // callOutcome is what a client knows about its call.
@@ -26,7 +26,7 @@ const (
 	callUnknown         callOutcome = iota // a write without an answer, or with an unknown outcome
 	callApplied                            // an applied write
 	callFound                              // a read that found a value
-	callAbsent                             // a read or touch that found none
+	callAbsent                             // a read or touch that found no value
 	callConditionFailed                    // a write whose condition did not hold
 	callDecided                            // a transaction that wrote nothing
 	callNotApplied                         // a write that was not applied and never will be, or a read that failed
@@ -48,13 +48,13 @@ type call struct {
 	idempotency *entry.Idempotency
 	timeout     time.Duration
 	node        *node
-	probe       bool // sent after all faults have ended: it must be answered
+	probe       bool // the call is sent after all faults have ended, and must be answered
 
 	request     entry.RequestID
 	startedAt   instant
 	returnedAt  instant
 	outcome     callOutcome
-	sequence    uint64 // of the value that was written, found, or compared with the condition
+	sequence    uint64 // the sequence of the value that was written, found, or compared with the condition
 	existed     bool   // an applied write replaced a value
 	readValue   []byte
 	readFormat  entry.Format
@@ -154,7 +154,7 @@ func (c *call) setIdempotencyKey() {
 	}
 	id := new(entry.Idempotency)
 	binary.BigEndian.PutUint64(id.ID[:], uint64(len(w.idempotentCalls)+1))
-	w.fingerprints++ // not the call's index: a call to a node that is down does not take place
+	w.fingerprints++ // the call's index would not do: a call to a node that is down does not take place
 	binary.BigEndian.PutUint64(id.Fingerprint[:], w.fingerprints)
 	switch {
 	case earlier == nil:
@@ -162,7 +162,7 @@ func (c *call) setIdempotencyKey() {
 	case w.chance(0.1):
 		c.key, c.condition, id.ID = earlier.key, replica.Condition{}, earlier.idempotency.ID // c's ETags belong to another key
 		if c.transaction != nil {
-			c.action, c.transaction = replica.Put, nil // its keys may be in another partition
+			c.action, c.transaction = replica.Put, nil // the transaction's keys may be in another partition
 		}
 		w.coverage[keysReused]++
 	default:
@@ -184,7 +184,7 @@ func (c *call) randomCondition() replica.Condition {
 		return replica.Condition{IfNoneMatchAny: true}
 	case len(etags) == 0:
 		return replica.Condition{}
-	case x < 0.9: // the newest one, which may hold
+	case x < 0.9: // the newest ETag may still match
 		return replica.Condition{IfMatch: etags[len(etags)-1:]}
 	default:
 		return replica.Condition{IfMatch: etags[w.pick(len(etags)):][:1]}

@@ -131,7 +131,7 @@ func (n *node) adoptDisk(d *disk) {
 }
 
 // correctAddresses does what an operator does about a node with an empty disk that the
-// coordinators refuse at its address: it restarts the node at the address that the map has.
+// coordinators refuse at its address: the operator restarts the node at the address that the map has.
 func (w *world) correctAddresses() {
 	m := w.raft.machine.Map()
 	for _, n := range w.regularNodes() {
@@ -150,8 +150,8 @@ func (w *world) correctAddresses() {
 // process has ended.
 const maxRegistrationDelay = 5 * time.Second
 
-// cloneMayRegister reports whether a stopped clone may still replace its node, because its
-// registration is on its way. The node's copies would no longer count.
+// cloneMayRegister reports whether a stopped clone may still replace its node, because the
+// clone's registration is on its way. The node's copies would no longer count.
 func (w *world) cloneMayRegister() bool {
 	return slices.ContainsFunc(w.regularNodes(), func(n *node) bool {
 		return n.stoppedClone != nil && (w.now < n.cloneStoppedAt.add(maxRegistrationDelay) || w.raft.isRegistrationPending(n.id))
@@ -191,7 +191,7 @@ func (p *process) stopIfReplacedByClone() bool {
 }
 
 // acceptIncarnations does what an operator does about directories that hold the only copy
-// of a partition: it accepts those that are the node's own.
+// of a partition: the operator accepts those that are the node's own.
 func (w *world) acceptIncarnations(asked *coordinator) {
 	for _, u := range asked.machine.UnsettledIncarnations() {
 		if n := w.nodes[w.nodeIndex(u.Node)]; u.AddressChanged && !u.Approved && n.up && n.peerAddr() == u.PeerAddr && n.disk.store == u.Store {

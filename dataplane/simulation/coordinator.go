@@ -19,13 +19,13 @@ const (
 // and its own list of live nodes.
 type coordinator struct {
 	w     *world
-	index int // in the network
+	index int // the machine's index in the network
 	up    bool
-	pid   uint64 // counts its processes
+	pid   uint64 // pid counts the coordinator's processes
 	raftMember
-	isLeading   bool               // it is Raft's leader, and has applied all earlier entries
-	isVerifying bool               // it checks that it still leads, to compare a node's map
-	restoreMark state.RaftPosition // the last entry of a restored and marked directory; zero: not marked
+	isLeading   bool               // the coordinator is Raft's leader, and has applied all earlier entries
+	isVerifying bool               // the coordinator verifies its leadership, to compare a node's map
+	restoreMark state.RaftPosition // the last entry of a restored and marked directory, or notMarked
 	clock       clock
 	detector    *liveness.Detector
 	rebalancer  *rebalance.Rebalancer
@@ -42,7 +42,7 @@ func (w *world) newCoordinator(i int) *coordinator {
 
 func (c *coordinator) now() time.Duration { return time.Duration(c.clock.read(c.w.now)) }
 
-// start begins a process. It knows nothing about the nodes, and not which entries after its
+// start begins a process. The process knows nothing about the nodes, and not which entries after its
 // snapshot are committed.
 func (c *coordinator) start() {
 	if c.isDiskLost {

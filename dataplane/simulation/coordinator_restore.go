@@ -9,16 +9,19 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// notMarked is the restoreMark of a directory that is not marked as restored.
+var notMarked state.RaftPosition
+
 // coordinatorRestore is the state of coordinators that are restored from an old backup.
 type coordinatorRestore struct {
-	count            uint64  // counts the restores
+	count            uint64  // the number of restores
 	pending          bool    // a backup has been made, and will be restored
 	mapBehind        bool    // the backup was restored, and the map is not recovered yet
-	marked           int     // how many directories were marked as restored
-	mustFreeze       bool    // some mark is not older than an earlier restore, so it counts
-	reported         bool    // the map has been frozen since
+	marked           int     // the number of directories that were marked as restored
+	mustFreeze       bool    // some mark counts, because no earlier restore is newer
+	reported         bool    // the map has been frozen since the restore
 	lastTerm         uint64  // the latest term in the backup
-	undisturbedUntil instant // no other fault is injected before
+	undisturbedUntil instant // no other fault is injected before this instant
 }
 
 // backup holds the directories of all coordinators at one instant.
@@ -57,7 +60,7 @@ func (w *world) restoreFromBackup() {
 			return
 		}
 		w.restore.pending = false
-		if w.healed || w.failure != "" {
+		if w.healed || w.hasFailed() {
 			return
 		}
 		marked = marked || !recreate && !w.isUndisturbed()
@@ -121,7 +124,7 @@ func (w *world) startFromBackup(b *backup, marked bool) {
 	for i, c := range w.coordinators {
 		d := &b.members[i]
 		w.restore.lastTerm = max(w.restore.lastTerm, d.term)
-		c.term, c.log, c.snapshot, c.snapshotIndex, c.restoreMark = d.term, d.log, d.snapshot, d.snapshotIndex, state.RaftPosition{}
+		c.term, c.log, c.snapshot, c.snapshotIndex, c.restoreMark = d.term, d.log, d.snapshot, d.snapshotIndex, notMarked
 		if marked && (i == 0 || w.chance(0.8)) {
 			w.restore.marked++
 			w.restore.mustFreeze = w.restore.mustFreeze || len(c.log) >= lastReportIndex(b.log)
@@ -187,7 +190,7 @@ func (c *coordinator) reportRestored() {
 		c.forwardToLeader(func(leader *coordinator) {
 			leader.propose(state.ReportRestore{LastEntry: last}, func(done *state.Result) {
 				if done != nil && c.restoreMark == last {
-					c.restoreMark = state.RaftPosition{}
+					c.restoreMark = notMarked
 					c.publishMap() // a marked coordinator sends no map
 				}
 			})
@@ -200,7 +203,7 @@ func (c *coordinator) reportRestored() {
 // that report.
 func (p *process) reportIfMapBehind() {
 	w := p.n.w
-	if p.mapCoordinator < 0 || p.currentMap == nil {
+	if p.mapCoordinator == noCoordinator || p.currentMap == nil {
 		return
 	}
 	c := w.coordinators[p.mapCoordinator-len(w.nodes)]
@@ -231,8 +234,8 @@ func (c *coordinator) compareMap(node partition.NodeID, have partition.Stamp) {
 	})
 }
 
-// mayPropose reports whether a leader may propose a command now. Before it has compared the
-// maps of all nodes, it may not change the map.
+// mayPropose reports whether a leader may propose a command now. Before the leader has compared the
+// maps of all nodes, the leader may not change the map.
 func (c *coordinator) mayPropose(command state.Command) bool {
 	switch command.(type) {
 	case state.CreateCluster, state.ReportForeignMap, state.ReportRestore, state.RecoverMap:
@@ -302,7 +305,7 @@ func (p *process) reportCopies(frozen uint64) {
 	})
 }
 
-// recoverMap does what an operator does about a frozen map: it runs recover-map once all
+// recoverMap does what an operator does about a frozen map: the operator runs recover-map once all
 // nodes have reported. It returns false if the map is not frozen.
 func (w *world) recoverMap() bool {
 	leader := w.raft.leader()

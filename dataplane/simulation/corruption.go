@@ -18,7 +18,9 @@ const scrubInterval = 2 * time.Second
 
 var errDamagedFile = errors.New("the file is damaged")
 
-func (c *diskCopy) isCorrupt() bool { return c.hashCorruption != 0 || c.unreadable || c.foreign != nil }
+func (c *diskCopy) isCorrupt() bool {
+	return c.hashCorruption != intactHash || c.unreadable || c.foreign != nil
+}
 
 // pickIntactCopy returns a copy of the node that may become corrupt; nil if none may. One copy at a time is
 // corrupt, and only while another disk has everything.
@@ -36,8 +38,8 @@ func (w *world) pickIntactCopy(n *node, fault string) *diskCopy {
 	return &n.disk.copies[id]
 }
 
-// corruptHash gives a copy a wrong rolling hash, as if it had applied something else. Its values stay
-// right, so the checks notice if its removal loses anything.
+// corruptHash gives a copy a wrong rolling hash, as if the copy had applied something else. The values stay
+// right, so the checks notice if the removal of the copy loses anything.
 func (w *world) corruptHash(n *node) {
 	if c := w.pickIntactCopy(n, "a wrong hash"); c != nil {
 		w.coverage[faultHashCorruption]++
@@ -45,8 +47,8 @@ func (w *world) corruptHash(n *node) {
 	}
 }
 
-// damageFile damages a part of a copy's file. Half of its keys cannot be read, and no snapshot can be
-// made. A start does not notice it.
+// damageFile damages a part of a copy's file. Half of the keys cannot be read, and no snapshot can be
+// made. A start does not notice the damage.
 func (w *world) damageFile(n *node) {
 	if c := w.pickIntactCopy(n, "a damaged file"); c != nil {
 		w.coverage[faultDamagedFile]++
@@ -77,7 +79,7 @@ func (p *process) hearCopy(m *partition.Map) {
 		p.shard(c.ID).input(func(g *replica.Shard, now replica.Time) {
 			g.Step(now, replica.Peer{Node: sender.ID, Store: sender.Store, Incarnation: sender.Incarnation()},
 				&replica.Message{Kind: replica.WrongEpoch, Partition: c.ID, Epoch: c.Epoch, Configuration: foreign})
-			g.SetMap(now, m) // before the replica can pass the configuration on
+			g.SetMap(now, m) // the replica gets the map before it can pass the configuration on
 		})
 	}
 }
@@ -131,7 +133,7 @@ func (p *process) scrub() {
 	p.later(scrubInterval, p.scrub)
 	for _, s := range p.states {
 		if s != nil {
-			_ = s.readFile(nil) // it reports the damage
+			_ = s.readFile(nil) // readFile reports the damage
 		}
 	}
 }
@@ -144,7 +146,7 @@ func (w *world) checkCorruptRemoved() {
 			continue
 		}
 		for _, r := range c.Replicas {
-			if d := &w.machineOf(r.Node).disk.copies[c.ID]; d.unreadable || d.hashCorruption != 0 && len(c.Replicas) > 2 {
+			if d := &w.machineOf(r.Node).disk.copies[c.ID]; d.unreadable || d.hashCorruption != intactHash && len(c.Replicas) > 2 {
 				w.fail("CORRUPT COPY IN SYNC: %v after the last fault, at %s: %s", w.recoveryPeriod, r.Node, w.describePartition(c.ID))
 			}
 		}
@@ -172,7 +174,7 @@ func (p *process) handleFinding(f replica.Finding) {
 			w.coverage[slowNodesFound]++
 		}
 	case replica.CorruptReplica:
-		if w.corruptAt[f.Partition] = w.now; !n.disk.copies[f.Partition].isCorrupt() && !slices.Contains(p.shard(f.Partition).droppedCorrupt, f.Partition) {
+		if w.corruptAt[f.Partition] = w.now; !n.disk.copies[f.Partition].isCorrupt() && !slices.Contains(p.shard(f.Partition).justDropped, f.Partition) {
 			w.fail("%s gives up its copy of %s, which is not corrupt: %s", n.id, f.Partition, f.Reason)
 		}
 	case replica.InvalidEntries:
@@ -190,7 +192,7 @@ func (w *world) hasCorruptCopy(id partition.ID) bool {
 // hadCorruptHash reports whether some copy of the partition has, or had, a wrong hash. A
 // primary that was paused may report the difference after the copy is gone.
 func (w *world) hadCorruptHash(id partition.ID) bool {
-	has := func(d *disk) bool { return d != nil && d.copies[id].hashCorruption != 0 }
-	return w.droppedCorrupt[id] || slices.ContainsFunc(w.lostDisks, has) ||
+	has := func(d *disk) bool { return d != nil && d.copies[id].hashCorruption != intactHash }
+	return w.lostWrongHash[id] || slices.ContainsFunc(w.lostDisks, has) ||
 		slices.ContainsFunc(w.nodes, func(n *node) bool { return has(n.disk) || has(n.originalDisk) })
 }

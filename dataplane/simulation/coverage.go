@@ -79,7 +79,7 @@ func (c *Coverage) countOutcome(o replica.Outcome) {
 		c[answeredExpired]++
 	case replica.Overloaded, replica.DiskFull:
 		c[answeredBackpressure]++
-	case replica.StorageFailed: // counted as faultDamagedFile
+	case replica.StorageFailed: // faultDamagedFile counts this case
 	}
 }
 

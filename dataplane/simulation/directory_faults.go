@@ -7,7 +7,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// clone returns a copy of the directory, as an operator makes it while no process uses it.
+// clone returns a copy of the directory, as an operator makes one while no process uses the directory.
 func (d *disk) clone() *disk {
 	return &disk{w: d.w, store: d.store, incarnations: d.incarnations, heldPromise: d.heldPromise, copies: slices.Clone(d.copies)}
 }
@@ -41,7 +41,7 @@ func (w *world) hasDisputedDisk() bool {
 }
 
 // restoreDirectory ends a node's process, and starts the next one on a copy of the
-// directory from before the last start. The coordinators must refuse it. After some seconds
+// directory from before the last start. The coordinators must refuse that process. After some seconds
 // the operator puts the original directory back.
 func (w *world) restoreDirectory(n *node) {
 	b := n.backup

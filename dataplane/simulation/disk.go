@@ -15,11 +15,11 @@ type disk struct {
 	store        partition.StoreID
 	incarnations incarnations
 	heldPromise  time.Duration // the longest promise given by a process on this disk, as store.json records it
-	copies       []diskCopy    // by partition
+	copies       []diskCopy    // the index is the partition
 
-	pending       []pendingRecord // written and not synced, in order
+	pending       []pendingRecord // the records that are written and not synced, in order
 	syncing       bool
-	oldestPending instant // when the first of pending was written
+	oldestPending instant // the instant at which the first pending record was written
 	slowUntil     instant // until then, a sync takes up to 1.5 s
 	verySlowUntil instant // until then, every sync takes 0.7 s
 }
@@ -28,9 +28,12 @@ type disk struct {
 type pendingRecord struct {
 	entry.Record
 	opened, dropped bool   // an empty copy begins, or a copy ends
-	shard           *shard // nil: a record of storage itself
+	shard           *shard // shard is nil in a record of storage itself
 	ticket          uint64
 }
+
+// intactHash is the hashCorruption of a copy whose rolling hash is right.
+const intactHash = 0
 
 // diskCopy is a partition's copy on a disk: its file, and its entries in the log.
 type diskCopy struct {
@@ -40,13 +43,13 @@ type diskCopy struct {
 	adopted partition.Epoch
 	// configuration is that of the adopted epoch.
 	configuration  *partition.Configuration
-	file           *replicaState            // never changes
-	log            []*entry.Entry           // without gaps; may begin before the end of file
+	file           *replicaState            // the state never changes
+	log            []*entry.Entry           // the log has no gaps, and may begin before the end of file
 	matched        uint64                   // this copy is known to equal the committed log up to here
 	unreadable     bool                     // a part of the file is damaged: see damageFile
-	foreign        *partition.Configuration // adopted from a copy of the cluster; nil: none
+	foreign        *partition.Configuration // a configuration that was adopted from a copy of the cluster, or nil
 	wasForeign     bool                     // foreign has been set, now or earlier
-	hashCorruption uint64                   // changes the rolling hash by XOR; 0: the hash is right
+	hashCorruption uint64                   // XOR with this value changes the rolling hash, unless the value is intactHash
 }
 
 func (w *world) newDisk() *disk {
@@ -143,7 +146,7 @@ func (s *shard) ticketRanges(records []pendingRecord) (out []ticketRange) {
 }
 
 // sync writes the pending records, and repeats that until none is left. A pause of the
-// process does not stop it, because the kernel does that work. A crash does.
+// process does not stop the sync, because the kernel does that work. A crash does.
 func (d *disk) sync(p *process) {
 	if d.syncing || len(d.pending) == 0 {
 		return
@@ -242,7 +245,7 @@ func (d *disk) write(r *pendingRecord) {
 		*c = diskCopy{exists: true, file: &replicaState{w: d.w, id: r.Partition, lineage: r.Lineage}}
 	}
 	c.lineage = r.Lineage
-	// A foreign configuration is left out. If a crash made it the last record, the next start would freeze
+	// A foreign configuration is left out. If a crash made that configuration the last record, the next start would freeze
 	// the map, and only schedules with restored coordinators have an operator for that.
 	if r.Adopted > 0 && r.Adopted >= c.adopted && (c.foreign == nil || !c.foreign.Equal(r.Configuration)) {
 		c.adopted, c.configuration = r.Adopted, r.Configuration

@@ -2,6 +2,6 @@
 // injects faults, and checks every guarantee after each step. A seed decides the whole
 // schedule, so any failure can be replayed.
 //
-// Its own tests and scripts/simulate call it. It never uses real disks, clocks or networks:
-// it has models of them. See DESIGN.md.
+// Its own tests and scripts/simulate call the package. It uses models of disks, clocks and networks,
+// never real ones. See DESIGN.md.
 package simulation

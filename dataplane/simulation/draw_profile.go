@@ -58,7 +58,7 @@ func (w *world) drawProcesses(p *processProfile) {
 func (w *world) drawReplication(p *replicationProfile) {
 	p.snapshotTime = time.Duration(w.oneOf(0.01, 0.1, 1) * float64(time.Second))
 	p.flushInterval = time.Duration(w.oneOf(0.2, 1, 5) * float64(time.Second))
-	if w.chance(0.4) { // small enough for a few entries to reach the limits
+	if w.chance(0.4) { // the limits are so small that a few entries reach them
 		p.maxAppendBytes = int(w.oneOf(300, 1000))
 		p.maxUnackedBytes = int(w.oneOf(1000, 4000))
 	}
@@ -80,7 +80,7 @@ func (w *world) drawFaults(p *profile) {
 	for i := range p.faultWeights {
 		p.faultWeights[i] = w.oneOf(0, 0.3, 1, 1, 3)
 	}
-	for kind, factor := range map[int]float64{ // these cost the cluster the most time
+	for kind, factor := range map[int]float64{ // these faults cost the cluster the most time
 		kindCrashAll: 0.15, kindRemove: 0.3,
 		kindCoordinatorOutage: 0.4, kindAllCoordinatorsCrash: 0.4, kindCoordinatorDiskLost: 0.4, kindLeaderStalled: 0.4,
 		kindWipedDisk: 0.6, kindDuplicateNode: 0.6, kindDamagedCopy: 0.6,

@@ -8,9 +8,9 @@ import (
 
 // Raft's timings, as a coordinator configures them.
 const (
-	raftTick            = 50 * time.Millisecond // between two heartbeats
+	raftTick            = 50 * time.Millisecond // the time between two heartbeats
 	raftLease           = 200 * time.Millisecond
-	raftElectionTimeout = 300 * time.Millisecond // the shortest; the longest is twice as much
+	raftElectionTimeout = 300 * time.Millisecond // the shortest timeout; the longest is twice as long
 )
 
 // tickRaft sends the leaders' heartbeats, and starts elections at members without a leader.
@@ -72,8 +72,8 @@ func (c *coordinator) sendRaftHeartbeats() {
 	}
 }
 
-// acceptLeader handles a leader's heartbeat, and reports whether the member follows it. A
-// new term must be written to disk first, so a member with a stalled disk refuses it.
+// acceptLeader handles a leader's heartbeat, and reports whether the member follows that leader. A
+// new term must be written to disk first, so a member with a stalled disk refuses the term.
 func (c *coordinator) acceptLeader(leader *coordinator) bool {
 	if c.term > leader.term || c.term < leader.term && c.stalledUntil > c.w.now {
 		return false
@@ -124,7 +124,7 @@ func (c *coordinator) campaign() {
 	c.becomeRaftLeader()
 }
 
-// grantsVote reports whether a member votes for a candidate: it knows no leader, its disk
+// grantsVote reports whether a member votes for a candidate: the member knows no leader, its disk
 // can store the vote, and its log is not newer than the candidate's.
 func (c *coordinator) grantsVote(candidate *coordinator) bool {
 	if c.isRaftLeader || c.raftLeader != nil || c.stalledUntil > c.w.now {
@@ -162,7 +162,7 @@ func (c *coordinator) becomeRaftLeader() {
 }
 
 // startLeading begins to lead the coordinators. If the leader's directory is marked as
-// restored, it first commits that mark.
+// restored, the leader first commits that mark.
 func (c *coordinator) startLeading(term uint64, caughtUp *state.Result) {
 	w := c.w
 	switch {
@@ -178,7 +178,7 @@ func (c *coordinator) startLeading(term uint64, caughtUp *state.Result) {
 	if last := c.restoreMark; last.Index != 0 {
 		c.propose(state.ReportRestore{LastEntry: last}, func(done *state.Result) {
 			if done != nil && c.restoreMark == last {
-				c.restoreMark = state.RaftPosition{}
+				c.restoreMark = notMarked
 				c.publishMap() // a marked coordinator sends no map
 			}
 			c.startLeading(term, done)

@@ -108,7 +108,7 @@ func (w *world) checkExpiredRemoved() {
 // effect at some time before it was first applied.
 func (w *world) expirySpans(k *key) (out []*span) {
 	t := w.truth[k.partition]
-	if t.recoveredAt > 0 {
+	if t.recoveredAt != never {
 		return nil
 	}
 	for _, s := range t.key(k.name).versions {

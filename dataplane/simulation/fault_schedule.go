@@ -9,15 +9,15 @@ import (
 // Fault is one of a schedule's faults. It may have had no effect, for example at a node
 // that was down.
 type Fault struct {
-	Number int           // counts the faults of the schedule, from 0
-	At     time.Duration // since the schedule began
-	What   string        // the kind, and the node if it concerns one
+	Number int           // the schedule numbers its faults from 0
+	At     time.Duration // the time since the schedule began
+	What   string        // the kind of the fault, and its node if there is one
 }
 
 // faultSchedule draws the faults of a schedule. Each fault has a random source of its own,
 // so a schedule without one of its faults is the same up to that fault.
 type faultSchedule struct {
-	faultRandom    *rand.Rand // draws when faults happen
+	faultRandom    *rand.Rand // this source draws the times of faults
 	nextFault      int        // number of the next fault
 	onlyFaults     []int      // the numbers of the faults to inject; nil: all
 	injectedFaults []Fault

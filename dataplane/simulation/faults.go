@@ -102,7 +102,7 @@ func (w *world) crashAll() {
 	}
 }
 
-// restart starts a node after a delay, unless it has been started meanwhile.
+// restart starts a node after a delay, unless the node has been started meanwhile.
 func (w *world) restart(n *node, d time.Duration) {
 	pid := n.pid
 	w.after(d, func() {

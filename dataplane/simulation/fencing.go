@@ -10,7 +10,7 @@ import (
 )
 
 // A process is superseded when it has a map that names another incarnation of its node. From
-// then on it must neither serve, acknowledge, grant, release, propose nor write anything
+// then on the process must neither serve, acknowledge, grant, release, propose nor write anything
 // (rule F1). It must not wait for the coordinators to confirm that.
 
 // detectSuperseded marks the process if a new map names another incarnation of its node.
@@ -61,7 +61,7 @@ func (p *process) checkFencedRead(q *request) {
 	}
 }
 
-// abandonIfFenced ends a request if its process is fenced, and reports whether it is. A
+// abandonIfFenced ends a request if its process is fenced, and reports whether the process is fenced. A
 // fenced process does not forward the request to another node.
 func (q *request) abandonIfFenced() bool {
 	if !q.p.isFenced() {
@@ -116,8 +116,8 @@ func (n *node) isReplaced() bool {
 }
 
 // hasUnawareProcess reports whether a process runs that does not know yet that another
-// incarnation has replaced it. It may be the primary and the only in-sync replica. An
-// operator who recovers its partitions must know that it has ended.
+// incarnation has replaced the process. The process may be the primary and the only in-sync replica. An
+// operator who recovers its partitions must know that the process has ended.
 func (w *world) hasUnawareProcess() bool {
 	m := w.raft.machine.Map()
 	return slices.ContainsFunc(w.nodes, func(n *node) bool { return n.up && n.process.wasRegistered && !n.isLatestIn(m) })

@@ -47,7 +47,7 @@ func (w *world) isRestoredBeforeData() bool {
 //
 // With a min-in-sync of 1, the only in-sync replica's disk may be wiped before the
 // coordinators notice. A recovered map leaves a partition to unsafe-recover if its last
-// in-sync replica had not adopted the epoch that added it: its report looks like that of a
+// in-sync replica had not adopted the epoch that added it: the replica's report looks like that of a
 // new copy.
 func (w *world) dataLossExpected(id partition.ID) bool {
 	c := &w.raft.machine.Map().Partitions[id]

@@ -11,28 +11,28 @@ import (
 )
 
 // groundTruth is what really happened to one partition: its committed log, as the first
-// replica to apply each entry showed it. The checks compare every replica and every answer
-// with it.
+// replica to apply each entry showed that log. The checks compare every replica and every answer
+// with the ground truth.
 type groundTruth struct {
 	w           *world
 	id          partition.ID
 	log         []*entry.Entry // log[i] has sequence i+1
 	hashes      []uint64       // hashes[i] is the rolling hash after log[i]
 	requests    map[entry.RequestID]uint64
-	idempotent  map[entry.IdempotencyID][]*entry.Entry // committed with that Idempotency-Key
+	idempotent  map[entry.IdempotencyID][]*entry.Entry // the entries that were committed with each Idempotency-Key
 	notApplied  map[entry.RequestID]*call              // calls that were answered "not applied"
 	keys        map[string]*keyHistory
 	lastSeen    uint64   // the newest sequence in an answer that reached a client
 	committedBy *process // the process that committed an entry in this step; nil: none
 
-	// The last unsafe recovery. Guarantees from before it no longer hold.
+	// The last unsafe recovery. Guarantees from before that recovery no longer hold.
 	recoverySource      partition.NodeID // the node whose copy was chosen
-	lineage             uint32           // the new one
-	recoveredAt         instant          // 0: there was no unsafe recovery
-	recoveryRequestedAt instant          // when the operator last requested one
+	lineage             uint32           // the lineage that the recovery began
+	recoveredAt         instant          // the instant of the recovery, or never
+	recoveryRequestedAt instant          // the instant at which the operator last requested a recovery
 	before              beforeRecovery
 
-	lastCopyStartedAt instant // when a node last started with the only running copy
+	lastCopyStartedAt instant // the instant at which a node last started with the only running copy
 }
 
 // keyHistory is the committed history of one key.
@@ -46,7 +46,7 @@ type keyVersion struct {
 	sequence uint64
 	present  bool // false: the key was deleted
 	value    []byte
-	at       instant // when the first replica applied it
+	at       instant // the instant at which the first replica applied the write
 	put      *entry.Entry
 }
 
@@ -83,8 +83,8 @@ func sameIdempotency(a, b *entry.Idempotency) bool {
 func (t *groundTruth) checkApplied(by *replicaState, e *entry.Entry) {
 	w := t.w
 	switch {
-	case t.recoveredAt > 0 && by.lineage != t.lineage && by.owner.n.id != t.recoverySource:
-		return // it does not know about the recovery yet
+	case t.recoveredAt != never && by.lineage != t.lineage && by.owner.n.id != t.recoverySource:
+		return // the replica does not know about the recovery yet
 	case e.Sequence <= uint64(len(t.log)):
 		if !sameEntry(t.log[e.Sequence-1], e) {
 			w.fail("%s applies %s to %s, but %s is committed at that sequence", by.owner.n.id, describeEntry(e), t.id, describeEntry(t.log[e.Sequence-1]))
@@ -158,7 +158,7 @@ func (t *groundTruth) checkCopies(when string) {
 	}
 	for _, d := range w.lostDisks {
 		if d.copies[t.id].matchCommitted(t) == uint64(len(t.log)) {
-			disks++ // the entry was on it before it was lost
+			disks++ // the disk had the entry before the disk was lost
 		}
 	}
 	if disks < w.settings.MinInSync {
@@ -175,7 +175,7 @@ func (w *world) checkCommitted(p *process) {
 		}
 		by := t.committedBy
 		t.committedBy = nil
-		s, ok := by.group(t.id).Status(t.id)
+		s, ok := by.replicasWith(t.id).Status(t.id)
 		if !ok {
 			w.fail("%s commits an entry of %s, but has no replica of it", by.n.id, t.id)
 			continue
@@ -196,7 +196,7 @@ func (t *groundTruth) checkExclusive(p *process, epoch partition.Epoch) {
 		if v := n.process.views[t.id]; v != nil && v.Epoch < epoch && v.MayRead(n.process.now()) {
 			w.fail("%s serves %s in epoch %d while %s may still answer reads in epoch %d", p.n.id, t.id, epoch, n.id, v.Epoch)
 		} else if v != nil && v.MayReadClean(n.process.now()) {
-			if s, ok := n.process.group(t.id).Status(t.id); ok && t.recoveredAt == 0 && s.Last < uint64(len(t.log)) {
+			if s, ok := n.process.replicasWith(t.id).Status(t.id); ok && t.recoveredAt == never && s.Last < uint64(len(t.log)) {
 				w.fail("%s has committed sequence %d of %s in epoch %d, but %s may answer reads in epoch %d with a log up to %d", p.n.id, len(t.log), t.id, epoch, n.id, v.Epoch, s.Last)
 			}
 		}
@@ -253,9 +253,9 @@ func (t *groundTruth) checkReturned(c *call) {
 	}
 	if c.action != replica.Get && c.outcome == callApplied && c.sequence != 0 {
 		k.lastSeen, t.lastSeen = max(k.lastSeen, c.sequence), max(t.lastSeen, c.sequence)
-		return // checkAnswer has checked it
+		return // checkAnswer has checked the write
 	}
-	// Find the newest version that fits the answer, and the sequence that replaced it.
+	// Find the newest version that fits the answer, and the sequence that replaced that version.
 	fits, until := false, ^uint64(0)
 	for i := len(k.versions) - 1; i >= 0 && !fits; i-- {
 		s := &k.versions[i]

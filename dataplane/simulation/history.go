@@ -74,8 +74,8 @@ func (w *world) checkHistories() {
 	histories := map[*key][]*span{}
 	for _, c := range w.calls {
 		s := &span{call: c, start: int64(c.startedAt) << tieBits, end: int64(c.returnedAt) << tieBits}
-		if w.truth[c.key.partition].recoveredAt > 0 || c.transaction != nil {
-			continue // an unsafe recovery discarded some of it; transactions follow below
+		if w.truth[c.key.partition].recoveredAt != never || c.transaction != nil {
+			continue // an unsafe recovery discarded some of the history; transactions follow below
 		}
 		if c.outcome == callApplied && c.sequence != 0 && w.truth[c.key.partition].log[c.sequence-1].Request != c.request {
 			// Another call with the same Idempotency-Key was applied, and is in the history.

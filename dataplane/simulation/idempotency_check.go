@@ -19,8 +19,8 @@ func (t *groundTruth) checkIdempotency(e *entry.Entry) {
 	t.idempotent[e.Idempotency.ID] = append(all, e)
 }
 
-// idempotentEntry returns the committed entry with a sequence, if it has this
-// Idempotency-Key and comes from the same request. Otherwise it returns nil.
+// idempotentEntry returns the committed entry with a sequence, if the entry has this
+// Idempotency-Key and comes from the same request. Otherwise the result is nil.
 func (t *groundTruth) idempotentEntry(i *entry.Idempotency, sequence uint64) *entry.Entry {
 	if i == nil {
 		return nil

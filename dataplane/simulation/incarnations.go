@@ -9,9 +9,9 @@ import (
 // incarnations is what store.json records about the processes that ran on a disk.
 type incarnations struct {
 	latest          partition.Incarnation
-	accepted        partition.Incarnation   // the last one that a map named
-	acceptedVersion uint64                  // of that map
-	unaccepted      []partition.Incarnation // later ones, except latest
+	accepted        partition.Incarnation   // the last incarnation that a map named
+	acceptedVersion uint64                  // the version of that map
+	unaccepted      []partition.Incarnation // the later incarnations, except latest
 }
 
 // startNext begins a new incarnation.

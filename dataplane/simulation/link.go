@@ -8,20 +8,20 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// link is a node's connection to another node's process. A message on it reaches that
+// link is a node's connection to another node's process. A message on the link reaches that
 // process or none. The link breaks when the process ends, and may break while the network
 // between the two machines is cut.
 type link struct {
 	up   bool
-	pid  uint64 // of the process at the other end
-	id   uint64 // of this connection; unique
+	pid  uint64 // the number of the process at the other end
+	id   uint64 // each connection has an ID of its own
 	node partition.NodeID
 }
 
 // redialInterval bounds the time between two attempts to connect.
 const redialInterval = 150 * time.Millisecond
 
-// dial connects to another machine's process. It tries until it succeeds or this process
+// dial connects to another machine's process. dial tries until it succeeds or this process
 // ends.
 func (p *process) dial(to int) {
 	w := p.n.w

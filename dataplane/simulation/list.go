@@ -40,7 +40,7 @@ func (p *process) list(id partition.ID, seen uint64) {
 
 // checkList checks a list. seen is the newest sequence of the partition that a client had seen before.
 func (t *groundTruth) checkList(by *process, listed *replicaState, seen uint64) {
-	if t.recoveredAt > 0 {
+	if t.recoveredAt != never {
 		return // an unsafe recovery discarded what clients had seen
 	}
 	if listed.applied.Sequence < seen {

@@ -7,7 +7,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// publishMap sends the coordinator's map to all nodes that follow it.
+// publishMap sends the coordinator's map to all nodes that follow that coordinator.
 func (c *coordinator) publishMap() {
 	for _, n := range c.w.nodes {
 		if n.up && n.process.mapCoordinator == c.index {
@@ -51,26 +51,29 @@ const (
 	maxMapBehind  = 2 * time.Second
 )
 
+// noCoordinator is the mapCoordinator of a node without a map stream.
+const noCoordinator = -1
+
 // mapClient is a node's side of its map stream.
 type mapClient struct {
-	currentMap     *partition.Map // nil before the first
-	mapCoordinator int            // index of the coordinator that streams the map; -1: none
-	mapSession     uint64         // counts the streams
-	mapArrives     instant        // when the last map sent arrives
+	currentMap     *partition.Map // currentMap is nil until the first map arrives
+	mapCoordinator int            // the index of the coordinator that streams the map, or noCoordinator
+	mapSession     uint64         // mapSession counts the streams
+	mapArrives     instant        // the instant at which the last map that was sent arrives
 	mapSource      mapSource
 }
 
 // mapSource is what a node knows about the coordinator that streams the map.
 type mapSource struct {
-	hadLeaderAt instant // when it last had a leader
-	caughtUpAt  instant // when its map was last as new as the node's
+	hadLeaderAt instant // the instant at which the coordinator last had a leader
+	caughtUpAt  instant // the instant at which the coordinator's map was last as new as the node's
 }
 
 // checkMapStream ends the map stream if its coordinator has no leader or an old map. The
 // next heartbeat opens another one.
 func (p *process) checkMapStream() {
 	w := p.n.w
-	if p.mapCoordinator < 0 {
+	if p.mapCoordinator == noCoordinator {
 		return
 	}
 	c := w.coordinators[p.mapCoordinator-len(w.nodes)]

@@ -34,7 +34,7 @@ func (p *process) send(e *replica.Envelope) {
 	})
 }
 
-// withBeaconFaults calls send. For a beacon or a reply to one it may call it late, or
+// withBeaconFaults calls send. For a beacon or a reply to one, the call may come late, or
 // never.
 func (p *process) withBeaconFaults(m *replica.Message, send func()) {
 	w := p.n.w

@@ -11,8 +11,8 @@ import (
 type network struct {
 	w           *world
 	size        int
-	activeCuts  []int     // number of cuts in force, by from*size+to
-	lastArrival []instant // of the last message, by from*size+to, for links that keep the order
+	activeCuts  []int     // the number of cuts in force; the index is from*size+to
+	lastArrival []instant // the arrival of the last message on links that keep the order; the index is from*size+to
 	stormUntil  instant   // until then, all messages are delayed
 }
 
@@ -65,7 +65,7 @@ func (n *network) delay() time.Duration {
 	}
 }
 
-// send calls arrive after a delay. Sometimes it never does, and sometimes twice.
+// send calls arrive after a delay. Sometimes send never calls arrive, and sometimes twice.
 func (n *network) send(from, to int, arrive func()) {
 	w := n.w
 	if n.isCut(from, to) {

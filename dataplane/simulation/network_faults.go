@@ -25,14 +25,14 @@ func (w *world) cutLink(from int, both bool) {
 }
 
 // isolateNode cuts a node off from all other nodes: what it sends, what it receives, or
-// both. Mostly it is cut off from the coordinators too.
+// both. Mostly the node is cut off from the coordinators too.
 func (w *world) isolateNode(n *node) {
 	w.coverage[faultIsolated]++
 	d := w.drawDuration(5 * time.Second)
 	direction := w.pick(3)
 	size := w.net.size
 	if w.chance(0.4) {
-		size = len(w.nodes) // not from the coordinators
+		size = len(w.nodes) // the node still reaches the coordinators
 	}
 	w.logf("%s is isolated for %v: %s", n.id, d, [...]string{"it receives nothing", "it sends nothing", "it sends and receives nothing"}[direction])
 	for other := range size {

@@ -11,32 +11,32 @@ import (
 // node is a machine that runs a data node. It outlives the node's processes.
 type node struct {
 	w     *world
-	index int              // in the network
-	id    partition.NodeID // empty: no process belongs on this machine
+	index int              // the machine's index in the network
+	id    partition.NodeID // the ID is empty if no process belongs on this machine (isIdle)
 	clock clock
 	disk  *disk
 	nodeDirectories
 
-	address   int      // number of the address that it runs at
-	process   *process // the latest
-	up        bool     // the process has not ended; it may be paused
+	address   int      // the number of the address that the node runs at
+	process   *process // the latest process
+	up        bool     // the process has not ended, but may be paused
 	paused    bool
 	deferred  []func() // events that wait for the end of the pause
-	startedAt instant  // of process
-	pid       uint64   // counts the processes, over all disks
+	startedAt instant  // the instant at which process started
+	pid       uint64   // pid counts the processes, over all disks
 
 	replacedPID  uint64 // the process whose node ID was given to a second process
-	pendingCrash func() // runs soon after the next write, mostly before its sync
-	hearsCopy    bool   // a copy of the cluster reaches the node when it next becomes a learner
+	pendingCrash func() // the crash runs soon after the next write, mostly before the write is synced
+	hearsCopy    bool   // a copy of the cluster reaches the node when the node next becomes a learner
 	backpressure replica.Backpressure
-	throttle     learnerThrottle // of the link to learners on this node
+	throttle     learnerThrottle // the throttle of the link to learners on this node
 }
 
 // nodeDirectories are other versions of a node's data directory. Each may be nil.
 type nodeDirectories struct {
-	backup         *disk // an earlier copy
-	originalDisk   *disk // the latest version, while a restored copy is in use
-	stoppedClone   *disk // of the last clone that was stopped before it replaced the node
+	backup         *disk // an earlier copy of the disk
+	originalDisk   *disk // the latest version of the disk, while a restored copy is in use
+	stoppedClone   *disk // the disk of the last clone that was stopped before it replaced the node
 	cloneStoppedAt instant
 }
 
@@ -71,7 +71,7 @@ func (n *node) start() {
 	n.recordLastCopyStart()
 	w.logf("%s starts: store %s, incarnation %v", n.id, p.self.Store, p.self.Incarnation)
 	for _, s := range p.shards {
-		s.group.SetBackpressure(p.now(), n.backpressure)
+		s.replicas.SetBackpressure(p.now(), n.backpressure)
 		s.processOutput()
 	}
 	for to, other := range w.nodes {

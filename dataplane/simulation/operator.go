@@ -7,7 +7,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// runOperator does periodically what an operator does after faults: it recovers the map,
+// runOperator does periodically what an operator does after faults: the operator recovers the map,
 // accepts directories and corrects addresses. It also recovers partitions whose in-sync
 // disks are lost or unusable from an eligible replica.
 func (w *world) runOperator() {
@@ -43,7 +43,7 @@ func (w *world) runOperator() {
 		r := c.Eligible[w.pick(len(c.Eligible))]
 		n := w.machineOf(r.Node)
 		if n.up && n.disk.store == r.Store && n.originalDisk == nil && !w.hasUnawareProcess() {
-			if unusable != nil { // the runbook stops its node first
+			if unusable != nil { // the runbook first stops the node of the unusable replica
 				unusable.crash(false)
 				w.restart(unusable, 2*time.Second)
 			}
@@ -54,14 +54,14 @@ func (w *world) runOperator() {
 }
 
 // onlyUnusableReplica returns the node of a partition's only in-sync replica, if that replica is corrupt
-// and serves nothing while another one is eligible. A failover leaves this state if it comes before the
+// and serves nothing while another one is eligible. A failover leaves this state if the failover comes before the
 // replica's report of its corruption.
 func (w *world) onlyUnusableReplica(c *partition.Configuration) *node {
 	if len(c.Replicas) != 1 || len(c.Eligible) == 0 {
 		return nil
 	}
 	if n := w.machineOf(c.Replicas[0].Node); n.up {
-		if s, ok := n.process.group(c.ID).Status(c.ID); ok && s.Epoch == c.Epoch && s.Invalid && s.CorruptReason != "" {
+		if s, ok := n.process.replicasWith(c.ID).Status(c.ID); ok && s.Epoch == c.Epoch && s.Invalid && s.CorruptReason != "" {
 			return n
 		}
 	}

@@ -8,28 +8,28 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// process is one incarnation of a data node. A crash loses all of it.
+// process is one incarnation of a data node. A crash loses all state of the process.
 type process struct {
 	n          *node
 	self       replica.Peer
 	shards     []*shard
-	states     []*replicaState // by partition; nil: no copy
-	views      []*replica.View // by partition, as published
-	links      []link          // by machine
-	newestPIDs []uint64        // by machine: the latest process that sent a message
+	states     []*replicaState // each partition has a state, which is nil without a copy
+	views      []*replica.View // the published view of each partition
+	links      []link          // the link to each machine
+	newestPIDs []uint64        // each machine's latest process that sent a message
 	mapClient
 	registrationState
 
 	outgoing      []*outgoingSnapshot
 	incoming      []*incomingSnapshot
 	requests      []*request
-	waitingForMap []*request // waiting for a newer map
+	waitingForMap []*request // the requests that wait for a newer map
 	watches       watchFeeds
 	lastRequest   uint64 // counter of the latest request ID
 
 	superseded     bool // a map names another incarnation of the node
 	shuttingDown   bool
-	grantsReleased bool // it holds no read grants and has issued none; its heartbeats say that it leaves
+	grantsReleased bool // the process holds no read grants and has issued none; its heartbeats announce the shutdown
 }
 
 // tickInterval is the time between two ticks of a process's replicas, at least.
@@ -41,12 +41,12 @@ func (n *node) newProcess() *process {
 	p := &process{
 		n: n, self: replica.Peer{Node: n.id, Store: n.disk.store, Incarnation: starts.latest},
 		states: make([]*replicaState, w.settings.Partitions), views: make([]*replica.View, w.settings.Partitions),
-		links: make([]link, len(w.nodes)), newestPIDs: make([]uint64, len(w.nodes)), mapClient: mapClient{mapCoordinator: -1},
+		links: make([]link, len(w.nodes)), newestPIDs: make([]uint64, len(w.nodes)), mapClient: mapClient{mapCoordinator: noCoordinator},
 		registrationState: registrationState{accepted: starts.accepted, acceptedVersion: starts.acceptedVersion, unaccepted: slices.Clone(starts.unaccepted)},
 	}
 	p.watches = w.newWatchFeeds()
 	heldPromise := n.disk.heldPromise
-	n.disk.heldPromise = max(heldPromise, w.timings.Promise) // synced before the first promise
+	n.disk.heldPromise = max(heldPromise, w.timings.Promise) // the disk syncs this value before the first promise
 	for number := range w.profile.shards {
 		p.shards = append(p.shards, p.newShard(number, heldPromise))
 	}
@@ -59,7 +59,7 @@ func (p *process) loadCopies() {
 	for _, c := range d.loadCopies(p) {
 		p.states[c.Partition] = c.State.(*replicaState)
 		p.reportedCopies = append(p.reportedCopies, copyReport{c.Partition, c.Adopted, c.Lineage, c.Configuration})
-		p.group(c.Partition).Load(c)
+		p.replicasWith(c.Partition).Load(c)
 	}
 	for id := range d.copies {
 		if d.copies[id].damaged {
@@ -68,8 +68,8 @@ func (p *process) loadCopies() {
 	}
 }
 
-// later runs a function in the process after a delay. It does not run if the process has
-// ended. During a pause it waits.
+// later runs a function in the process after a delay. The function does not run if the process has
+// ended. During a pause the function waits.
 func (p *process) later(d time.Duration, run func()) { p.n.w.after(d, p.whileRunning(run)) }
 
 func (p *process) whileRunning(run func()) func() {
@@ -98,7 +98,7 @@ func (p *process) tick() {
 	p.later(tickInterval+w.between(0, tickInterval/2), p.tick)
 }
 
-// throttleLearners lets the group send a limited amount of old log entries to learners.
+// throttleLearners lets the shard send a limited amount of old log entries to learners.
 // Sometimes, and after all faults have ended, there is no limit.
 func (p *process) throttleLearners(g *replica.Shard, now replica.Time) {
 	w := p.n.w
@@ -107,7 +107,7 @@ func (p *process) throttleLearners(g *replica.Shard, now replica.Time) {
 		w.coverage[learnersThrottled]++
 	}
 	allowed := w.profile.backlogPerTick
-	if w.healed || allowed == 0 || w.chance(0.001) {
+	if w.healed || allowed == noLimit || w.chance(0.001) {
 		g.AllowCatchUp(now, replica.Unlimited)
 		return
 	}
@@ -129,11 +129,11 @@ func (p *process) Drop(id partition.ID) {
 	if c, placed := p.n.w.raft.machine.Map().Partition(id); placed && !p.n.w.restore.mapBehind && p.n.isLatestIn(p.n.w.raft.machine.Map()) && slices.Contains(slices.Concat(c.Replicas, c.Eligible), partition.Replica{Node: p.n.id, Store: p.self.Store}) {
 		p.n.w.fail("%s deletes its copy of %s, which is in sync or eligible: %s", p.n.id, id, describeConfiguration(c))
 	}
-	if p.n.disk.copies[id].hashCorruption != 0 {
-		p.n.w.droppedCorrupt[id] = true
+	if p.n.disk.copies[id].hashCorruption != intactHash {
+		p.n.w.lostWrongHash[id] = true
 	}
 	if s := p.shard(id); p.n.disk.copies[id].isCorrupt() {
-		s.droppedCorrupt = append(s.droppedCorrupt, id)
+		s.justDropped = append(s.justDropped, id)
 	}
 	p.n.disk.dropCopy(p, id)
 	p.states[id] = nil
@@ -173,6 +173,6 @@ func (p *process) flushOne() {
 		}
 		w.coverage[flushes]++
 		c.setFile(image, uint64(w.pick(4)))
-		p.later(0, func() { p.group(id).Trim(id, image.applied.Sequence) })
+		p.later(0, func() { p.replicasWith(id).Trim(id, image.applied.Sequence) })
 	})
 }

@@ -4,6 +4,9 @@ import (
 	"time"
 )
 
+// noLimit is the value of a limit that does not apply.
+const noLimit = 0
+
 // profile has the properties of a schedule, drawn from its seed. Each schedule leaves out
 // some kinds of fault and has others often (swarm testing), because in an even mixture one
 // fault hides another.
@@ -33,7 +36,7 @@ type processProfile struct {
 	reorderedSyncs float64 // share of syncs that leave one partition's records for the next sync
 	slowCommits    float64 // share of the coordinators' commits that take up to a second longer
 	lateTicks      float64 // share of the leader's ticks that are up to 900 ms late
-	shards         int     // of each node
+	shards         int     // the number of shards of each node
 	batchedInputs  float64 // share of inputs that begin a batch
 	// droppedProposals is the share of proposals that a connected node never sends.
 	// unreceivedProposals is the share that is sent although no coordinator is reachable.
@@ -45,12 +48,12 @@ type processProfile struct {
 type replicationProfile struct {
 	snapshotTime    time.Duration // longest time of half a snapshot
 	flushInterval   time.Duration
-	maxAppendBytes  int   // 0: the default of replica.Config
-	maxUnackedBytes int   // 0: the default of replica.Config
-	logRetention    int   // bytes of flushed log kept in memory; 0: the default of replica.Config
-	learnerLogLimit int   // bytes of log kept for one learner; 0: no limit
-	backlogPerTick  int   // bytes of old entries sent to learners in a tick; 0: no limit
-	historyBytes    int64 // of applied entries that a process keeps for watches
+	maxAppendBytes  int   // 0 selects the default of replica.Config
+	maxUnackedBytes int   // 0 selects the default of replica.Config
+	logRetention    int   // bytes of flushed log kept in memory; 0 selects the default of replica.Config
+	learnerLogLimit int   // bytes of log kept for one learner, or noLimit
+	backlogPerTick  int   // bytes of old entries sent to learners in a tick, or noLimit
+	historyBytes    int64 // bytes of applied entries that a process keeps for watches
 }
 
 type clientProfile struct {
@@ -65,7 +68,7 @@ type clientProfile struct {
 type operatorProfile struct {
 	unreliableAdmin float64       // share of admin attempts that are lost or late, and of answers that are lost
 	rebalancing     bool          // the leader runs a rebalancer
-	replaceAfter    time.Duration // after which a silent node is replaced
+	replaceAfter    time.Duration // the time after which a silent node is replaced
 	// restoredCoordinators: the coordinators may be restored from old backups.
 	restoredCoordinators bool
 	// unsafeRecovery: all in-sync copies of a partition may be lost, and the operator then

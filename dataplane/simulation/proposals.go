@@ -50,10 +50,10 @@ func (c *coordinator) reviewChanges(changes []partition.Change) {
 	}
 }
 
-// isProposalDropped reports whether the node's client drops a proposal before it is sent:
-// no coordinator is connected, the connection is full, or a later proposal replaces it. The
-// client may not know yet that it has no connection. It then sends the proposal, but no
-// coordinator receives it.
+// isProposalDropped reports whether the node's client drops a proposal before the proposal is sent:
+// no coordinator is connected, the connection is full, or a later proposal replaces this one. The
+// client may not know yet that it has no connection. The client then sends a proposal that no
+// coordinator receives.
 func (p *process) isProposalDropped() bool {
 	w := p.n.w
 	connected := slices.ContainsFunc(w.coordinators, func(c *coordinator) bool { return c.up && w.net.isConnected(p.n.index, c.index) })

@@ -10,13 +10,13 @@ import (
 
 // raftGroup is the true state of the coordinators' Raft group: the committed log, and a
 // state machine that applies each entry when it is committed. Only checks, and the choice
-// of faults, may use it. Product code reads the state machine of one coordinator
+// of faults, may use raftGroup. Product code reads the state machine of one coordinator
 // (raft_log.go, election.go).
 type raftGroup struct {
 	w                *world
 	machine          *state.Machine
 	log              []*logEntry
-	noElectionBefore instant // no election succeeds before
+	noElectionBefore instant // no election succeeds before this instant
 }
 
 func newRaftGroup(w *world) *raftGroup { return &raftGroup{w: w, machine: state.New()} }
@@ -69,7 +69,7 @@ func (r *raftGroup) commit(term uint64, log []*logEntry) {
 		r.w.fail("two leaders commit different entries at index %d", known)
 		return
 	}
-	for len(r.log) < len(log) && r.w.failure == "" {
+	for len(r.log) < len(log) && !r.w.hasFailed() {
 		e := log[len(r.log)]
 		r.log = append(r.log, e)
 		if e.command != nil {
@@ -78,7 +78,7 @@ func (r *raftGroup) commit(term uint64, log []*logEntry) {
 			}
 			r.applyCommitted(e)
 		}
-		e.mapStamp, e.snapshotHash = r.machine.Map().Stamp(), 0
+		e.mapStamp, e.snapshotHash = r.machine.Map().Stamp(), notHashed
 		if len(r.log)%fullCheckInterval == 0 {
 			e.snapshotHash = snapshotHash(r.machine)
 		}
@@ -202,7 +202,7 @@ func (w *world) describePartition(id partition.ID) string {
 		if !n.up {
 			continue
 		}
-		if status, ok := n.process.group(id).Status(id); ok {
+		if status, ok := n.process.replicasWith(id).Status(id); ok {
 			s += fmt.Sprintf("; %s: %s epoch %d invalid %v log %d to %d durable %d committed %d queued %d", n.id, status.Role,
 				status.Epoch, status.Invalid, status.FirstSequence, status.Last, status.Durable, status.Committed, status.QueuedOperations)
 			if status.CommitWait.Cause != replica.NoWait {

@@ -119,7 +119,7 @@ func (c *coordinator) acceptLog(leader *coordinator) {
 	if c.applied < leader.snapshotIndex && leader.snapshotIndex-c.applied > snapshotThreshold {
 		c.w.coverage[raftSnapshots]++
 		c.restoreSnapshot(leader.snapshot, leader.snapshotIndex)
-		c.publishMap() // later entries may not change it
+		c.publishMap() // later entries might not change the map, and then would not publish it
 	}
 	c.commit(min(leader.committed, n))
 }
@@ -137,7 +137,7 @@ func (c *coordinator) countOverwritten(by []*logEntry) {
 }
 
 // handleAppendReply handles a member's reply at the leader. The leader commits an entry
-// when a majority has it, and its term is the leader's own.
+// when a majority has the entry, and the entry's term is the leader's own.
 func (c *coordinator) handleAppendReply(by *coordinator, n int) {
 	w, term := c.w, c.term
 	w.after(w.between(200*time.Microsecond, 2*time.Millisecond), c.whileRunning(func() {

@@ -8,15 +8,18 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// notHashed is the snapshotHash of an entry after which the state was not hashed.
+const notHashed = 0
+
 // logEntry is an entry of the coordinators' log.
 type logEntry struct {
 	term           uint64
-	command        []byte           // encoded; nil: a barrier
+	command        []byte           // the encoded command, or nil for a barrier
 	registeredNode partition.NodeID // the node that the command registers
 
 	// The state after the entry, as raftGroup computed it.
 	mapStamp     partition.Stamp
-	snapshotHash uint64 // of the whole state; 0: not computed
+	snapshotHash uint64 // the hash of the whole state, or notHashed
 }
 
 // raftMember is a model of a coordinator's Raft member. It behaves like hashicorp/raft, as
@@ -24,50 +27,50 @@ type logEntry struct {
 type raftMember struct {
 	raftDirectory
 	raftLeaderState
-	voter        bool    // it is in the group
-	isDiskLost   bool    // it does not start before it is added to the group again
-	stalledUntil instant // its disk writes nothing before
+	voter        bool    // the member is in the group
+	isDiskLost   bool    // the member does not start before it is added to the group again
+	stalledUntil instant // the member's disk writes nothing before this instant
 
 	isRaftLeader     bool
-	raftLeader       *coordinator  // the leader that it knows; nil: none
-	lastHeard        instant       // when it last heard from a leader, or gave a vote
-	electionTimeout  time.Duration // from lastHeard until it stands for election
-	committed        int           // number of entries that it knows to be committed
+	raftLeader       *coordinator  // the leader that the member knows, or nil
+	lastHeard        instant       // the instant at which the member last heard from a leader, or gave a vote
+	electionTimeout  time.Duration // the time from lastHeard until the member stands for election
+	committed        int           // number of entries that the member knows to be committed
 	applied          int           // number of applied entries
-	applyPausedUntil instant       // it applies nothing before
+	applyPausedUntil instant       // the member applies nothing before this instant
 	machine          *state.Machine
 }
 
 // raftDirectory is what a coordinator's directory holds. Logs share their entries, which
 // never change.
 type raftDirectory struct {
-	term          uint64 // the latest one known
+	term          uint64 // the latest term that the member knows
 	log           []*logEntry
-	snapshot      []byte // of the state machine
+	snapshot      []byte // the snapshot of the state machine
 	snapshotIndex int    // number of entries that the snapshot covers
 }
 
 // raftLeaderState is what only a leader has.
 type raftLeaderState struct {
 	peers          [coordinatorCount]peer
-	pendingWrites  []pendingWrite // not yet on its disk
-	writesDoneAt   instant        // when the last of them is on disk
+	pendingWrites  []pendingWrite // the entries that are not on the leader's disk yet
+	writesDoneAt   instant        // the instant at which the last pending write is on disk
 	pendingResults []pendingResult
 }
 
 // peer is what a leader knows about another member.
 type peer struct {
-	lastHeard instant // when its last reply came
+	lastHeard instant // the instant at which the follower's last reply came
 	matched   int     // number of entries that both logs have
-	inFlight  bool    // a message to it has no reply yet
+	inFlight  bool    // a message to the follower has no reply yet
 }
 
 // pendingWrite is an entry that the leader is writing to its disk.
 type pendingWrite struct {
 	entry      *logEntry
 	proposedAt instant
-	doneAt     instant // unless the disk stalls
-	isFirst    bool    // Raft's main loop has taken it; the others are queued
+	doneAt     instant // the write ends at this instant, unless the disk stalls
+	isFirst    bool    // Raft's main loop has taken this write; the others are queued
 	reply      func(*state.Result)
 }
 
@@ -152,14 +155,14 @@ func (w *world) checkCoordinatorsEqual() {
 		if behind := len(w.raft.log) - c.applied; behind > fullCheckInterval {
 			w.fail("NOT SERVING: %s has not applied %d of %d entries, want at most %d", c.name(), behind, len(w.raft.log), fullCheckInterval)
 		}
-		for c.applied < len(w.raft.log) && w.failure == "" {
+		for c.applied < len(w.raft.log) && !w.hasFailed() {
 			e := w.raft.log[c.applied]
 			c.applied++
 			if e.command != nil {
 				c.machine.Apply(uint64(c.applied), w.decodeCommand(e))
 			}
 		}
-		if w.failure == "" && snapshotHash(c.machine) != snapshotHash(w.raft.machine) {
+		if !w.hasFailed() && snapshotHash(c.machine) != snapshotHash(w.raft.machine) {
 			w.fail("the state of %s differs from the other coordinators' after all %d entries", c.name(), c.applied)
 		}
 	}

@@ -92,7 +92,7 @@ func (p *process) isRemoved() bool {
 	return leader != nil && slices.Contains(leader.machine.RemovedStores(), partition.Replica{Node: p.n.id, Store: p.self.Store})
 }
 
-// rejoinWithEmptyDisk does what an operator does about a removed node: it starts the node
+// rejoinWithEmptyDisk does what an operator does about a removed node: the operator starts the node
 // with an empty disk.
 func (p *process) rejoinWithEmptyDisk() {
 	n := p.n

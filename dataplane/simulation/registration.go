@@ -15,8 +15,8 @@ import (
 // registrationState is what a process reports when it registers.
 type registrationState struct {
 	wasRegistered   bool                  // some map named this incarnation
-	accepted        partition.Incarnation // the last one that the coordinators accepted
-	acceptedVersion uint64                // of the map that showed it
+	accepted        partition.Incarnation // the last incarnation that the coordinators accepted
+	acceptedVersion uint64                // the version of the map that showed that incarnation
 	unaccepted      []partition.Incarnation
 	reportedCopies  []copyReport
 }
@@ -26,7 +26,7 @@ type copyReport struct {
 	partition     partition.ID
 	epoch         partition.Epoch
 	lineage       uint32
-	configuration *partition.Configuration // of that epoch
+	configuration *partition.Configuration // the configuration of that epoch
 }
 
 // sendToLeader runs a function at the leader. The request goes through a random
@@ -41,10 +41,10 @@ func (p *process) sendToLeader(run func(c *coordinator)) {
 	})
 }
 
-// register asks the leader to add this incarnation to the map, until the map has it.
+// register asks the leader to add this incarnation to the map, until the map has the incarnation.
 func (p *process) register() {
 	w := p.n.w
-	if p.mapCoordinator < 0 {
+	if p.mapCoordinator == noCoordinator {
 		p.openMapStream()
 	}
 	if p.isRegistered() {
@@ -114,11 +114,11 @@ func (p *process) isRegistered() bool {
 	return ok && n.Store == p.self.Store && n.Incarnation() == p.self.Incarnation
 }
 
-// openMapStream opens a map stream to a random coordinator, if it can be reached.
+// openMapStream opens a map stream to a random coordinator, if that coordinator can be reached.
 func (p *process) openMapStream() {
 	w := p.n.w
 	c := w.coordinators[w.pick(coordinatorCount)]
-	if p.mapCoordinator >= 0 {
+	if p.mapCoordinator != noCoordinator {
 		return
 	}
 	if !c.up || !w.net.isConnected(p.n.index, c.index) {
@@ -135,7 +135,7 @@ func (p *process) closeMapStream(from int) {
 		return
 	}
 	p.n.w.coverage[mapStreamsBroken]++
-	p.mapCoordinator = -1
+	p.mapCoordinator = noCoordinator
 	p.mapSession++
 }
 
@@ -157,7 +157,7 @@ func (p *process) adoptMap(m *partition.Map) {
 		if p.n.originalDisk != nil {
 			p.n.w.fail("%s: incarnation %v is accepted, but its directory was restored from before incarnation %v", p.n.id, p.self.Incarnation, p.n.originalDisk.incarnations.latest)
 		}
-		p.n.disk.incarnations.acceptLatest(m.Version) // synced before the replicas get the map
+		p.n.disk.incarnations.acceptLatest(m.Version) // the disk syncs the incarnation before the replicas get the map
 	}
 	p.detectSuperseded(m)
 	p.hearCopy(m)
@@ -196,11 +196,11 @@ func (p *process) heartbeat() {
 	if p.isFenced() {
 		return // a fenced process must not act as the node
 	}
-	if s := p.mapCoordinator; s >= 0 && (!w.coordinators[s-len(w.nodes)].up || !w.net.isConnected(s, p.n.index)) && w.chance(0.4) {
+	if s := p.mapCoordinator; s != noCoordinator && (!w.coordinators[s-len(w.nodes)].up || !w.net.isConnected(s, p.n.index)) && w.chance(0.4) {
 		p.closeMapStream(s)
 	}
 	p.checkMapStream()
-	if p.mapCoordinator < 0 {
+	if p.mapCoordinator == noCoordinator {
 		p.openMapStream()
 	}
 	p.reportIfMapBehind()

@@ -11,7 +11,7 @@ import (
 // memtable and in bbolt.
 type replicaState struct {
 	w           *world
-	owner       *process // nil: an immutable copy on disk
+	owner       *process // owner is nil in an immutable copy on disk
 	id          partition.ID
 	lineage     uint32
 	applied     entry.Position
@@ -164,7 +164,7 @@ func (s *replicaState) requestLog(id entry.RequestID, create bool) *requestLog {
 	return &s.requests[len(s.requests)-1]
 }
 
-// SetLoggedNow implements replica.State. No check reads outside the group.
+// SetLoggedNow implements replica.State. No check reads outside the shard.
 func (s *replicaState) SetLoggedNow(entry.LoggedTime) {}
 
 // Apply implements replica.State. It also shows each entry to the checks: an applied entry

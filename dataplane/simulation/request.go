@@ -10,16 +10,16 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/wire"
 )
 
-// request is a client's request at the node that received it. It does what the gateway does
+// request is a client's request at the node that received it. The request does what the gateway does
 // around routing.Request.
 type request struct {
 	p             *process
 	call          *call
 	op            replica.Operation
 	routing       routing.Request
-	attempt       *attempt // in progress; nil: none
-	waitingForMap bool     // it waits for a newer map
-	wakeID        uint64   // of the last timer; earlier ones have no effect
+	attempt       *attempt // the attempt in progress, or nil
+	waitingForMap bool     // the request waits for a newer map
+	wakeID        uint64   // the ID of the last timer; earlier timers have no effect
 	done          bool
 }
 
@@ -103,7 +103,7 @@ func (p *process) readLocally(q *request) {
 }
 
 // maybePauseBefore runs the last check before an answer, mostly at once. Sometimes the
-// process pauses before it, so the check sees a later time than the value.
+// process pauses before the check, so the check sees a later time than the value.
 func (p *process) maybePauseBefore(check func()) {
 	w := p.n.w
 	switch {
@@ -199,7 +199,7 @@ func (p *process) execute(op replica.Operation) {
 	p.shard(op.Partition).input(func(g *replica.Shard, now replica.Time) { g.Propose(now, op) })
 }
 
-// settleAnswer makes the last check of a replica's answer, and delivers it.
+// settleAnswer makes the last check of a replica's answer, and delivers the answer.
 func (p *process) settleAnswer(a replica.Answer) {
 	if a.Leased {
 		p.maybePauseBefore(func() { p.deliverAnswer(a.CheckLease(p.now())) })

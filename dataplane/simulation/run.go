@@ -16,7 +16,7 @@ const (
 	// recoveryTime is how long after the last fault the cluster must serve again. By then
 	// promises have expired, failovers have ended, and replicas have caught up.
 	recoveryTime = 8 * time.Second
-	probeTimeout = 6 * time.Second // timeout of the calls that check this
+	probeTimeout = 6 * time.Second // the timeout of the calls that are sent after all faults have ended
 )
 
 // Options selects the schedule to run.
@@ -30,8 +30,8 @@ type Options struct {
 // Result is the outcome of a schedule.
 type Result struct {
 	Seed     uint64
-	Failure  string   // the first failed check, with its virtual time; empty: none
-	Hash     uint64   // of all events; equal for two runs of a seed
+	Failure  string   // the first failed check with its virtual time; Failure is empty if none failed
+	Hash     uint64   // the hash of all events, which is equal for two runs of a seed
 	Trace    []string // the last 20,000 events, oldest first, if Options.Trace is set
 	Coverage Coverage
 	Faults   []Fault // the injected faults, in order
@@ -63,9 +63,9 @@ func run(o Options, adjust func(w *world)) Result {
 	w.start()
 	defer w.stopWatchers()
 	end := instant(faultsEnd + w.recoveryPeriod + probeTimeout + time.Second)
-	for w.failure == "" && w.step(end) {
+	for !w.hasFailed() && w.step(end) {
 	}
-	if w.failure == "" {
+	if !w.hasFailed() {
 		w.checkFinalState()
 	}
 	return Result{

@@ -10,7 +10,7 @@ import (
 type scenario struct {
 	name   string
 	adjust func(w *world)
-	event  counter // must happen in some schedule
+	event  counter // the event must happen in some schedule
 }
 
 var scenarios = []scenario{

@@ -9,6 +9,9 @@ import (
 // The state machines see their own machine's clock.
 type instant int64
 
+// never is the instant of something that has not happened.
+const never instant = 0
+
 func (t instant) add(d time.Duration) instant { return t + instant(d) }
 
 // event is a function that runs at an instant. Events of the same instant run in the order

@@ -79,7 +79,7 @@ func TestConditionFailureIsNotAnsweredInNewEpoch(t *testing.T) {
 		epoch := w.raft.machine.Map().Partitions[0].Epoch
 		w.callNode(other, replica.Delete, replica.Condition{})
 		w.after(100*time.Millisecond, func() {
-			secondaries[0].pause(700 * time.Millisecond) // so nothing commits
+			secondaries[0].pause(700 * time.Millisecond) // the pause prevents commits
 			w.callNode(primary, replica.Put, replica.Condition{})
 			var stuck func()
 			w.after(20*time.Millisecond, func() {
@@ -96,7 +96,7 @@ func TestConditionFailureIsNotAnsweredInNewEpoch(t *testing.T) {
 			w.after(300*time.Millisecond, func() { w.callNode(primary, replica.Delete, replica.Condition{}) })
 			w.after(330*time.Millisecond, func() {
 				w.interceptForward = nil
-				s, ok := primary.process.group(0).Status(0)
+				s, ok := primary.process.replicasWith(0).Status(0)
 				if stuck == nil || !ok || s.Epoch != epoch || s.PendingOperations < 3 {
 					return
 				}

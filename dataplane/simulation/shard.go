@@ -13,15 +13,15 @@ import (
 type shard struct {
 	p          *process
 	number     int
-	group      *replica.Shard
+	replicas   *replica.Shard
 	isBatching bool // the output of earlier inputs is not processed yet
 	// answersAllowed: the next output may still have answers, because its inputs came before
 	// the map that superseded the process.
 	answersAllowed bool
 
-	// droppedCorrupt has the corrupt copies that were deleted or replaced since the last output. The next
+	// justDropped has the corrupt copies that were deleted or replaced since the last output. The next
 	// output may still report them.
-	droppedCorrupt []partition.ID
+	justDropped []partition.ID
 }
 
 // degradedRetentionFactor is how many times as much of a partition's log is kept while a
@@ -33,7 +33,7 @@ const degradedRetentionFactor = 20
 func (p *process) newShard(number int, heldPromise time.Duration) *shard {
 	w := p.n.w
 	s := &shard{p: p, number: number}
-	s.group = replica.NewShard(replica.Config{
+	s.replicas = replica.NewShard(replica.Config{
 		Self: p.self, MinInSync: w.settings.MinInSync, ReplicationFactor: w.settings.ReplicationFactor,
 		Timings: w.timings, MaxAppendBytes: w.profile.maxAppendBytes, MaxInflightBytes: w.profile.maxUnackedBytes, LogRetention: w.profile.logRetention, DegradedLogRetention: degradedRetentionFactor * w.profile.logRetention,
 		StartedAt: p.now(), EarlierPromise: heldPromise, Driver: p,
@@ -45,7 +45,8 @@ func (p *process) newShard(number int, heldPromise time.Duration) *shard {
 // shard returns the shard that owns a partition.
 func (p *process) shard(id partition.ID) *shard { return p.shards[int(id)%p.n.w.profile.shards] }
 
-func (p *process) group(id partition.ID) *replica.Shard { return p.shard(id).group }
+// replicasWith returns the replicas of the shard that owns a partition.
+func (p *process) replicasWith(id partition.ID) *replica.Shard { return p.shard(id).replicas }
 
 // shardFor returns the shard that a message is for. Beacons and their replies carry the
 // number of the shard in place of a partition.
@@ -53,12 +54,12 @@ func (p *process) shardFor(m *replica.Message) *shard { return p.shard(m.Partiti
 
 // isFenced reports whether the process must not act as the node any more.
 func (p *process) isFenced() bool {
-	return slices.ContainsFunc(p.shards, func(s *shard) bool { return s.group.Fenced() })
+	return slices.ContainsFunc(p.shards, func(s *shard) bool { return s.replicas.Fenced() })
 }
 
 func (p *process) statuses(visit func(s replica.Status)) {
 	for _, l := range p.shards {
-		l.group.Statuses(visit)
+		l.replicas.Statuses(visit)
 	}
 }
 
@@ -69,12 +70,12 @@ func (p *process) forEachShard(do func(g *replica.Shard, now replica.Time)) {
 	}
 }
 
-// input gives the group one input, and processes the output: at once, or after more inputs,
+// input gives the replicas one input, and processes the output: at once, or after more inputs,
 // as a busy executor does.
 func (s *shard) input(do func(g *replica.Shard, now replica.Time)) {
 	p := s.p
 	w := p.n.w
-	do(s.group, p.now())
+	do(s.replicas, p.now())
 	switch {
 	case s.isBatching:
 		w.coverage[inputsBatched]++
@@ -97,7 +98,7 @@ func (s *shard) processOutput() {
 	p := s.p
 	w := p.n.w
 	var out replica.Output
-	s.group.TakeOutput(&out)
+	s.replicas.TakeOutput(&out)
 	w.trace.mix(uint64(w.now), uint64(p.n.index), uint64(s.number), uint64(len(out.Records)), uint64(len(out.Messages)), uint64(len(out.Answers)))
 	s.checkFencedOutput(&out)
 	if len(out.Records) > 0 {
@@ -122,6 +123,6 @@ func (s *shard) processOutput() {
 	for _, f := range out.Findings {
 		p.handleFinding(f)
 	}
-	s.droppedCorrupt = nil
+	s.justDropped = nil
 	w.checkCommitted(p)
 }

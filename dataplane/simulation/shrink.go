@@ -39,7 +39,7 @@ func shrink(o Options, adjust func(w *world)) (r Result, runs int) {
 }
 
 func faultNumbers(faults []Fault) []int {
-	n := make([]int, 0, len(faults)) // not nil: that would mean all faults
+	n := make([]int, 0, len(faults)) // n must not be nil, which would mean all faults
 	for _, f := range faults {
 		n = append(n, f.Number)
 	}

@@ -9,7 +9,7 @@ import (
 
 const (
 	shutdownPollInterval = 10 * time.Millisecond
-	shutdownTimeout      = 3 * time.Second // for the handover
+	shutdownTimeout      = 3 * time.Second // the handover may take this long
 )
 
 // shutDown begins a graceful shutdown. The node takes back its read grants, and its
@@ -27,12 +27,12 @@ func (n *node) shutDown() {
 	p.awaitHandover(w.now.add(shutdownTimeout))
 }
 
-// awaitHandover ends the process when it is out of all in-sync sets, or at an instant.
+// awaitHandover ends the process when the node is out of all in-sync sets, or at an instant.
 func (p *process) awaitHandover(until instant) {
 	w := p.n.w
 	p.later(shutdownPollInterval, func() {
 		if !p.grantsReleased {
-			p.grantsReleased = !slices.ContainsFunc(p.shards, func(s *shard) bool { return !s.group.GrantsSettled(p.now()) })
+			p.grantsReleased = !slices.ContainsFunc(p.shards, func(s *shard) bool { return !s.replicas.GrantsSettled(p.now()) })
 		}
 		switch {
 		case p.grantsReleased && p.isOutOfSync():

@@ -84,7 +84,7 @@ func TestSameSeedSameSchedule(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(3) {
 		a, b := Run(Options{Seed: seed + 1}), Run(Options{Seed: seed + 1, Trace: true})
-		a.Coverage[historiesUndecided], b.Coverage[historiesUndecided] = 0, 0 // depends on real time
+		a.Coverage[historiesUndecided], b.Coverage[historiesUndecided] = 0, 0 // this counter depends on real time
 		if a.Hash != b.Hash || a.Coverage != b.Coverage || a.Failure != b.Failure {
 			t.Errorf("seed %d: the first run has hash %x and failure %q, the second %x and %q", seed+1, a.Hash, a.Failure, b.Hash, b.Failure)
 		}

@@ -8,15 +8,15 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// learnerThrottle is a slow link to a node's learners. Log entries queue up on it. All
+// learnerThrottle is a slow link to a node's learners. Log entries queue up on the link. All
 // other messages pass at once.
 type learnerThrottle struct {
 	until          instant
 	bytesPerSecond int
-	busyUntil      instant // when all entries sent so far have passed
+	busyUntil      instant // the instant at which all entries sent so far have passed
 }
 
-// slowLearner throttles the link to a learner for a while. If there is no learner, it removes a
+// slowLearner throttles the link to a learner for a while. If there is no learner, slowLearner removes a
 // replica from an in-sync set, which makes that replica a learner.
 func (w *world) slowLearner(n *node) {
 	m := w.raft.machine.Map()
@@ -77,7 +77,7 @@ func (n *node) learnerDelay(m *replica.Message) time.Duration {
 // node's memory could fill up, and writes would be refused.
 func (p *process) setLearnerLimit(g *replica.Shard, now replica.Time) {
 	limit := p.n.w.profile.learnerLogLimit
-	if p.n.w.healed || limit == 0 {
+	if p.n.w.healed || limit == noLimit {
 		limit = replica.Unlimited
 	}
 	g.SetLearnerLogLimit(now, limit)
@@ -87,7 +87,7 @@ func (p *process) setLearnerLimit(g *replica.Shard, now replica.Time) {
 func (p *process) checkLearnerLimit(g *replica.Shard) {
 	w := p.n.w
 	limit := w.profile.learnerLogLimit
-	if w.healed || limit == 0 {
+	if w.healed || limit == noLimit {
 		return
 	}
 	g.Statuses(func(s replica.Status) {
@@ -106,7 +106,7 @@ func (w *world) hasDelayedLearner(c *partition.Configuration) bool {
 	if !n.up {
 		return false
 	}
-	s, _ := n.process.group(c.ID).Status(c.ID)
+	s, _ := n.process.replicasWith(c.ID).Status(c.ID)
 	paused := 0
 	for _, l := range s.Learners {
 		if l.PausedUntil != 0 && n.process.now() < l.PausedUntil.Add(recoveryTime) {

@@ -18,7 +18,7 @@ func TestSlowLearnerDelaysNoWrites(t *testing.T) {
 			w.removeReplica(m, n.id)
 		})
 		w.profile.learnerLogLimit, w.profile.logRetention, w.profile.flushInterval = 1500, 1, 200*time.Millisecond
-		w.recoveryPeriod = 45 * time.Second // longer than any pause of a learner
+		w.recoveryPeriod = 45 * time.Second // the period is longer than any pause of a learner
 	}, func(w *world, r *Result) {
 		checkSlowest(t, slowestCall(t, w, nil), 1500*time.Millisecond)
 		for _, c := range w.raft.machine.Map().Partitions {
@@ -90,7 +90,7 @@ func TestSuspendedCluster(t *testing.T) {
 	t.Parallel()
 	slowest, removed := time.Duration(0), uint64(0)
 	var resumedAt instant
-	var removedAtStart uint64 // while the nodes first connected
+	var removedAtStart uint64 // replicas that were removed while the nodes first connected
 	runSeeds(t, 12, func(w *world) {
 		withoutFaults(w, func() {
 			w.after(5*time.Second, func() {

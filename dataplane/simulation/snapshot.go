@@ -9,7 +9,7 @@ import (
 )
 
 // snapshotPart is a part of a partition's snapshot. As between real nodes, the sender sends
-// the next part after the reply to the last one. If the connection breaks, it asks on the next
+// the next part after the reply to the last one. If the connection breaks, the sender asks on the next
 // connection how many parts have arrived, and resumes there.
 type snapshotPart int
 
@@ -46,7 +46,7 @@ func (v *storedValue) part() snapshotPart {
 }
 
 // sendReliably runs a function at the process at the other end of a connection. While the
-// connection lasts, a message that a cut loses is sent again. When it breaks, a message in
+// connection lasts, a message that a cut loses is sent again. When the connection breaks, a message in
 // flight is lost or arrives late.
 func (p *process) sendReliably(to int, pid uint64, d time.Duration, arrive func(q *process)) {
 	w := p.n.w

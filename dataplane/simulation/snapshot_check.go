@@ -7,17 +7,17 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 )
 
-// checkSnapshot checks a snapshot that replaces a copy: it must be exactly the committed
+// checkSnapshot checks a snapshot that replaces a copy: the snapshot must be exactly the committed
 // state at its position.
 func (t *groundTruth) checkSnapshot(by *process, image *replicaState) {
 	w, at, log := t.w, image.applied.Sequence, t.log
-	switch old := t.recoveredAt > 0 && image.lineage != t.lineage; {
+	switch old := t.recoveredAt != never && image.lineage != t.lineage; {
 	case old && (image.lineage != t.before.lineage || by.n.id != t.recoverySource && at > uint64(len(t.before.log))):
-		return // of an older lineage, whose history is not kept
+		return // the snapshot has an older lineage, whose history is not kept
 	case old && by.n.id != t.recoverySource:
 		log = t.before.log
 	case old:
-		if s, ok := by.group(t.id).Status(t.id); ok && s.Lineage == t.lineage {
+		if s, ok := by.replicasWith(t.id).Status(t.id); ok && s.Lineage == t.lineage {
 			w.fail("%s installs a snapshot of %s with lineage %08x, but has adopted lineage %08x", by.n.id, t.id, image.lineage, t.lineage)
 			return
 		}

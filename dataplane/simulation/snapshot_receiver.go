@@ -16,11 +16,11 @@ type incomingSnapshot struct {
 	image      *replicaState
 }
 
-// receivePart handles the next part of a snapshot. The last part installs it.
+// receivePart handles the next part of a snapshot. The last part installs the snapshot.
 func (p *process) receivePart(o *outgoingSnapshot, connection uint64, number snapshotPart) error {
 	if number == partBegin {
 		p.incoming = slices.DeleteFunc(p.incoming, func(other *incomingSnapshot) bool { return other.key.partition == o.request.Partition })
-		if !p.group(o.meta.Partition).WantsSnapshot(o.meta) {
+		if !p.replicasWith(o.meta.Partition).WantsSnapshot(o.meta) {
 			return errUnwanted
 		}
 		p.incoming = append(p.incoming, &incomingSnapshot{key: o.key(), meta: o.meta, connection: connection, received: 1})
@@ -37,7 +37,7 @@ func (p *process) receivePart(o *outgoingSnapshot, connection uint64, number sna
 		return err
 	}
 	p.dropIncoming(in)
-	if !p.group(in.meta.Partition).WantsSnapshot(in.meta) {
+	if !p.replicasWith(in.meta.Partition).WantsSnapshot(in.meta) {
 		return errUnwanted
 	}
 	p.installSnapshot(in.meta, in.image)
@@ -79,7 +79,7 @@ func (p *process) resumeSnapshot(s snapshotKey, meta replica.SnapshotMeta, conne
 	switch {
 	case in == nil || in.meta != meta:
 		return 0, errUnknownSnapshot
-	case !p.group(in.meta.Partition).WantsSnapshot(in.meta):
+	case !p.replicasWith(in.meta.Partition).WantsSnapshot(in.meta):
 		p.dropIncoming(in)
 		return 0, errUnwanted
 	}
@@ -104,7 +104,7 @@ func (p *process) dropIncoming(in *incomingSnapshot) {
 // replica. A crash between the two leaves the new copy.
 func (p *process) installSnapshot(meta replica.SnapshotMeta, image *replicaState) {
 	w := p.n.w
-	if !p.group(meta.Partition).StartSnapshotInstall(meta) {
+	if !p.replicasWith(meta.Partition).StartSnapshotInstall(meta) {
 		w.fail("%s wants a snapshot of %s, but does not start to install it", p.n.id, meta.Partition)
 	}
 	w.truth[meta.Partition].checkSnapshot(p, image)
@@ -113,10 +113,10 @@ func (p *process) installSnapshot(meta replica.SnapshotMeta, image *replicaState
 	if c.isCorrupt() {
 		w.coverage[copiesReplaced]++
 		s := p.shard(meta.Partition)
-		s.droppedCorrupt = append(s.droppedCorrupt, meta.Partition)
+		s.justDropped = append(s.justDropped, meta.Partition)
 	}
-	if c.hashCorruption != 0 {
-		w.droppedCorrupt[meta.Partition] = true
+	if c.hashCorruption != intactHash {
+		w.lostWrongHash[meta.Partition] = true
 	}
 	if !c.exists || c.lineage != meta.Lineage {
 		*c = diskCopy{exists: true, lineage: meta.Lineage, wasForeign: c.wasForeign}
@@ -124,7 +124,7 @@ func (p *process) installSnapshot(meta replica.SnapshotMeta, image *replicaState
 	p.n.disk.neutralizeRecords(meta.Partition, meta.Lineage)
 	c.file = image
 	c.log = nil
-	c.hashCorruption, c.unreadable, c.foreign = 0, false, nil
+	c.hashCorruption, c.unreadable, c.foreign = intactHash, false, nil
 	c.matched = min(c.matched, meta.Applied.Sequence)
 	w.coverage[snapshotsInstalled]++
 	w.logf("%s installs a snapshot of %s at sequence %d epoch %d", p.n.id, meta.Partition, meta.Applied.Sequence, meta.Applied.Epoch)

@@ -8,6 +8,9 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 )
 
+// noConnection is the connection of a sender that waits for one.
+const noConnection = 0
+
 // outgoingSnapshot is a snapshot that is being sent to a learner.
 type outgoingSnapshot struct {
 	p           *process
@@ -15,11 +18,11 @@ type outgoingSnapshot struct {
 	meta        replica.SnapshotMeta
 	image       *replicaState
 	to          int
-	connection  uint64       // 0: it waits for a connection
-	isThrottled bool         // the throttle delays the next part; a break is noticed after that
+	connection  uint64       // the ID of the connection, or noConnection while the sender waits for one
+	isThrottled bool         // the throttle delays the next part; the sender notices a break after the delay
 	nextPart    snapshotPart // the first part without a reply
-	isQuerying  bool         // it asks how many parts have arrived
-	brokenAt    instant      // when it began to ask
+	isQuerying  bool         // the sender asks how many parts have arrived
+	brokenAt    instant      // the instant at which the sender began to ask
 }
 
 // sendSnapshot sends a partition's state to a learner, after a delay until a slot is free.
@@ -40,7 +43,7 @@ func (p *process) sendSnapshot(o replica.SnapshotRequest) {
 			return
 		}
 		s.image = t.clone(nil)
-		status, _ := p.group(o.Partition).Status(o.Partition)
+		status, _ := p.replicasWith(o.Partition).Status(o.Partition)
 		s.image.lineage = status.Lineage
 		s.meta = replica.SnapshotMeta{Partition: o.Partition, Epoch: o.Epoch, Lineage: status.Lineage, ID: o.ID, Applied: t.applied}
 		w.logf("%s sends snapshot %d of %s at sequence %d to %s", p.n.id, o.ID, o.Partition, s.meta.Applied.Sequence, o.To)
@@ -69,7 +72,7 @@ func (o *outgoingSnapshot) sendNext() {
 	o.isThrottled = true
 	o.p.later(pause, func() {
 		o.isThrottled = false
-		if !o.p.group(o.request.Partition).IsSnapshotSendActive(o.request) {
+		if !o.p.replicasWith(o.request.Partition).IsSnapshotSendActive(o.request) {
 			o.finish(errUnwanted)
 			return
 		}
@@ -111,7 +114,7 @@ func (o *outgoingSnapshot) sendPart(d time.Duration) {
 func (o *outgoingSnapshot) injectInterruption() {
 	p, w := o.p, o.p.n.w
 	to := w.nodes[o.to]
-	if !p.isAlive() || o.connection == 0 || w.healed {
+	if !p.isAlive() || o.connection == noConnection || w.healed {
 		return
 	}
 	w.coverage[faultSnapshotInterrupted]++
@@ -127,11 +130,11 @@ func (o *outgoingSnapshot) injectInterruption() {
 // handleDisconnect handles the end of the connection.
 func (o *outgoingSnapshot) handleDisconnect() {
 	w := o.p.n.w
-	if o.connection == 0 || o.isThrottled {
-		return // it already waits for another one, or sendNext will notice
+	if o.connection == noConnection || o.isThrottled {
+		return // the sender already waits for another connection, or sendNext will notice
 	}
 	w.coverage[snapshotsInterrupted]++
-	o.connection = 0
+	o.connection = noConnection
 	if o.nextPart == partBegin {
 		o.finish(errSnapshotBroken)
 		return
@@ -193,7 +196,7 @@ func (o *outgoingSnapshot) resume(received snapshotPart, err error) {
 func (o *outgoingSnapshot) finish(err error) {
 	p := o.p
 	p.outgoing = slices.DeleteFunc(p.outgoing, func(other *outgoingSnapshot) bool { return other == o })
-	o.connection = 0
+	o.connection = noConnection
 	p.later(0, func() {
 		p.shard(o.request.Partition).input(func(g *replica.Shard, now replica.Time) { g.FinishSnapshotSend(now, o.request, err) })
 	})

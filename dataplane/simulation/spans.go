@@ -25,7 +25,7 @@ func (s *span) isWrite() bool { return s.outcome == callApplied && s.sequence !=
 // saw and before the next one. This excludes no valid order, and makes the check fast. It
 // returns false if a span becomes empty: then no valid order exists.
 func narrowSpans(history, writes []*span) bool {
-	reads := map[uint64][]*span{} // by the write that they follow
+	reads := map[uint64][]*span{} // the key is the write that the reads follow
 	for _, s := range history {
 		if s.isPlaced && !s.isWrite() {
 			reads[s.previousWrite] = append(reads[s.previousWrite], s)

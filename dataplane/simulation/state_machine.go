@@ -28,7 +28,7 @@ func (c *coordinator) apply() {
 		return
 	}
 	before := c.machine.Map()
-	for c.applied < c.committed && w.failure == "" {
+	for c.applied < c.committed && !w.hasFailed() {
 		e := c.log[c.applied]
 		c.applied++
 		result := state.Result{}
@@ -57,7 +57,7 @@ func (c *coordinator) apply() {
 // checkMachine checks that the state after an entry is the same as at the other
 // coordinators.
 func (c *coordinator) checkMachine(e *logEntry) {
-	if s := c.machine.Map().Stamp(); s != e.mapStamp || e.snapshotHash != 0 && e.snapshotHash != snapshotHash(c.machine) {
+	if s := c.machine.Map().Stamp(); s != e.mapStamp || e.snapshotHash != notHashed && e.snapshotHash != snapshotHash(c.machine) {
 		c.w.fail("%s has a different state than the other coordinators after entry %d: map %v, want %v", c.name(), c.applied, s, e.mapStamp)
 	}
 }

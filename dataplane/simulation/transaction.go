@@ -82,12 +82,12 @@ func (c *call) setTransaction(op *replica.Operation) {
 	}
 }
 
-// checkTransaction checks the result of a transaction. If it was logged, it must be what the committed
-// state before its entry gives, and the entry must have exactly its writes. Otherwise it must be what
+// checkTransaction checks the result of a transaction. If the transaction was logged, the result must be what the committed
+// state before its entry gives, and the entry must have exactly its writes. Otherwise the result must be what
 // the committed state gives at some moment since the call.
 func (t *groundTruth) checkTransaction(c *call, a *replica.Answer) {
 	w := t.w
-	if t.recoveredAt > 0 {
+	if t.recoveredAt != never {
 		return // an unsafe recovery discarded some of the history
 	}
 	encoded := a.Value
@@ -150,7 +150,7 @@ func (t *groundTruth) checkWrites(c *call, e *entry.Entry, want []keyVersion) {
 }
 
 // evaluate returns the result of a transaction on the committed state after a sequence, and the writes
-// of its branch. It is independent of the product's code.
+// of its branch. The function is independent of the product's code.
 func (t *groundTruth) evaluate(tx *transaction.Transaction, at uint64) (*transaction.Result, []keyVersion) {
 	result, branch := &transaction.Result{FailedCheck: -1}, tx.Then
 	for i := range tx.Checks {
@@ -242,7 +242,7 @@ func sameValue(a, b *transaction.Value) bool {
 // transactionSpans returns the writes of committed transactions to a key, as calls of their own.
 func (w *world) transactionSpans(k *key) (out []*span) {
 	t := w.truth[k.partition]
-	if t.recoveredAt > 0 {
+	if t.recoveredAt != never {
 		return nil
 	}
 	for _, e := range t.log {

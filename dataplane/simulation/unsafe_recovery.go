@@ -11,8 +11,8 @@ import (
 // operatorTimeout is how long the operator waits for the effect of an unsafe recovery.
 const operatorTimeout = 5 * time.Second
 
-// recoverUnsafely does what an operator does as the last resort: it recovers the copy with
-// the longest log. It waits for the effect of one recovery before it starts another,
+// recoverUnsafely does what an operator does as the last resort: the operator recovers the copy with
+// the longest log. The operator waits for the effect of one recovery before the next,
 // because the second could choose a copy that the first one has just made invalid.
 func (w *world) recoverUnsafely(c *partition.Configuration) {
 	t := w.truth[c.ID]
@@ -29,7 +29,7 @@ func (w *world) recoverUnsafely(c *partition.Configuration) {
 		}
 		has, state := d.matchCommitted(w.truth[c.ID]), n.process.states[c.ID]
 		if state == nil || state.applied.Sequence > has {
-			continue // of an older lineage, whose history is not kept
+			continue // the copy has an older lineage, whose history is not kept
 		}
 		if best == nil || has > at {
 			best, at = n, has
@@ -80,14 +80,14 @@ func (t *groundTruth) startLineage(old, c *partition.Configuration) {
 // beforeRecovery is a partition's committed history before an unsafe recovery.
 type beforeRecovery struct {
 	lineage  uint32
-	kept     uint64 // sequence up to which the recovered copy had it
+	kept     uint64 // the recovered copy had the history up to this sequence
 	log      []*entry.Entry
 	hashes   []uint64
 	versions map[*keyHistory][]keyVersion
 }
 
 // extendRecovered extends the true state by entries from before the recovery: the recovered
-// node installed a snapshot that was on its way, before it knew about the recovery.
+// node installed a snapshot that was on its way, before the node knew about the recovery.
 func (t *groundTruth) extendRecovered(at uint64) {
 	has := uint64(len(t.log))
 	if has != t.before.kept {

@@ -13,15 +13,15 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// watcher is a client that watches keys. When its connection ends, it continues at another node.
+// watcher is a client that watches keys. When its connection ends, the client continues at another node.
 type watcher struct {
 	w       *world
 	target  watch.Target
 	initial bool
-	p       *process       // of its connection; nil: none
-	stop    func()         // ends the watch at the node
-	cursor  string         // the last that it got; "": none
-	at      *watch.Offsets // of the cursor
+	p       *process       // the process that the watcher is connected to, or nil
+	stop    func()         // stop ends the watch at the node
+	cursor  string         // the last cursor that the watcher got; it is empty before the first
+	at      *watch.Offsets // the offsets of the cursor
 	seen    watchHistory
 }
 
@@ -92,7 +92,7 @@ func (t *watcher) disconnect() {
 	t.p = nil
 	stop := t.stop
 	t.w.after(t.w.between(0, 300*time.Millisecond), func() {
-		stop() // not within the watch itself
+		stop() // stop must not run within the watch itself
 		t.connect()
 	})
 }

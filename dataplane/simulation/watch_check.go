@@ -10,19 +10,19 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// watchHistory is what a client that watches knows, and what the checks remember of it.
+// watchHistory is what a client that watches knows, and what the checks remember of that client.
 type watchHistory struct {
 	have      map[string]uint64 // the sequence of each key's value
 	isSynced  bool              // the client has had all contents, and follows the changes
-	seen      []seenChanges     // by partition
-	notBefore []uint64          // by partition: what another client had seen when the watch was asked for
+	seen      []seenChanges     // the index is the partition
+	notBefore []uint64          // what another client had seen of each partition when the watch was asked for
 }
 
 // seenChanges is how far a client has seen a partition's changes.
 type seenChanges struct {
 	upTo  uint64
-	shown []string // keys whose changes at upTo the client has had; there may be more of them
-	isAll bool     // the client has been told that there are no more
+	shown []string // keys whose changes at upTo the client has had; more such keys may follow
+	isAll bool     // the client has been told that no more keys follow
 }
 
 // connect begins a connection at the client's cursor, or from nothing.
@@ -72,10 +72,10 @@ func (t *watcher) receive(c *watch.Content) error {
 	return nil
 }
 
-// isChecked reports whether a partition's history is known. An unsafe recovery discards some of it.
-func (t *watcher) isChecked(id partition.ID) bool { return t.w.truth[id].recoveredAt == 0 }
+// isChecked reports whether a partition's history is known. An unsafe recovery discards some of the history.
+func (t *watcher) isChecked(id partition.ID) bool { return t.w.truth[id].recoveredAt == never }
 
-// checkChange checks that a change is committed, and that none before it is missing.
+// checkChange checks that a change is committed, and that no earlier change is missing.
 func (t *watcher) checkChange(e *watch.Event) {
 	w, h, sequence := t.w, &t.seen, e.Write.Sequence
 	w.coverage[changesWatched]++
@@ -147,7 +147,7 @@ func (t *watcher) checkLineages(p *watch.Offsets) {
 	}
 }
 
-// checkOffsets checks a cursor: the client must have seen every change up to it.
+// checkOffsets checks a cursor: the client must have seen every change up to the cursor.
 func (t *watcher) checkOffsets(p *watch.Offsets) {
 	if !t.seen.isSynced {
 		return
@@ -202,7 +202,7 @@ func (t *watcher) checkSynced(p *watch.Offsets) {
 const watchGrace = 3 * time.Second
 
 // isBlocked reports whether a watched partition has lost its data, or can never serve. A watch that continues
-// after a break then waits until an operator recovers the partition, because it cannot know what it misses.
+// after a break then waits until an operator recovers the partition, because the watch cannot know what it misses.
 func (t *watcher) isBlocked() bool {
 	first, count := t.target.Range(t.w.settings.Partitions)
 	for i := range count {

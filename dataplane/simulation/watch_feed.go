@@ -13,7 +13,7 @@ type watchFeeds struct {
 	hub     *watch.Hub
 	log     *history.Log
 	sources *watch.Sources
-	asked   []instant // by partition: when a replica was asked that has not answered; 0: none
+	asked   []instant // each partition's instant of a question that a replica has not answered, or never
 }
 
 // feedTimeout is how long a process waits for another one's entries.
@@ -36,7 +36,7 @@ func (p *process) feedWatches() {
 		return
 	}
 	for _, f := range p.watches.hub.Followed(nil) {
-		if at := p.watches.asked[f.Partition]; at != 0 && w.now < at.add(feedTimeout) {
+		if at := p.watches.asked[f.Partition]; at != never && w.now < at.add(feedTimeout) {
 			continue
 		}
 		node, ok := p.watches.sources.Choose(&p.currentMap.Partitions[f.Partition], p.n.id, p.serves(f.Partition))
@@ -47,7 +47,7 @@ func (p *process) feedWatches() {
 		default:
 			p.watches.asked[f.Partition] = w.now
 			p.askForEntries(p.machineOf(node), f.Partition, f.At, func(b *watch.Batch) {
-				p.watches.asked[f.Partition] = 0
+				p.watches.asked[f.Partition] = never
 				p.takeBatch(f, b)
 			})
 		}
@@ -67,7 +67,7 @@ func (p *process) takeBatch(f watch.Followed, b *watch.Batch) {
 	}
 }
 
-// readBatch returns what the process's replica knows; nil if it has none.
+// readBatch returns what the process's replica knows, or nil if the process has no replica.
 func (p *process) readBatch(id partition.ID, at watch.Offset) *watch.Batch {
 	state, view := p.states[id], p.views[id]
 	if state == nil || view == nil || p.isFenced() {

@@ -34,14 +34,14 @@ type world struct {
 	recovery
 	checkState
 
-	startFaults func() // begins the faults
+	startFaults func() // startFaults begins the faults
 	// interceptForward, if a test sets it, sees each operation that is forwarded to another
-	// node. If it returns true, the test itself delivers the operation.
+	// node. If interceptForward returns true, the test itself delivers the operation.
 	interceptForward func(q *request, arrive func()) bool
 
 	trace    trace
 	coverage Coverage
-	failure  string // empty: no check has failed
+	failure  string // the first failed check; see hasFailed
 }
 
 // clients is the state of all clients.
@@ -49,43 +49,43 @@ type clients struct {
 	keys            []key
 	calls           []*call
 	idempotentCalls []*call // the first call of each Idempotency-Key
-	fingerprints    uint64  // of requests with an Idempotency-Key so far
+	fingerprints    uint64  // the number of requests with an Idempotency-Key so far
 	callsByRequest  map[entry.RequestID]*call
 	watchers        []*watcher
 }
 
 // operator is the state of the person who runs admin commands.
 type operator struct {
-	operatorMap *partition.Map           // the map that the operator has read; nil: the newest
-	commands    map[string]*adminCommand // by operation ID
+	operatorMap *partition.Map           // the map that the operator has read, or nil for the newest map
+	commands    map[string]*adminCommand // the key is the operation ID
 }
 
 // recovery is the time after the faults, in which the cluster must recover.
 type recovery struct {
 	healed         bool // all faults have ended
 	healedAt       instant
-	recoveryPeriod time.Duration // from healedAt to the final checks
+	recoveryPeriod time.Duration // the time from healedAt to the final checks
 }
 
 // checkState is what the checks remember.
 type checkState struct {
-	truth          []*groundTruth        // by partition
-	lostDisks      []*disk               // as they were when they were lost
-	droppedCorrupt map[partition.ID]bool // a copy with a wrong hash was deleted or replaced
-	corruptAt      []instant             // when a copy was last found corrupt, by partition
-	configuredAt   []instant             // when the epoch changed last, by partition
-	removals       map[removal]int       // how often each replica was removed from an in-sync set
+	truth         []*groundTruth        // the index is the partition
+	lostDisks     []*disk               // each lost disk, with its contents at the time of the loss
+	lostWrongHash map[partition.ID]bool // a copy with a wrong hash was deleted or replaced
+	corruptAt     []instant             // each partition's instant at which a copy was last found corrupt
+	configuredAt  []instant             // each partition's instant of the last change of its epoch
+	removals      map[removal]int       // how often each replica was removed from an in-sync set
 	// mapNamesMissingProcess: the map names a process that does not exist in the schedule.
 	mapNamesMissingProcess bool
 
-	currentSecond    instant // of the latest message between replicas
+	currentSecond    instant // the second of the latest message between replicas
 	sentBeforeSecond uint64  // messages before that second
 }
 
 func newWorld(o Options, adjust func(w *world)) *world {
 	w := &world{scheduler: newScheduler(o.Seed), faultSchedule: newFaultSchedule(o.Seed, o.OnlyFaults), seed: o.Seed}
 	w.callsByRequest, w.commands = map[entry.RequestID]*call{}, map[string]*adminCommand{}
-	w.removals, w.droppedCorrupt = map[removal]int{}, map[partition.ID]bool{}
+	w.removals, w.lostWrongHash = map[removal]int{}, map[partition.ID]bool{}
 	w.trace.text = o.Trace
 	w.drawProfile()
 	w.startFaults, w.recoveryPeriod = w.scheduleFaults, recoveryTime
@@ -118,9 +118,12 @@ func newWorld(o Options, adjust func(w *world)) *world {
 	return w
 }
 
+// hasFailed reports whether a check has failed.
+func (w *world) hasFailed() bool { return w.failure != "" }
+
 // fail records the first failed check. The schedule ends after the current event.
 func (w *world) fail(format string, args ...any) {
-	if w.failure != "" {
+	if w.hasFailed() {
 		return
 	}
 	w.failure = fmt.Sprintf("%.6f s: ", time.Duration(w.now).Seconds()) + fmt.Sprintf(format, args...)
