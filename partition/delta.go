@@ -84,7 +84,7 @@ func (m *Map) Apply(d Delta) (*Map, error) {
 		next.ClusterID, next.Application, next.Settings = d.Cluster.ClusterID, d.Cluster.Application, d.Cluster.Settings
 	}
 	if len(d.Nodes) > 0 || len(d.RemovedNodes) > 0 {
-		next.Nodes = mergeNodes(m.Nodes, d)
+		next.Nodes = merge(m.Nodes, d.Nodes, d.RemovedNodes, func(n Node) NodeID { return n.ID })
 	}
 	if len(d.Partitions) > 0 {
 		merged, err := mergePartitions(m.Partitions, d.Partitions)
@@ -97,32 +97,20 @@ func (m *Map) Apply(d Delta) (*Map, error) {
 		next.Rebalance = *d.Rebalance
 	}
 	if len(d.Moves) > 0 || len(d.EndedMoves) > 0 {
-		next.Moves = mergeMoves(m.Moves, d)
+		next.Moves = merge(m.Moves, d.Moves, d.EndedMoves, func(v Move) ID { return v.Partition })
 	}
 	return &next, nil
 }
 
-func mergeMoves(old []Move, d Delta) []Move {
-	merged := slices.DeleteFunc(slices.Clone(old), func(v Move) bool { return slices.Contains(d.EndedMoves, v.Partition) })
-	for _, v := range d.Moves {
-		i, known := slices.BinarySearchFunc(merged, v, compareMoves)
+// merge returns a copy of a list that is sorted by key, with the changed elements and without the removed ones.
+func merge[T any, K cmp.Ordered](old, changed []T, removed []K, key func(T) K) []T {
+	merged := slices.DeleteFunc(slices.Clone(old), func(v T) bool { return slices.Contains(removed, key(v)) })
+	for _, v := range changed {
+		i, known := slices.BinarySearchFunc(merged, key(v), func(v T, k K) int { return cmp.Compare(key(v), k) })
 		if known {
 			merged[i] = v
 		} else {
 			merged = slices.Insert(merged, i, v)
-		}
-	}
-	return merged
-}
-
-func mergeNodes(old []Node, d Delta) []Node {
-	merged := slices.DeleteFunc(slices.Clone(old), func(n Node) bool { return slices.Contains(d.RemovedNodes, n.ID) })
-	for _, n := range d.Nodes {
-		i, known := slices.BinarySearchFunc(merged, n.ID, func(n Node, id NodeID) int { return cmp.Compare(n.ID, id) })
-		if known {
-			merged[i] = n
-		} else {
-			merged = slices.Insert(merged, i, n)
 		}
 	}
 	return merged

@@ -111,8 +111,7 @@ func (t *txn) checkAboveConflict(n *partition.Node) error {
 func (t *txn) findOnlyReplica(node partition.NodeID, liveNodes []partition.NodeID) (partition.ID, bool) {
 	for i := range t.old.Partitions {
 		c := &t.old.Partitions[i]
-		_, eligible := partition.FindReplica(c.Eligible, node)
-		if !c.InSync(node) && !eligible {
+		if !isCounted(c, node) {
 			continue
 		}
 		if !slices.ContainsFunc(c.Replicas, func(r partition.Replica) bool { return r.Node != node && slices.Contains(liveNodes, r.Node) }) {
@@ -221,8 +220,7 @@ func (t *txn) adoptDirectory(unsettled *UnsettledIncarnation) {
 func (b *nodeUpdate) demoteReplicas() {
 	for i := range b.old.Partitions {
 		cur := &b.old.Partitions[i]
-		_, eligible := partition.FindReplica(cur.Eligible, b.node.ID)
-		if (eligible || cur.InSync(b.node.ID)) && hasOtherInSync(cur, b.node.ID) {
+		if isCounted(cur, b.node.ID) && hasOtherInSync(cur, b.node.ID) {
 			b.setPartition(b.choosePrimary(b.demote(cur)))
 		}
 	}

@@ -87,7 +87,7 @@ func (t *txn) setMetadata(c SetMetadata) error {
 // cancelMovesFrom cancels the moves of a node's replicas, because the node is active again.
 func (t *txn) cancelMovesFrom(node partition.NodeID) {
 	for _, move := range slices.Clone(t.old.Moves) {
-		if c, err := t.placedPartition(move.Partition); move.From == node && err == nil && c.Contains(node) {
+		if c, placed := t.partition(move.Partition); move.From == node && placed && c.Contains(node) {
 			t.cancelMove(c, move)
 		}
 	}

@@ -21,9 +21,9 @@ func (t *txn) beginMoves(c BeginMoves) Result {
 }
 
 func (t *txn) beginMove(move partition.Move) error {
-	c, err := t.placedPartition(move.Partition)
-	if err != nil {
-		return fmt.Errorf("%v: %w", move, err)
+	c, placed := t.partition(move.Partition)
+	if !placed {
+		return fmt.Errorf("%v: %w", move, ErrNotPlaced)
 	}
 	if _, moving := t.move(move.Partition); moving {
 		return fmt.Errorf("%v: %w", move, ErrMoveInProgress)
@@ -34,21 +34,13 @@ func (t *txn) beginMove(move partition.Move) error {
 	move.StartVersion = t.index
 	t.setMove(move.Partition, &move)
 	if move.To != "" {
-		n, _ := t.node(move.To)
+		n, _ := t.old.Node(move.To)
 		next := *c
 		next.Epoch++
 		next.Learners = union(next.Learners, []partition.Replica{{Node: n.ID, Store: n.Store}})
 		t.setPartition(next)
 	}
 	return nil
-}
-
-func (t *txn) placedPartition(id partition.ID) (*partition.Configuration, error) {
-	c, placed := t.partition(id)
-	if !placed {
-		return nil, ErrNotPlaced
-	}
-	return c, nil
 }
 
 // checkMove checks whether a move can start.
@@ -71,7 +63,7 @@ func (t *txn) checkMove(c *partition.Configuration, move *partition.Move) error 
 	if move.To == "" {
 		return nil
 	}
-	n, known := t.node(move.To)
+	n, known := t.old.Node(move.To)
 	switch {
 	case !known:
 		return fmt.Errorf("%w: %q", ErrUnknownNode, move.To)
@@ -93,9 +85,9 @@ func (t *txn) endMoves(list []MoveEnd) []PartitionResult {
 }
 
 func (t *txn) endMove(e *MoveEnd) error {
-	c, err := t.placedPartition(e.Partition)
-	if err != nil {
-		return fmt.Errorf("end the move of %v: %w", e.Partition, err)
+	c, placed := t.partition(e.Partition)
+	if !placed {
+		return fmt.Errorf("end the move of %v: %w", e.Partition, ErrNotPlaced)
 	}
 	move, moving := t.move(e.Partition)
 	if !moving || move.StartVersion != e.StartVersion {

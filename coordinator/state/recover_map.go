@@ -28,13 +28,7 @@ type RecoveryPlan struct {
 	// operator must approve them with AcceptIncarnation, or name them lost.
 	UnapprovedNodes []partition.NodeID
 	Partitions      []RecoveredPartition
-	result          recoveredMap // result is valid if no node is missing
-}
-
-// recoveredMap is the map after a recovery.
-type recoveredMap struct {
-	nodes      []partition.Node
-	partitions []partition.Configuration
+	nodes           []partition.Node // the nodes after the recovery, if no node is missing
 }
 
 // RecoveredPartition is a partition before and after a recovery of the map.
@@ -69,7 +63,10 @@ func (t *txn) recoverMap(c RecoverMap) error {
 		return fmt.Errorf("recover-map: %w", ErrBadSignature)
 	}
 	next := *t.old
-	next.Nodes, next.Partitions, next.Moves = p.result.nodes, p.result.partitions, nil
+	next.Nodes, next.Partitions, next.Moves = p.nodes, nil, nil
+	for i := range p.Partitions {
+		next.Partitions = append(next.Partitions, p.Partitions[i].After)
+	}
 	if err := next.Validate(); err != nil {
 		return fmt.Errorf("recover-map: %w: %w", ErrInvalid, err)
 	}
@@ -108,13 +105,13 @@ func (t *txn) planRecovery(lostNodes []partition.NodeID) (RecoveryPlan, error) {
 			v.reports, v.reportOf[r.Node.ID] = append(v.reports, r), r
 		}
 	}
-	p.result.nodes = v.planNodes()
+	p.nodes = v.planNodes()
 	sources, err := v.findSources()
 	if err != nil {
 		return RecoveryPlan{}, err
 	}
 	p.MissingNodes = v.missingNodes(sources)
-	p.Partitions, p.result.partitions = slices.Grow(p.Partitions, len(sources)), slices.Grow(p.result.partitions, len(sources))
+	p.Partitions = slices.Grow(p.Partitions, len(sources))
 	primaries := map[partition.NodeID]int{}
 	for i := range sources {
 		s := &sources[i]
@@ -125,7 +122,6 @@ func (t *txn) planRecovery(lostNodes []partition.NodeID) (RecoveryPlan, error) {
 		recovery.After, recovery.MayLose = v.planPartition(s, primaries)
 		primaries[recovery.After.Primary]++
 		p.Partitions = append(p.Partitions, recovery)
-		p.result.partitions = append(p.result.partitions, recovery.After)
 	}
 	p.UnapprovedNodes = slices.Sorted(maps.Keys(v.unapproved))
 	return p, nil

@@ -233,17 +233,14 @@ func (v *recoveryPlanner) planPartition(s *partitionSource, primaries map[partit
 	if hasNoReplica(&next) {
 		s.isEmpty, next.Learners = true, v.placeEmpty(base.ID).Learners
 	}
-	if len(next.Replicas) == 0 {
+	switch {
+	case len(next.Replicas) == 0 && len(base.Replicas) == 0:
+		next.Unavailable = base.Unavailable
+	case len(next.Replicas) == 0:
 		next.Unavailable = base.Replicas
-		if len(next.Unavailable) == 0 {
-			next.Unavailable = base.Unavailable
-		}
-		loss := v.describeLoss(s, &next)
-		return next, loss
-	}
-	if _, stays := partition.FindReplica(next.Replicas, base.Primary); stays {
+	case next.InSync(base.Primary):
 		next.Primary = base.Primary
-	} else {
+	default:
 		next.Primary = slices.MinFunc(next.Replicas, func(a, b partition.Replica) int {
 			return cmp.Or(cmp.Compare(primaries[a.Node], primaries[b.Node]), cmp.Compare(a.Node, b.Node))
 		}).Node

@@ -94,15 +94,6 @@ func (t *txn) setNode(n partition.Node) {
 	}
 }
 
-// node returns a node, as the command has changed it so far.
-func (t *txn) node(id partition.NodeID) (*partition.Node, bool) {
-	m := partition.Map{Nodes: t.old.Nodes}
-	if t.nodes != nil {
-		m.Nodes = t.nodes
-	}
-	return m.Node(id)
-}
-
 func (t *txn) deleteNode(id partition.NodeID) {
 	if t.nodes == nil {
 		t.nodes = slices.Clone(t.old.Nodes)
