@@ -66,10 +66,13 @@ func (d *Detector) ReadyToLead(node *partition.Node) []partition.NodeID {
 
 // SuspectedNodes returns the nodes of the map that are not live, in the map's order.
 func (d *Detector) SuspectedNodes(m *partition.Map) []partition.NodeID {
-	health := d.Health(m)
+	live := map[partition.NodeID]bool{}
+	for _, id := range d.LiveNodes() { // m may be old, and an old map must not reset what the detector knows
+		live[id] = true
+	}
 	var out []partition.NodeID
 	for i := range m.Nodes {
-		if health[m.Nodes[i].ID].State != liveness.Live {
+		if !live[m.Nodes[i].ID] {
 			out = append(out, m.Nodes[i].ID)
 		}
 	}
