@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -173,12 +174,7 @@ func (c *Client) WaitMap(ctx context.Context, after uint64) error { return c.map
 
 // ClusterID returns the random ID that the cluster got when it was created. Before the first map,
 // ClusterID returns Config.ClusterID.
-func (c *Client) ClusterID() string {
-	if id := c.Map().ClusterID; id != "" {
-		return id
-	}
-	return c.config.ClusterID
-}
+func (c *Client) ClusterID() string { return cmp.Or(c.Map().ClusterID, c.config.ClusterID) }
 
 // Store returns the store ID that this node joined with. The ID is random if Config has none.
 func (c *Client) Store() partition.StoreID { return c.config.Store }

@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"crypto/rand"
 	"encoding/binary"
 	"errors"
@@ -164,10 +165,7 @@ const DefaultApplication = mapclient.DefaultApplication
 // Validate reports all faults of the configuration in one error.
 func (c Config) Validate() error {
 	full := c.withDefaults()
-	errs := []error{full.forMapClient().Validate()}
-	if err := partition.ValidateMetadata(c.Metadata); err != nil {
-		errs = append(errs, err)
-	}
+	errs := []error{full.forMapClient().Validate(), partition.ValidateMetadata(c.Metadata)}
 	if c.HookTimeout < 0 || c.ReleaseTimeout < 0 {
 		errs = append(errs, fmt.Errorf("HookTimeout %v, ReleaseTimeout %v: want positive durations, or 0 for the defaults", c.HookTimeout, c.ReleaseTimeout))
 	}
@@ -193,12 +191,8 @@ func (c Config) withDefaults() Config {
 		c.startsEmpty = true
 		c.Store, c.Incarnation = randomStore(), partition.Incarnation{Number: 1, ID: partition.IncarnationID(randomStore())}
 	}
-	if c.HookTimeout == 0 {
-		c.HookTimeout = DefaultHookTimeout
-	}
-	if c.ReleaseTimeout == 0 {
-		c.ReleaseTimeout = DefaultReleaseTimeout
-	}
+	c.HookTimeout = cmp.Or(c.HookTimeout, DefaultHookTimeout)
+	c.ReleaseTimeout = cmp.Or(c.ReleaseTimeout, DefaultReleaseTimeout)
 	if c.Clock == nil {
 		c.Clock = bootclock.Now
 	}

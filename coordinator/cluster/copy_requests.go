@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
@@ -64,10 +65,8 @@ func (r *copyRequests) send() bool {
 	r.warnWithoutHooks(missingHooks)
 	via := r.nextCoordinator()
 	for to, list := range requests {
-		for len(list) > 0 {
-			n := min(len(list), maxHints)
-			r.c.sendHints(via, to, list[:n])
-			list = list[n:]
+		for part := range slices.Chunk(list, maxHints) {
+			r.c.sendHints(via, to, part)
 		}
 	}
 	return len(requests) > 0 || missingHooks && !r.warned

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -135,11 +137,7 @@ func (l *leaderships) run() {
 func (l *leaderships) all() []*leadership {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	out := make([]*leadership, 0, len(l.mu.active))
-	for _, lead := range l.mu.active {
-		out = append(out, lead)
-	}
-	return out
+	return slices.Collect(maps.Values(l.mu.active))
 }
 
 // endAll ends all leaderships, because the client was closed or fenced.

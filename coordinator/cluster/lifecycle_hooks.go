@@ -83,7 +83,7 @@ func (c *Client) OnNodeEvent(hook func(ctx context.Context, e NodeEvent) error) 
 				e.Kind = NodeJoined
 			case d.New == nil:
 				e.Kind, e.Node = NodeLeft, e.Previous
-			case d.Old.Store != d.New.Store || d.Old.Incarnation() != d.New.Incarnation():
+			case !sameIncarnation(d.Old, d.New):
 				e.Kind = NodeRejoined
 			default:
 				continue // only the node's weight, membership, addresses or metadata changed

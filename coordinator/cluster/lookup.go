@@ -3,6 +3,7 @@ package cluster
 import (
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -69,15 +70,7 @@ func (c *Client) IsPrimary(p *Partition) bool {
 // IsReplica reports whether this node was an in-sync secondary of the partition when p was
 // looked up. It is false for the primary, and once this node was fenced.
 func (c *Client) IsReplica(p *Partition) bool {
-	if p == nil {
-		return false
-	}
-	for _, n := range p.replicas {
-		if n.ID == c.config.NodeID {
-			return c.isSelf(n) && c.maps.Fenced() == nil
-		}
-	}
-	return false
+	return p != nil && slices.ContainsFunc(p.replicas, c.isSelf) && c.maps.Fenced() == nil
 }
 
 // GetPrimary returns the partition's primary when p was looked up, or nil if there was

@@ -180,22 +180,13 @@ func (o *owners) take(r *ownership.SentRenewal, a *ownership.Answer) {
 
 // endLost ends the contexts of ownerships that the holder has lost.
 func (o *owners) endLost(lost []*ownership.Ownership) {
-	if len(lost) == 0 {
-		return
-	}
-	held := make(map[partition.ID]*ownership.Ownership, len(lost))
-	for _, l := range lost {
-		held[l.Partition] = l
-	}
-	o.mu.Lock()
-	var ended []*Ownership
-	for id, own := range o.mu.working {
-		if held[id] == own.held {
-			ended = append(ended, own)
+	for _, held := range lost {
+		o.mu.Lock()
+		own := o.mu.working[held.Partition]
+		o.mu.Unlock()
+		if own == nil || own.held != held { // the program has released the ownership
+			continue
 		}
-	}
-	o.mu.Unlock()
-	for _, own := range ended {
 		cause := ErrNotPrimary // the coordinators knew of the new primary before this node
 		if own.held.HasExpired(o.c.config.Clock()) {
 			cause = ErrLeaseExpired

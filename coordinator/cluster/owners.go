@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 
@@ -153,10 +154,7 @@ func (o *owners) notifyChanged() {
 // endAll ends all ownerships for which cause returns an error.
 func (o *owners) endAll(cause func(id partition.ID) error) {
 	o.mu.Lock()
-	working := make([]*Ownership, 0, len(o.mu.working))
-	for _, own := range o.mu.working {
-		working = append(working, own)
-	}
+	working := slices.Collect(maps.Values(o.mu.working))
 	o.mu.Unlock()
 	for _, own := range working {
 		if err := cause(own.held.Partition); err != nil {

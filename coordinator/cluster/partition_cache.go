@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -102,11 +103,7 @@ func changedNodes(last, next *partition.Map) map[partition.NodeID]bool {
 	}
 	changed := make(map[partition.NodeID]bool)
 	for _, d := range partition.Diff(&partition.Map{Nodes: last.Nodes}, &partition.Map{Nodes: next.Nodes}).Nodes {
-		if d.Old != nil {
-			changed[d.Old.ID] = true
-		} else {
-			changed[d.New.ID] = true
-		}
+		changed[cmp.Or(d.Old, d.New).ID] = true
 	}
 	return changed
 }

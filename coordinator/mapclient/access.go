@@ -73,7 +73,7 @@ func (c *Client) storeAccessTables() {
 		t := c.access.newest.Load()
 		if err := c.config.OnAccessTable(t); err != nil {
 			c.log.Error("access table not stored; retrying", "version", t.Version, "err", err)
-			c.pause(storeAccessRetry)
+			c.pause(storeAccessRetry, nil)
 			signal(c.access.wake)
 			continue
 		}

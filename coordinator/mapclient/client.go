@@ -7,6 +7,7 @@
 package mapclient
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -17,6 +18,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport"
 )
 
 // ErrClosed means that the client was closed.
@@ -91,6 +93,7 @@ func New(ctx context.Context, config Config, layer Layer) *Client {
 	c.delivered.Store(c.Map())
 	c.changed.Store(new(make(chan struct{})))
 	c.stream.check = make(chan struct{}, 1)
+	c.stream.mu.connections = map[*coordinator]transport.Conn{}
 	c.proposals.init()
 	c.access.init(config.AccessTable)
 	return c
@@ -142,12 +145,7 @@ func (c *Client) Map() *partition.Map { return c.newest.Load() }
 
 // ClusterID returns the random ID that the cluster got when it was created. Before the first map, ClusterID
 // returns Config.ClusterID.
-func (c *Client) ClusterID() string {
-	if id := c.Map().ClusterID; id != "" {
-		return id
-	}
-	return c.config.ClusterID
-}
+func (c *Client) ClusterID() string { return cmp.Or(c.Map().ClusterID, c.config.ClusterID) }
 
 // Changed returns a channel that is closed with the next map, refusal or call of Notify.
 func (c *Client) Changed() <-chan struct{} { return *c.changed.Load() }
@@ -260,10 +258,11 @@ func (l noLayer) AppliedMap() partition.Stamp {
 	return l.c.delivered.Load().Stamp()
 }
 
-// pause waits for a duration, or until the client is closed.
-func (c *Client) pause(d time.Duration) {
+// pause waits for a duration, or until the client is closed. wake ends the pause early, and may be nil.
+func (c *Client) pause(d time.Duration, wake <-chan struct{}) {
 	select {
 	case <-c.ctx.Done():
+	case <-wake:
 	case <-time.After(d):
 	}
 }

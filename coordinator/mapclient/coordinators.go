@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"sync/atomic"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
@@ -18,7 +17,6 @@ type coordinator struct {
 	addr       string
 	configured bool // Config.Coordinators has the address; otherwise another coordinator has named it
 	conn       transport.Link
-	name       atomic.Pointer[string] // name is the coordinator's ID, or nil while the connection is down
 
 	// The fields below belong to the goroutine of supervise.
 	wasConnected bool
@@ -181,14 +179,14 @@ func (c *Client) updateCoordinators() {
 // isDuplicate reports whether a learned address leads to a coordinator that is configured
 // under another address.
 func (c *Client) isDuplicate(l *coordinator) bool {
-	name := l.name.Load()
-	return name != nil && slices.ContainsFunc(c.coordinators(), func(o *coordinator) bool { return o.configured && o.hasName(*name) })
+	h, connected := l.identity()
+	return connected && slices.ContainsFunc(c.coordinators(), func(o *coordinator) bool { return o.configured && o.hasName(h.Name) })
 }
 
 // hasName reports whether the connection is up and leads to the coordinator with that ID.
 func (l *coordinator) hasName(id string) bool {
-	name := l.name.Load()
-	return name != nil && *name == id
+	h, connected := l.identity()
+	return connected && h.Name == id
 }
 
 // requestTimeout limits one request. A leader that hangs is replaced sooner.

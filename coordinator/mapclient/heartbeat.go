@@ -30,32 +30,30 @@ func (c *Client) sendHeartbeats() {
 	defer ticks.Stop()
 	var pending undeliveredMap
 	for {
-		// A fenced program must not report for its node.
-		for c.fenced.Load() != nil {
-			select {
-			case <-c.ctx.Done():
-				return
-			case <-ticks.C:
-			}
-		}
-		var r Report
-		if c.config.Report != nil {
-			r = c.config.Report()
-		}
-		if r.MapVersion == 0 {
-			applied := c.layer.AppliedMap()
-			r.MapVersion, r.MapHistory = applied.Version, applied.History
-		}
-		r.MapPending = pending.pendingFor(time.Now(), r.MapVersion, c.Map().Version)
-		body := protocol.Encode(protocol.Heartbeat{Report: r})
-		for _, l := range c.coordinators() {
-			_ = l.conn.Send(body) // a disconnected coordinator gets the next heartbeat
+		if c.fenced.Load() == nil { // a fenced program must not report for its node
+			c.sendHeartbeat(&pending)
 		}
 		select {
 		case <-c.ctx.Done():
 			return
 		case <-ticks.C:
 		}
+	}
+}
+
+func (c *Client) sendHeartbeat(pending *undeliveredMap) {
+	var r Report
+	if c.config.Report != nil {
+		r = c.config.Report()
+	}
+	if r.MapVersion == 0 {
+		applied := c.layer.AppliedMap()
+		r.MapVersion, r.MapHistory = applied.Version, applied.History
+	}
+	r.MapPending = pending.pendingFor(time.Now(), r.MapVersion, c.Map().Version)
+	body := protocol.Encode(protocol.Heartbeat{Report: r})
+	for _, l := range c.coordinators() {
+		_ = l.conn.Send(body) // a disconnected coordinator gets the next heartbeat
 	}
 }
 

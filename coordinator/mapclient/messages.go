@@ -19,13 +19,7 @@ type streamHandler struct {
 // Up implements transport.Handler. The client follows this coordinator if there is no stream, or if conn
 // replaces the stream's connection.
 func (h streamHandler) Up(conn transport.Conn) {
-	if s, is := conn.Identity().(*session); is {
-		h.from.name.Store(&s.theirs.Name)
-	}
 	h.c.stream.mu.Lock()
-	if h.c.stream.mu.connections == nil {
-		h.c.stream.mu.connections = make(map[*coordinator]transport.Conn)
-	}
 	idle := h.c.stream.mu.conn == nil || h.c.stream.mu.conn == h.c.stream.mu.connections[h.from]
 	h.c.stream.mu.connections[h.from] = conn
 	h.c.stream.mu.Unlock()
@@ -42,7 +36,6 @@ func (h streamHandler) Down(conn transport.Conn, _ error) {
 	h.c.stream.mu.Lock()
 	defer h.c.stream.mu.Unlock()
 	if h.c.stream.mu.connections[h.from] == conn { // otherwise another connection has replaced conn
-		h.from.name.Store(nil) // another coordinator may get the address
 		delete(h.c.stream.mu.connections, h.from)
 	}
 	if h.c.stream.mu.conn == conn {

@@ -2,6 +2,8 @@ package mapclient
 
 import (
 	"errors"
+	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -55,10 +57,7 @@ func (p *proposalQueue) add(proposals ...Proposal) {
 func (p *proposalQueue) take() []Proposal {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	var out []Proposal
-	for _, next := range p.mu.pending {
-		out = append(out, next)
-	}
+	out := slices.Collect(maps.Values(p.mu.pending))
 	clear(p.mu.pending)
 	return out
 }
@@ -96,13 +95,7 @@ func (c *Client) sendWaiting() {
 	if len(waiting) == 0 {
 		return
 	}
-	answered := make(chan struct{})
-	c.sendTogether(l, waiting, func() { close(answered) })
-	select {
-	case <-answered:
-	case <-time.After(batchInterval):
-	case <-c.ctx.Done():
-	}
+	c.pause(batchInterval, c.sendTogether(l, waiting))
 }
 
 func dropAll(proposals []Proposal) {
@@ -113,15 +106,16 @@ func dropAll(proposals []Proposal) {
 	}
 }
 
-// sendTogether sends proposals in one request and calls done when the request has ended.
-func (c *Client) sendTogether(l transport.Link, proposals []Proposal, done func()) {
+// sendTogether sends proposals in one request. It closes the returned channel when the request has ended.
+func (c *Client) sendTogether(l transport.Link, proposals []Proposal) <-chan struct{} {
+	ended := make(chan struct{})
 	changes := make([]partition.Change, len(proposals))
 	for i := range proposals {
 		changes[i] = proposals[i].Change
 		changes[i].Proposer = c.config.NodeID
 	}
 	Request(l, protocol.ProposeChanges{Changes: changes}, func(reply protocol.Reply, err error) {
-		defer done()
+		defer close(ended)
 		if neverSent(err) {
 			dropAll(proposals)
 		}
@@ -129,6 +123,7 @@ func (c *Client) sendTogether(l transport.Link, proposals []Proposal, done func(
 			c.log.Debug("changes not proposed", "partitions", len(changes), "reason", reply.Text, "err", err)
 		}
 	})
+	return ended
 }
 
 // neverSent reports whether an error of transport.Conn.Call means that no coordinator has

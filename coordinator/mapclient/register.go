@@ -3,6 +3,7 @@ package mapclient
 import (
 	"context"
 	"errors"
+	"net"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
@@ -41,7 +42,7 @@ func (c *Client) registerLoop() {
 		case errors.As(err, &refusal) && refusal.Temporary && c.namesSelf(m):
 			c.log.Warn("coordinators went back to an old map; this node has reported its replicas and keeps its map", "node", c.config.NodeID, "err", refusal)
 			reported = back
-			c.pauseUntil(changed)
+			c.pause(refusedRetry, changed)
 		case errors.As(err, &refusal):
 			c.handleRefusal(refusal)
 			if !refusal.Temporary {
@@ -50,12 +51,12 @@ func (c *Client) registerLoop() {
 			reported = back
 			// handleRefusal has closed changed.
 			if changed = c.Changed(); c.Map() == m {
-				c.pauseUntil(changed)
+				c.pause(refusedRetry, changed)
 			}
 		case err != nil:
 			c.log.Debug("registration failed; retrying", "node", c.config.NodeID, "err", err)
 			c.registerError.Store(&err)
-			c.pause(registerRetry)
+			c.pause(registerRetry, nil)
 		default:
 			first, reported = false, back
 			c.refused.Store(nil)
@@ -127,25 +128,26 @@ func (c *Client) registration(current *partition.Map, replicas []partition.Store
 func (c *Client) waitRegistered(version uint64) {
 	ctx, cancel := context.WithTimeout(c.ctx, registeredTimeout)
 	defer cancel()
-	for {
-		changed := c.Changed()
-		m := c.Map()
-		if c.namesSelf(m) || m.Version > version {
-			return
-		}
-		select {
-		case <-changed:
-		case <-ctx.Done():
-			return
-		}
-	}
+	_ = c.WaitFor(ctx, func(m *partition.Map) bool { return c.namesSelf(m) || m.Version > version }) // registerLoop looks at the map again
 }
 
-// pauseUntil waits for refusedRetry, or until changed is closed.
-func (c *Client) pauseUntil(changed <-chan struct{}) {
-	select {
-	case <-changed:
-	case <-time.After(refusedRetry):
-	case <-c.ctx.Done():
-	}
+// AddressCheckStream is the first byte of a connection with which a coordinator checks a
+// node's peer address. Pass the byte to transport.Options.Streams: see
+// Config.AnswersAddressChecks.
+const AddressCheckStream = protocol.AddressCheckStream
+
+// AnswerAddressCheck answers an address check with the identity of this incarnation, and
+// closes the connection.
+func AnswerAddressCheck(conn net.Conn, store partition.StoreID, incarnation partition.Incarnation) {
+	_ = conn.SetDeadline(time.Now().Add(time.Second))
+	_, _ = conn.Write(protocol.AddressCheckAnswer(store, incarnation)) // the coordinator repeats a check without an answer
+	_ = conn.Close()
+}
+
+// IsClusterHandshake reports whether a handshake comes from a Client. A server that
+// receives such a handshake is not a coordinator, but is listed in that client's Config.Coordinators by
+// mistake.
+func IsClusterHandshake(handshake []byte) bool {
+	_, err := protocol.DecodeHandshake(handshake)
+	return err == nil
 }
