@@ -62,7 +62,7 @@ func (b *benchCommand) readMany(ctx context.Context, systems []*bench.System) er
 	if b.ManyKeys == 0 || len(systems) == 0 {
 		return nil
 	}
-	fmt.Printf("\n%d more keys; writing them takes minutes\n\n", b.ManyKeys)
+	fmt.Printf("\n%d more keys; writing them can take a quarter of an hour (-many-keys sets their number)\n\n", b.ManyKeys)
 	for _, s := range systems {
 		err := s.WhileResumed(ctx, func() error {
 			// The first digit makes the zero-padded numbers those that the load generator sends.
