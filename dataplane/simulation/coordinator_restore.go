@@ -155,6 +155,10 @@ func lastReportIndex(log []*logEntry) int {
 // then a leader has heard from every node, or a node has been silent for too long.
 const undisturbedTime = 6 * time.Second
 
+// allowsFaults reports whether a fault may begin now. After an unmarked restore, nothing is promised
+// while the nodes with newer maps are silent.
+func (w *world) allowsFaults() bool { return !w.healed && w.now >= w.restore.undisturbedUntil }
+
 // isUndisturbed reports whether every node runs, and nothing delays its heartbeats.
 func (w *world) isUndisturbed() bool {
 	return !slices.ContainsFunc(w.nodes, func(n *node) bool {

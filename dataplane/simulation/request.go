@@ -107,7 +107,7 @@ func (p *process) readLocally(q *request) {
 func (p *process) maybePauseBefore(check func()) {
 	w := p.n.w
 	switch {
-	case !w.healed && w.chance(w.profile.pausedChecks):
+	case w.allowsFaults() && w.chance(w.profile.pausedChecks):
 		w.coverage[faultPause]++
 		p.n.pause(w.between(0, 4*time.Second))
 		p.later(0, check)

@@ -18,7 +18,7 @@ func (w *world) slowNode(n *node, d time.Duration) {
 
 // stutter pauses a node for 0.7 s of every 0.8 s until an instant.
 func (w *world) stutter(n *node, until instant) {
-	if w.healed || w.now >= until {
+	if !w.allowsFaults() || w.now >= until {
 		return
 	}
 	n.pause(700 * time.Millisecond)
