@@ -32,7 +32,7 @@ func TestSignalsAreNotCaught(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), coordinatortest.Timeout)
 	defer cancel()
 	child := exec.CommandContext(ctx, os.Args[0], "-test.run=^TestSignalsAreNotCaught$") //nolint:gosec // this test's own binary
-	child.Env = append(os.Environ(), isChild+"=1", "TMPDIR="+t.TempDir()) // the child does not live to remove its files
+	child.Env = append(os.Environ(), isChild+"=1", "TMPDIR="+t.TempDir())                // the child does not live to remove its files
 	out, err := child.StdoutPipe()
 	if err != nil {
 		t.Fatal(err)
