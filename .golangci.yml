@@ -371,7 +371,7 @@ linters:
           files: ["**/dataplane/client/*_test.go"]
           deny: *project
           allow:
-            - github.com/holdfast-io/holdfast/internal/wait$
+            - github.com/holdfast-io/holdfast/transport/wait$
             - github.com/holdfast-io/holdfast/partition
             - github.com/holdfast-io/holdfast/transport/memnet
             - github.com/holdfast-io/holdfast/dataplane/client$
@@ -415,7 +415,7 @@ linters:
           list-mode: lax
           files: ["!**/scripts/**/*.go", "!$test"]
           deny:
-            - pkg: github.com/holdfast-io/holdfast/internal/wait
+            - pkg: github.com/holdfast-io/holdfast/transport/wait$
               desc: only tests and scripts poll for conditions
         simulation-users:
           list-mode: lax

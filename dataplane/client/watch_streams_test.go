@@ -14,8 +14,8 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
-	"github.com/holdfast-io/holdfast/internal/wait"
 	"github.com/holdfast-io/holdfast/transport/memnet"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // script serves a watch: it gets the request's body, and sends the events of a message, as in

@@ -11,11 +11,11 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/holdfast-io/holdfast/internal/wait"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/scripts/internal/network"
 	"github.com/holdfast-io/holdfast/scripts/internal/partitionlog"
 	"github.com/holdfast-io/holdfast/scripts/internal/workload"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 type faultsCommand struct {

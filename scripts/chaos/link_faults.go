@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/holdfast-io/holdfast/internal/wait"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/scripts/internal/workload"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // sides chooses the two ends of the links that a fault hits. Most clients avoid the nodes of the first.

@@ -7,11 +7,11 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/holdfast-io/holdfast/internal/wait"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/scripts/internal/powerfs"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // wipe loses the disk of a node. Data survives the loss of one disk at a time, so wipe waits until all

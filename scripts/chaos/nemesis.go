@@ -8,12 +8,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/holdfast-io/holdfast/internal/wait"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/scripts/internal/history"
 	"github.com/holdfast-io/holdfast/scripts/internal/network"
 	"github.com/holdfast-io/holdfast/scripts/internal/powerfs"
 	"github.com/holdfast-io/holdfast/scripts/internal/workload"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // fault is a fault that was injected. Times count from the start of the run.

@@ -12,7 +12,6 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/holdfast-io/holdfast/internal/wait"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/scripts/internal/cli"
@@ -20,6 +19,7 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/history"
 	"github.com/holdfast-io/holdfast/scripts/internal/powerfs"
 	"github.com/holdfast-io/holdfast/scripts/internal/workload"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 type powerLossCommand struct {

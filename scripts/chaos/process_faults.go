@@ -8,9 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/holdfast-io/holdfast/internal/wait"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/scripts/internal/workload"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // victims chooses the members that a fault hits.

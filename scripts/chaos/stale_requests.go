@@ -11,7 +11,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/holdfast-io/holdfast/internal/wait"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // sendStaleRequests leaves writes in the sockets of a node that is paused for over 10 s: on a connection that

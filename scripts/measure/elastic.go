@@ -7,10 +7,10 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/holdfast-io/holdfast/internal/wait"
 	"github.com/holdfast-io/holdfast/scripts/internal/bench"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/scripts/internal/load"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // elasticCommand fills four nodes. Then, under a steady load, a fifth one joins, one is

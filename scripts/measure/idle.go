@@ -7,10 +7,10 @@ import (
 	"time"
 
 	library "github.com/holdfast-io/holdfast/coordinator/cluster"
-	"github.com/holdfast-io/holdfast/internal/wait"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/scripts/internal/bench"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // idleCommand measures programs that have joined a cluster with package coordinator/cluster and

@@ -6,10 +6,10 @@ import (
 	"net"
 	"time"
 
-	"github.com/holdfast-io/holdfast/internal/wait"
 	"github.com/holdfast-io/holdfast/scripts/internal/bench"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/scripts/internal/load"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // watchesCommand measures how soon a watch shows a write, and what many watches at one node cost.

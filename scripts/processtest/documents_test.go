@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/holdfast-io/holdfast/internal/wait"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // shownCommand is a command that a document shows, with the output it shows for it.

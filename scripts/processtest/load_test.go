@@ -18,9 +18,9 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
-	"github.com/holdfast-io/holdfast/internal/wait"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // load writes increasing numbers to keys, and reads each number back. One goroutine uses

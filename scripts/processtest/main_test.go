@@ -19,9 +19,9 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
-	"github.com/holdfast-io/holdfast/internal/wait"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/scripts/internal/powerfs"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

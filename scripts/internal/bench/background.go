@@ -10,8 +10,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/holdfast-io/holdfast/internal/wait"
 	"github.com/holdfast-io/holdfast/scripts/internal/load"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // Beside runs background while do runs. The context of background ends when do returns. It is an error if

@@ -16,9 +16,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/holdfast-io/holdfast/internal/wait"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/scripts/internal/load"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // System is one of the systems that a measurement compares. Its processes are paused while

@@ -7,9 +7,9 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/holdfast-io/holdfast/internal/wait"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // Wait calls check until check returns nil. Wait fails when ctx ends, and when a process has

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/holdfast-io/holdfast/internal/wait"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // request sends the request with a number, and records the result. The latency counts from the time at which

@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/holdfast-io/holdfast/internal/wait"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // waitForOperation waits until an operation of a process is held or delayed.

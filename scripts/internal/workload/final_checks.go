@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/holdfast-io/holdfast/internal/wait"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/scripts/internal/history"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // mustApply sends an operation once, and records it. The cluster must be fully replicated: an operation that

@@ -7,8 +7,8 @@ import (
 	"net/url"
 	"time"
 
-	"github.com/holdfast-io/holdfast/internal/wait"
 	"github.com/holdfast-io/holdfast/scripts/internal/history"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // KeySet has the keys that are in use at a time.

@@ -14,8 +14,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/holdfast-io/holdfast/internal/wait"
 	"github.com/holdfast-io/holdfast/scripts/internal/partitionlog"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 const (

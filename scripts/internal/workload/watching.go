@@ -10,8 +10,8 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/holdfast-io/holdfast/internal/wait"
 	"github.com/holdfast-io/holdfast/scripts/internal/partitionlog"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // Watching is a set of watchers that run.

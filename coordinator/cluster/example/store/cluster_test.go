@@ -15,9 +15,9 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
-	"github.com/holdfast-io/holdfast/internal/wait"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }

@@ -15,9 +15,9 @@ import (
 
 	"github.com/anishathalye/porcupine"
 
-	"github.com/holdfast-io/holdfast/internal/wait"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // Half of the requests use a few hot keys, so that reads and writes overlap. The others use

@@ -8,9 +8,9 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
-	"github.com/holdfast-io/holdfast/internal/wait"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 // serverOfOtherCluster starts a cluster of one server, which has all partitions.
