@@ -66,7 +66,7 @@ func (o *options) setDefaults() {
 	switch {
 	case o.count != 0:
 	case o.rules:
-		o.count = 10_000 // the rarest rules need about 500
+		o.count = 10_000 // the rarest rules need about 1,500
 	case o.minutes == 0:
 		o.minutes = 1
 	}
