@@ -207,7 +207,7 @@ nightly() {
   stage "simulation of the library" env HOLDFAST_TEST_SCHEDULES=100 go test -count=1 -run 'Drops|Leases' ./coordinator/cluster/simulation
   stage "process tests" scripts/test.sh process
   stage "process tests with certificates" env HOLDFAST_TEST_SECURE=1 SKIPPED= scripts/test.sh process # some have run without them
-  stage "chaos" chaos -duration 3m
+  stage "chaos" chaos -duration 6m
   stage "chaos with the race detector" full_chaos -duration 6m
   stage "chaos with certificates" chaos "${race_flags[@]}" -secure -duration 3m
   stage "long faults" chaos -only long -clients 8 -lists 2 -watches 2
