@@ -1,0 +1,101 @@
+package mapjson
+
+import (
+	"fmt"
+	"math"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// Event is something that happened in the cluster, as the coordinators recorded it.
+type Event struct {
+	// ID rises with each event. After the coordinators were restored from a backup, it jumps ahead.
+	ID    uint64    `json:"id"`
+	Time  time.Time `json:"time"`  // by the leader's clock, in whole milliseconds
+	Kind  string    `json:"kind"`  // one of EventKinds
+	Level string    `json:"level"` // "info", "warning" or "critical"
+	// Subject is a node, a coordinator, a partition, a role or a setting.
+	Subject string `json:"subject"`
+	// Nodes and Partitions are those that the event concerns. Long lists are cut short.
+	Nodes      []partition.NodeID `json:"nodes"`
+	Partitions []partition.ID     `json:"partitions"`
+	Text       string             `json:"text"`
+	Took       Seconds            `json:"took,omitempty"`
+	// Code is the code of the fault that begins with the event, if one does.
+	Code string `json:"code,omitempty"`
+}
+
+// Events is the answer to /v1/events.
+type Events struct {
+	Events []Event `json:"events"` // the newest comes first
+	// LastEvent is the ID of the newest event that the server knows, whatever the filter; 0 if there is none.
+	LastEvent uint64 `json:"last_event"`
+}
+
+// EventKinds are the values of Event.Kind.
+var EventKinds = []string{
+	"failover", "node", "restart", "move", "replica", "disk", "setting", "access", "coordinator", "recovery", "certificate", "load",
+}
+
+// EventFilter selects events. Its zero value selects all.
+type EventFilter struct {
+	After     uint64 // only events with a higher ID
+	Limit     int    // only the newest ones; 0 means no limit
+	Node      partition.NodeID
+	Partition *partition.ID
+	Kind      string
+}
+
+// ParseEventFilter returns the filter in the query of /v1/events. Its error says what would be right.
+func ParseEventFilter(query url.Values) (EventFilter, error) {
+	f := EventFilter{Node: partition.NodeID(query.Get("node")), Kind: query.Get("kind")}
+	if f.Kind != "" && !slices.Contains(EventKinds, f.Kind) {
+		return f, fmt.Errorf("kind %.40q: want one of %s", f.Kind, strings.Join(EventKinds, ", "))
+	}
+	if text := query.Get("after"); text != "" {
+		var err error
+		if f.After, err = strconv.ParseUint(text, 10, 64); err != nil {
+			return f, fmt.Errorf("after %.40q: want the ID of an event", text)
+		}
+	}
+	if text := query.Get("limit"); text != "" {
+		var err error
+		if f.Limit, err = strconv.Atoi(text); err != nil || f.Limit < 1 {
+			return f, fmt.Errorf("limit %.40q: want a number of 1 or more", text)
+		}
+	}
+	if text := query.Get("partition"); text != "" {
+		id, err := strconv.ParseUint(strings.TrimPrefix(text, "partition-"), 10, 64)
+		if err != nil || id > math.MaxUint32 {
+			return f, fmt.Errorf("partition %.40q: want a number such as 5, or a name such as partition-5", text)
+		}
+		f.Partition = new(partition.ID(id))
+	}
+	return f, nil
+}
+
+// Matches reports whether the filter selects an event. It ignores Limit.
+func (f EventFilter) Matches(e *Event) bool {
+	return e.ID > f.After && (f.Kind == "" || e.Kind == f.Kind) &&
+		(f.Node == "" || e.Subject == string(f.Node) || slices.Contains(e.Nodes, f.Node)) &&
+		(f.Partition == nil || slices.Contains(e.Partitions, *f.Partition))
+}
+
+// Filter returns the events that a filter selects. The result shares the events' lists.
+func (all Events) Filter(f EventFilter) Events {
+	out := Events{Events: []Event{}, LastEvent: all.LastEvent}
+	for i := range all.Events {
+		if f.Limit > 0 && len(out.Events) == f.Limit {
+			break
+		}
+		if f.Matches(&all.Events[i]) {
+			out.Events = append(out.Events, all.Events[i])
+		}
+	}
+	return out
+}
