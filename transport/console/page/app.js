@@ -1,0 +1,105 @@
+// The shell: navigation, the token, the state of the connection, and the view that the address names.
+import { askForToken, useHash, usePoll, useQuestion } from './api.js';
+import { Dialog, LEVELS, can, duration, hasKeys, html, isLive, link, sentence, useEffect, useRef } from './ui.js';
+import { render } from './vendor/preact-htm.js';
+import { Data } from './views/data.js';
+import { Events } from './views/events.js';
+import { HotKeys } from './views/hot-keys.js';
+import { Nodes } from './views/nodes.js';
+import { Overview } from './views/overview.js';
+import { Partitions } from './views/partitions.js';
+
+// A view with keys exists only in a cluster of data nodes. All views but Data need the capability view.
+const VIEWS = [
+  { id: 'overview', title: 'Overview', View: Overview },
+  { id: 'partitions', title: 'Partitions', View: Partitions },
+  { id: 'data', title: 'Data', View: Data, keys: true },
+  { id: 'nodes', title: 'Nodes', View: Nodes },
+  { id: 'events', title: 'Events', View: Events },
+  { id: 'hot', title: 'Hot keys', View: HotKeys, keys: true },
+];
+
+// OLD is the age in milliseconds from which the page says how old its data or the map is.
+const OLD = 3000;
+
+function App() {
+  const [name, query] = useHash().slice(2).split('?');
+  const question = useQuestion();
+  const identity = usePoll('/v1/caller', { every: 10 }), caller = identity.data;
+  const sees = caller && can(caller, 'view');
+  const polled = usePoll(sees ? '/v1/status' : null), status = polled.data ?? null;
+  const connection = sees ? polled : identity;
+
+  const library = status && !hasKeys(status);
+  const offered = VIEWS.filter((v) => (sees ? !(library && v.keys) : caller && v.id === 'data'));
+  const view = offered.find((v) => v.id === name) ?? offered[0];
+  const level = LEVELS[status?.faults[0]?.level] ?? '';
+  useEffect(() => { document.title = view ? `${view.title} – Holdfast` : 'Holdfast'; }, [view]);
+
+  if (question && !caller) return html`<main class="sign-in"><${SignIn} question=${question} /></main>`;
+  const ready = caller && (status || !sees);
+  return html`<header>
+      <button class="skip button" onClick=${() => document.querySelector('main').focus()}>Skip to content</button>
+      <p class="brand"><b>Holdfast</b> ${library ? status.cluster.application : ''}</p>
+      <nav aria-label="Views">${offered.map((v) => html`
+        <a key=${v.id} href=${link(v.id)} aria-current=${v === view ? 'page' : null}>${v.title}
+          ${v.id === 'overview' && html`<i class="dot ${level}" role="img" aria-label=${level ? 'has faults' : 'no faults'} />`}</a>`)}
+      </nav>
+      <p class="connection">${status && html`<${MapAge} status=${status} />`}${caller && html`<${Caller} caller=${caller} />`}</p>
+    </header>
+    <main tabindex="-1" class="${view?.id ?? ''} ${connection.problem ? 'stale' : ''}">
+      ${ready && html`<${view.View} status=${status} caller=${caller} params=${Object.fromEntries(new URLSearchParams(query))} />`}
+    </main>
+    ${connection.problem && html`<${Lost} connection=${connection} status=${status} />`}
+    ${question && html`<${Dialog} onClose=${isOptional(question) ? () => question.answer('') : null}>
+      <${SignIn} question=${question} /></${Dialog}>`}`;
+}
+
+// isOptional tells whether the page works without the token that it asks for: the caller has a certificate.
+const isOptional = ({ problem }) => !problem || problem.code === 'token-required';
+
+function SignIn({ question }) {
+  const field = useRef();
+  useEffect(() => field.current.focus(), [question]);
+  const submit = (e) => {
+    e.preventDefault();
+    question.answer(field.current.value.trim());
+  };
+  return html`<form class="token" onSubmit=${submit}>
+    <h1 id="dialog-title">Enter a token</h1>
+    ${question.problem && html`<p role="alert">${sentence(question.problem.detail)}</p>`}
+    <p class="buttons">
+      <input ref=${field} name="token" aria-label="Token" type="password" autocomplete="off" required pattern="\\s*[!-~]+\\s*" />
+      <button class="button primary">Continue</button>
+      ${isOptional(question) && html`<button class="button" type="button" onClick=${() => question.answer('')}>Cancel</button>`}
+    </p>
+    <p class="muted">An administrator creates one with <code>holdfast token create --role viewer</code>.
+      ${' '}This tab keeps it in memory, until you close or reload it.</p>
+  </form>`;
+}
+
+function MapAge({ status }) {
+  const age = Date.parse(status.time) - Date.parse(status.map_time);
+  return html`<span class="via">via ${status.via}</span>
+    <span>map ${status.cluster.version}${age >= OLD && html`, <span class="old">${duration(age)} old</span>`}</span>`;
+}
+
+function Caller({ caller }) {
+  if (!caller.authorization) return null;
+  const hasToken = caller.credential === 'token';
+  return html`<span class="caller">${caller.subject}, ${caller.role || 'no role'}</span>
+    <button onClick=${() => (hasToken ? location.reload() : askForToken())}>${hasToken ? 'Sign out' : 'Use a token'}</button>`;
+}
+
+// Lost says that the page's own server fails, how old the figures are, and where the console is served too.
+function Lost({ connection: { problem, received }, status }) {
+  const others = (status?.nodes ?? []).filter((n) => isLive(n) && n.http_addr && n.id !== status.via).slice(0, 3);
+  const address = (n) => `${location.protocol}//${n.http_addr}/${location.hash}`;
+  return html`<footer class="lost">
+    <b role="alert">${problem.status ? sentence(problem.detail) : `${status?.via ?? 'The server'} does not answer.`}</b>
+    ${received && html`<span>What you see is ${duration(Math.max(1000, Date.now() - received))} old. The page keeps asking.</span>`}
+    ${others.length > 0 && hasKeys(status) && html`<span>Open the console at${others.map((n) => html` <a href=${address(n)}>${n.id}</a>`)}</span>`}
+  </footer>`;
+}
+
+render(html`<${App} />`, document.body);
