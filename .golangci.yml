@@ -140,6 +140,15 @@ linters:
             - github.com/holdfast-io/holdfast/transport$
             - github.com/holdfast-io/holdfast/transport/certs$
             - github.com/holdfast-io/holdfast/transport/httpguard$
+        httprelay:
+          list-mode: lax
+          files: ["**/transport/httprelay/*.go", "!$test"]
+          deny: *project
+          allow:
+            - github.com/holdfast-io/holdfast/transport/certs$
+            - github.com/holdfast-io/holdfast/transport/resolver$
+            - github.com/holdfast-io/holdfast/transport/httpguard$
+            - github.com/holdfast-io/holdfast/transport/httpaccess$
         httpprofile:
           list-mode: lax
           files: ["**/transport/httpprofile/*.go", "!$test"]
@@ -341,6 +350,8 @@ linters:
           files: ["**/dataplane/gateway/**/*.go", "!$test"]
           deny: *project
           allow:
+            - github.com/holdfast-io/holdfast/transport/console$
+            - github.com/holdfast-io/holdfast/transport/httprelay$
             - github.com/holdfast-io/holdfast/docs$
             - github.com/holdfast-io/holdfast/transport/certs$
             - github.com/holdfast-io/holdfast/partition
@@ -380,6 +391,7 @@ linters:
           files: ["**/dataplane/*.go", "!$test"]
           deny: *project
           allow:
+            - github.com/holdfast-io/holdfast/transport/httprelay$
             - github.com/holdfast-io/holdfast/coordinator/datadir$
             - github.com/holdfast-io/holdfast/transport/certs$
             - github.com/holdfast-io/holdfast/transport/httpaccess$
@@ -594,6 +606,8 @@ linters:
           files: ["**/coordinator/internal/admin/*.go", "!$test"]
           deny: *project
           allow:
+            - github.com/holdfast-io/holdfast/transport/console$
+            - github.com/holdfast-io/holdfast/transport/httprelay$
             - github.com/holdfast-io/holdfast/docs$
             - github.com/holdfast-io/holdfast/partition$
             - github.com/holdfast-io/holdfast/partition/mapjson$
@@ -616,6 +630,7 @@ linters:
           files: ["**/coordinator/*.go", "!$test"]
           deny: *project
           allow:
+            - github.com/holdfast-io/holdfast/transport/httprelay$
             - github.com/holdfast-io/holdfast/partition$
             - github.com/holdfast-io/holdfast/transport$
             - github.com/holdfast-io/holdfast/transport/certs$

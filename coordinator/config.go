@@ -2,6 +2,7 @@ package coordinator
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -83,6 +84,8 @@ type Config struct {
 
 	// ListenHTTP opens HTTPAddr. Default: over TCP. Tests use a network in memory.
 	ListenHTTP func(addr string) (net.Listener, error)
+	// DialHTTP connects to the HTTP addresses of other servers. Default: over TCP.
+	DialHTTP func(ctx context.Context, network, addr string) (net.Conn, error)
 	// WrapRaftStores replaces Raft's stores, for example in tests of failing disks. Default: the
 	// stores are used as they are.
 	WrapRaftStores func(RaftStores) RaftStores

@@ -11,12 +11,13 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/internal/streams"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/httpaccess"
+	"github.com/holdfast-io/holdfast/transport/httprelay"
 )
 
 // newCoordinator puts the parts together, from the bottom up. Each part gets only parts that were made
 // before it. No part opens a port or starts a goroutine yet.
 func newCoordinator(config Config) (*Coordinator, error) {
-	c := &Coordinator{config: config, metrics: metrics.New()}
+	c := &Coordinator{config: config, metrics: metrics.New(), httpClient: httprelay.NewClient(config.Certificates, config.DialHTTP)}
 	log, t := config.Logger.With("coordinator", config.ID), config.Timings
 	c.scope = lifecycle.New(log, c.shutDown)
 	authorizer, err := admin.NewAuthorizer(config.Authorization, config.Certificates, log, c.metrics)

@@ -116,7 +116,7 @@ func (c *testCluster) start(id partition.NodeID) {
 	c.mu.Unlock()
 	config := Config{
 		NodeID: id, DataDir: dir, HTTPAddr: "127.0.0.1:0", PeerAddr: string(id) + ":7071", AddressSpace: 4 << 30,
-		Coordinators: []string{"none:1"}, Network: transport.New(c.network.Host(string(id))), ListenHTTP: memhttp.Listen, Clock: c.now,
+		Coordinators: []string{"none:1"}, Network: transport.New(c.network.Host(string(id))), ListenHTTP: memhttp.Listen, DialHTTP: memhttp.Dial, Clock: c.now,
 		Logger: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: level})).With("node", string(id)),
 	}
 	c.configure(&config)

@@ -9,6 +9,7 @@
 package dataplane
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -134,6 +135,8 @@ type Config struct {
 	Network transport.Network
 	// ListenHTTP opens HTTPAddr. Default: over TCP. Tests use a network in memory.
 	ListenHTTP func(addr string) (net.Listener, error)
+	// DialHTTP connects to the HTTP addresses of other servers. Default: over TCP.
+	DialHTTP func(ctx context.Context, network, addr string) (net.Conn, error)
 	// Logger and Registerer may be shared by the nodes of a process, if the caller adds each node's ID.
 	Logger     *slog.Logger
 	Registerer prometheus.Registerer

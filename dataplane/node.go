@@ -19,6 +19,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/dataplane/storage"
 	"github.com/holdfast-io/holdfast/transport/access"
+	"github.com/holdfast-io/holdfast/transport/httprelay"
 )
 
 // ErrClosed means that the node was closed.
@@ -43,6 +44,7 @@ type DataNode struct {
 	snapshots     snapshots
 	gateway       *gateway.Gateway
 	http          net.Listener
+	httpClient    *httprelay.Client // calls the HTTP ports of other servers
 
 	// startReplicas sets these fields before ready. They do not change afterwards.
 	published executor.Published
@@ -118,7 +120,7 @@ func start(ctx context.Context, c Config, join joinFunc) (*DataNode, error) {
 	n := &DataNode{
 		cfg: c, cluster: &clusterState{}, registry: metrics.NewRegistry(c.Registerer),
 		started: make(chan struct{}), stop: make(chan struct{}),
-		leaving: leaving{done: make(chan struct{})}, lists: newListSlots(),
+		leaving: leaving{done: make(chan struct{})}, lists: newListSlots(), httpClient: httprelay.NewClient(c.Certificates, c.DialHTTP),
 	}
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.failed, n.setFailed = context.WithCancelCause(context.Background())

@@ -196,6 +196,7 @@ func (n *DataNode) close() error {
 		note("storage", n.storage.Close())
 	}
 	n.background.Wait()
+	n.httpClient.Close()
 	n.registry.Close()
 	return errors.Join(errs...)
 }

@@ -103,7 +103,7 @@ func (g *Group) Config(id string) coordinator.Config {
 	}
 	c := coordinator.Config{
 		ID: id, DataDir: g.DataDir(id), HTTPAddr: "127.0.0.1:0", PeerAddr: PeerAddr(id), InitialCluster: initial,
-		Settings: g.Settings, Application: g.Application, Network: g.Host(id), ListenHTTP: memhttp.Listen, Logger: Logger(g.t),
+		Settings: g.Settings, Application: g.Application, Network: g.Host(id), ListenHTTP: memhttp.Listen, DialHTTP: memhttp.Dial, Logger: Logger(g.t),
 	}
 	c.Timings.FoundingDelay, c.Timings.LeaderTimeout = -1, coordinator.DedicatedLeaderTimeout
 	if g.Configure != nil {

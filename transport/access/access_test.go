@@ -97,8 +97,8 @@ func TestCredentials(t *testing.T) {
 	}{
 		{table, Identity{Name: "client/ci"}, "writer", nil},
 		{table, Identity{Name: "client/other"}, "", nil},
-		{table, Identity{Name: "node/ci"}, "", nil},
-		{table, Identity{Name: "node/admin"}, "", nil},
+		{table, Identity{Name: "node/ci"}, "viewer", nil},
+		{table, Identity{Name: "node/admin"}, "viewer", nil},
 		{table, Identity{Name: "client/admin", Serial: "1"}, "admin", nil},
 		{table, Identity{Name: "client/admin", Serial: "ab12"}, "", ErrRevoked},
 		{table, Identity{Name: "client/old", Serial: "2"}, "", ErrRevoked},

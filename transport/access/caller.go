@@ -9,8 +9,9 @@ import (
 )
 
 const (
-	clientPrefix = "client/"
-	nodePrefix   = "node/"
+	clientPrefix      = "client/"
+	nodePrefix        = "node/"
+	coordinatorPrefix = "coordinator/"
 	// adminUser is the client that is always admin: also without a table, and if all coordinators are
 	// down.
 	adminUser = "admin"
@@ -30,6 +31,11 @@ type Identity struct {
 	Name      string // Name is a subject such as "client/ci" or "node/n1"
 	Serial    string // Serial is the certificate's serial number, in lower-case hexadecimal
 	ExpiresAt Time   // the certificate ends at this time, or Never
+}
+
+// IsServer reports whether the certificate belongs to a node or a coordinator.
+func (i Identity) IsServer() bool {
+	return strings.HasPrefix(i.Name, nodePrefix) || strings.HasPrefix(i.Name, coordinatorPrefix)
 }
 
 // Caller is the sender of a request, with its rights in one version of the table. It is immutable.
@@ -54,6 +60,9 @@ func (c *Caller) Role() string {
 	}
 	return c.role.Name
 }
+
+// IsServer reports whether the caller is a node or a coordinator, by its certificate.
+func (c *Caller) IsServer() bool { return c.identity.IsServer() }
 
 // ExpiresAt returns when the caller's credential ends. 0 means never.
 func (c *Caller) ExpiresAt() Time { return c.expiresAt }
@@ -85,7 +94,8 @@ func (t *Table) tokenCaller(id string, secret Hash, now Time) (Caller, error) {
 }
 
 // Authenticate returns the caller that has a certificate. The TLS layer has verified the certificate. t
-// may be nil. The error wraps ErrRevoked, ErrExpired or ErrNoTable. Only clients have roles.
+// may be nil. The error wraps ErrRevoked, ErrExpired or ErrNoTable. Nodes and coordinators have the role
+// viewer, because they gather the state of the cluster from each other.
 func (t *Table) Authenticate(i Identity, now Time) (Caller, error) {
 	c := Caller{name: i.Name, expiresAt: i.ExpiresAt, identity: i}
 	user, isClient := strings.CutPrefix(i.Name, clientPrefix)
@@ -99,6 +109,8 @@ func (t *Table) Authenticate(i Identity, now Time) (Caller, error) {
 		c.role = adminRole
 	case t == nil:
 		return Caller{}, ErrNoTable
+	case i.IsServer():
+		c.role = viewerRole
 	case isClient:
 		if at, found := find(t.Users, user, userName); found {
 			c.role, _ = t.Role(t.Users[at].Role)

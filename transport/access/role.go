@@ -31,7 +31,7 @@ var builtInRoles = []Role{
 // BuiltInRoles returns the roles that exist in every cluster.
 func BuiltInRoles() []Role { return slices.Clone(builtInRoles) }
 
-var adminRole = &builtInRoles[0]
+var adminRole, viewerRole = &builtInRoles[0], &builtInRoles[2]
 
 // verbsFor returns the verbs that the role has for all keys with a prefix. A key is such a prefix
 // too.

@@ -194,6 +194,8 @@ func RefusalOf(err error) *httpguard.Refusal {
 	var denied *access.DeniedError
 	r := httpguard.Refusal{Status: http.StatusUnauthorized, Code: "unauthenticated", Detail: err.Error() + ". Nothing was applied"}
 	switch {
+	case errors.Is(err, errTokenRequired):
+		r = tokenRequired
 	case errors.As(err, &denied):
 		r.Status, r.Code = http.StatusForbidden, "permission-denied"
 	case errors.Is(err, access.ErrNoTable), errors.Is(err, errTableTimeout):
@@ -244,7 +246,7 @@ func (a *Authorizer) refuse(w http.ResponseWriter, s *Session, err error) {
 
 // isWrongCredential reports whether a caller has sent a token or a certificate that is not valid.
 func isWrongCredential(err error) bool {
-	return RefusalOf(err).Status == http.StatusUnauthorized && !errors.Is(err, errNoCredential)
+	return RefusalOf(err).Status == http.StatusUnauthorized && !errors.Is(err, errNoCredential) && !errors.Is(err, errTokenRequired)
 }
 
 // NoteRefusal counts a request that was refused before Require, because of its Host or Origin header or its
@@ -287,7 +289,8 @@ func (a *Authorizer) Revoked(p *certs.Peer) bool {
 	return t != nil && t.IsRevoked(p.Subject, p.Serial)
 }
 
-// identify finds the caller of a request, by its token or else by its certificate.
+// identify finds the caller of a request, by its token or else by its certificate. The certificate of a
+// relayed request belongs to the relaying server, and never counts.
 func (a *Authorizer) identify(r *http.Request, s *Session) (err error) {
 	t, now := a.table.Load(), access.TimeOf(time.Now())
 	if lines := r.Header["Authorization"]; len(lines) > 0 {
@@ -303,6 +306,9 @@ func (a *Authorizer) identify(r *http.Request, s *Session) (err error) {
 			s.claim = access.TokenSubject(strings.TrimSpace(token))
 		}
 		return err
+	}
+	if IsRelayed(r) || s.right.needsToken {
+		return errTokenRequired
 	}
 	if i, has := identityOf(r); has {
 		if s.caller, err = t.Authenticate(i, now); err != nil {

@@ -149,9 +149,17 @@ func (f *refusals) delay(ctx context.Context, address string) {
 	}
 }
 
-// addressOf returns the address of the client. A trusted proxy adds that address to X-Forwarded-For. What stands
-// before the added address comes from the client, and is ignored.
+// addressOf returns the address by which the client's refusals are counted and logged.
 func (a *Authorizer) addressOf(r *http.Request) string {
+	return transport.SourceNetwork(a.callerAddr(r))
+}
+
+// callerAddr returns the address of the client, HOST:PORT. A trusted proxy adds that address to X-Forwarded-For. What
+// stands before the added address comes from the client, and is ignored.
+func (a *Authorizer) callerAddr(r *http.Request) string {
+	if address, ok := relayedFor(r); ok {
+		return address
+	}
 	address := r.RemoteAddr
 	forwarded := strings.Split(strings.Join(r.Header["X-Forwarded-For"], ","), ",")
 	for i := len(forwarded) - 1; i >= 0 && a.isTrustedProxy(address); i-- {
@@ -161,7 +169,7 @@ func (a *Authorizer) addressOf(r *http.Request) string {
 		}
 		address = net.JoinHostPort(next, "0")
 	}
-	return transport.SourceNetwork(address)
+	return address
 }
 
 func (a *Authorizer) isTrustedProxy(address string) bool {

@@ -13,14 +13,16 @@ import (
 // Right is what a route requires, with authorization.
 type Right struct {
 	isPublic   bool
+	needsToken bool
 	capability access.Capability
 }
 
 // Each route requires one of these rights.
 var (
-	Public     = Right{isPublic: true} // needs no credential
-	Identified = Right{}               // needs any valid credential
-	PerKey     = Identified            // the handler judges the keys with the Session
+	Public     = Right{isPublic: true}   // needs no credential
+	Identified = Right{}                 // needs any valid credential
+	PerKey     = Identified              // the handler judges the keys with the Session
+	HasToken   = Right{needsToken: true} // needs a valid token, because the request is relayed
 	CanView    = Right{capability: access.View}
 	CanOperate = Right{capability: access.Operate}
 	CanAdmin   = Right{capability: access.Admin}

@@ -135,7 +135,9 @@ func (s *Session) attributes(more ...any) []any {
 	if s.claim != "" {
 		out = append(out, slog.String("claims", s.claim))
 	}
-	if i, has := identityOf(s.request); has && !s.hasToken && i.Serial != "" {
+	if i, has := identityOf(s.request); has && IsRelayed(s.request) {
+		out = append(out, slog.String("via", i.Name))
+	} else if has && !s.hasToken && i.Serial != "" {
 		out = append(out, slog.String("serial", i.Serial)) // cert revoke needs the serial if the certificate was stolen
 	}
 	if s.command != "" {

@@ -32,7 +32,7 @@ func startInBubble(t *testing.T) string {
 	g.Start()
 	n, err := dataplane.Start(t.Context(), dataplane.Config{
 		NodeID: "n1", DataDir: t.TempDir(), HTTPAddr: "127.0.0.1:0", PeerAddr: "n1:7071", Coordinators: g.PeerAddrs(), Network: g.Host("n1"),
-		ListenHTTP: memhttp.Listen, Clock: func() replica.Time { return replica.Time(time.Hour + time.Since(began)) }, ScrubRate: -1, Logger: coordinatortest.Logger(t),
+		ListenHTTP: memhttp.Listen, DialHTTP: memhttp.Dial, Clock: func() replica.Time { return replica.Time(time.Hour + time.Since(began)) }, ScrubRate: -1, Logger: coordinatortest.Logger(t),
 	})
 	if err != nil {
 		t.Fatal(err)
