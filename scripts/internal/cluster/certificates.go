@@ -3,7 +3,6 @@ package cluster
 import (
 	"net/http"
 	"path/filepath"
-	"time"
 
 	"github.com/holdfast-io/holdfast/transport/certs"
 	"github.com/holdfast-io/holdfast/transport/certs/authority"
@@ -14,7 +13,7 @@ const ClusterName = "test"
 
 // createCertificates creates an authority, and the certificate of the client that sends the requests.
 func (c *Cluster) createCertificates() (err error) {
-	if c.Authority, err = authority.New(ClusterName, 24*time.Hour); err != nil {
+	if c.Authority, err = authority.New(ClusterName, authority.DefaultLifetime); err != nil {
 		return err
 	}
 	c.ClientCerts = filepath.Join(c.Options.Dir, "certs", "client")
@@ -27,7 +26,7 @@ func (c *Cluster) createCertificates() (err error) {
 
 // WriteCertificate writes a new certificate of a process to a directory.
 func WriteCertificate(a *authority.Authority, dir string, role certs.Role, name string, hosts ...string) error {
-	_, err := a.Write(dir, certs.Identity{Cluster: ClusterName, Role: role, Name: name}, hosts, 24*time.Hour, true)
+	_, err := a.Write(dir, certs.Identity{Cluster: ClusterName, Role: role, Name: name}, hosts, authority.DefaultLeafLifetime, true)
 	return err
 }
 
