@@ -632,11 +632,13 @@ linters:
           allow:
             - github.com/holdfast-io/holdfast/transport/httprelay$
             - github.com/holdfast-io/holdfast/partition$
+            - github.com/holdfast-io/holdfast/partition/mapjson$
             - github.com/holdfast-io/holdfast/transport$
             - github.com/holdfast-io/holdfast/transport/certs$
             - github.com/holdfast-io/holdfast/transport/httpaccess$
             - github.com/holdfast-io/holdfast/transport/httpguard$
             - github.com/holdfast-io/holdfast/coordinator/state$
+            - github.com/holdfast-io/holdfast/coordinator/liveness$
             - github.com/holdfast-io/holdfast/coordinator/protocol$
             - github.com/holdfast-io/holdfast/coordinator/internal/lifecycle$
             - github.com/holdfast-io/holdfast/coordinator/internal/fsm$

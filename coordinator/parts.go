@@ -9,7 +9,6 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
 	"github.com/holdfast-io/holdfast/coordinator/internal/registration"
 	"github.com/holdfast-io/holdfast/coordinator/internal/streams"
-	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/httpaccess"
 	"github.com/holdfast-io/holdfast/transport/httprelay"
 )
@@ -41,7 +40,7 @@ func newCoordinator(config Config) (*Coordinator, error) {
 		loops: c.loops, streams: c.streams, router: rt, requestSlots: make(chan struct{}, maxConcurrentRequests),
 	}
 
-	addGauges(c.metrics, c.fsm, c.member, detector, c.streams)
+	c.addGauges(detector)
 	if err := c.metrics.Register(config.ID, config.Registerer); err != nil {
 		authorizer.Close()
 		return nil, err
@@ -94,51 +93,4 @@ func (c *Coordinator) newHTTPServer(rt *router, detector *loops.Detector, author
 		Scope: c.scope, FSM: c.fsm, Authorizer: authorizer, Router: rt, Commands: rt.commands,
 		Member: c.member, Detector: detector, Rebalancer: c.loops,
 	})
-}
-
-// addGauges adds the metrics that are computed when they are read.
-func addGauges(m *metrics.Set, f *fsm.FSM, member *raftgroup.Member, detector *loops.Detector, nodes *streams.Streams) {
-	m.Gauge("leading", "1 if this coordinator leads.", func() float64 { return boolValue(member.Leading()) })
-	m.Gauge("map_behind", "1 while the map is frozen, because nodes have a newer one or the coordinators were restored.",
-		func() float64 { return boolValue(f.IsFrozen()) })
-	m.Gauge("map_version", "Version of the newest map applied here.", func() float64 { return float64(f.Map().Version) })
-	m.Gauge("followers", "Nodes and followers that receive the map from this coordinator.", func() float64 { return float64(nodes.Followers()) })
-	m.Gauge("nodes", "Nodes in the map.", func() float64 { return float64(len(f.Map().Nodes)) })
-	m.Gauge("suspected_nodes", "Nodes in the map that this coordinator suspects.",
-		func() float64 { return float64(len(detector.SuspectedNodes(f.Map()))) })
-	m.Gauge("corrupt_replicas", "Corrupt replicas in the nodes' last heartbeats.", func() float64 { return float64(countCorruptReplicas(f.Map(), detector)) })
-	m.Gauge("partitions_without_primary", "Partitions without a primary.", func() float64 {
-		n := 0
-		for _, p := range f.Map().Partitions {
-			if p.Primary == "" {
-				n++
-			}
-		}
-		return float64(n)
-	})
-	m.Gauge("owned_partitions", "Partitions that a program owns alone.", func() float64 {
-		n := 0
-		for _, o := range f.Owners() {
-			if !o.IsZero() {
-				n++
-			}
-		}
-		return float64(n)
-	})
-	m.Gauge("moves_underway", "Moves of replicas and primaries under way.", func() float64 { return float64(len(f.Map().Moves)) })
-}
-
-func boolValue(b bool) float64 {
-	if b {
-		return 1
-	}
-	return 0
-}
-
-// countCorruptReplicas counts the corrupt replicas of all nodes.
-func countCorruptReplicas(m *partition.Map, detector *loops.Detector) (count int) {
-	for i := range m.Nodes {
-		count += len(detector.Report(&m.Nodes[i]).CorruptReplicas)
-	}
-	return count
 }

@@ -68,6 +68,13 @@ func (m *storageMetrics) register(e *Engine) error {
 			return float64(totalBytes(files))
 		}},
 		{"disk_free_bytes", "Free space on the disk of the data directory.", func() float64 { return float64(e.disk.free.Load()) }},
+		{"disk_reserve_bytes", "Free space below which the disk counts as full.", func() float64 { return float64(e.options.DiskReserve) }},
+		{"disk_full", "1 while the disk counts as full, so that PUTs are refused.", func() float64 {
+			if e.DiskFull() {
+				return 1
+			}
+			return 0
+		}},
 	} {
 		m.registry.GaugeFunc("storage_"+g.name, g.help, g.read)
 	}

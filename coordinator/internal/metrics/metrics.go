@@ -92,6 +92,27 @@ func (m *Set) Gauge(name, help string, value func() float64) {
 	m.collectors = append(m.collectors, prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "holdfast_coordinator_" + name, Help: help}, value))
 }
 
+// Faults adds a gauge with the labels subject and "fault". When the gauge is read, find reports each fault once,
+// and each has the value 1. So a healthy cluster has no series, however large it is. Call Faults before Register.
+func (m *Set) Faults(name, help, subject string, find func(report func(subject, fault string))) {
+	m.collectors = append(m.collectors, faults{prometheus.NewDesc("holdfast_coordinator_"+name, help, []string{subject, "fault"}, nil), find})
+}
+
+type faults struct {
+	desc *prometheus.Desc
+	find func(report func(subject, fault string))
+}
+
+// Describe implements prometheus.Collector.
+func (f faults) Describe(out chan<- *prometheus.Desc) { out <- f.desc }
+
+// Collect implements prometheus.Collector.
+func (f faults) Collect(out chan<- prometheus.Metric) {
+	f.find(func(subject, fault string) {
+		out <- prometheus.MustNewConstMetric(f.desc, prometheus.GaugeValue, 1, subject, fault)
+	})
+}
+
 // Unregister removes the metrics, so that a coordinator with the same ID can start in this process.
 func (m *Set) Unregister() {
 	if m.registerer == nil {

@@ -1,0 +1,102 @@
+package coordinator
+
+import (
+	"github.com/holdfast-io/holdfast/coordinator/internal/loops"
+	"github.com/holdfast-io/holdfast/coordinator/liveness"
+	"github.com/holdfast-io/holdfast/coordinator/state"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+)
+
+// addGauges adds the metrics that are computed when they are read.
+func (c *Coordinator) addGauges(detector *loops.Detector) {
+	m, f := c.metrics, c.fsm
+	m.Gauge("leading", "1 if this coordinator leads.", func() float64 { return boolValue(c.member.Leading()) })
+	m.Gauge("map_behind", "1 while the map is frozen, because nodes have a newer one or the coordinators were restored.",
+		func() float64 { return boolValue(f.IsFrozen()) })
+	m.Gauge("map_version", "Version of the newest map applied here.", func() float64 { return float64(f.Map().Version) })
+	m.Gauge("followers", "Nodes and followers that receive the map from this coordinator.", func() float64 { return float64(c.streams.Followers()) })
+	m.Gauge("owned_partitions", "Partitions that a program owns alone.", func() float64 {
+		return countIf(f.Owners(), func(o *state.Owner) bool { return !o.IsZero() })
+	})
+
+	m.Gauge("nodes", "Nodes in the map.", func() float64 { return float64(len(f.Map().Nodes)) })
+	m.Gauge("suspected_nodes", "Nodes in the map that this coordinator suspects.",
+		func() float64 { return float64(len(detector.SuspectedNodes(f.Map()))) })
+	m.Gauge("corrupt_replicas", "Corrupt replicas in the nodes' last heartbeats.", func() float64 { return float64(countCorruptReplicas(f.Map(), detector)) })
+	// Only the leader reports faults: a coordinator that is cut off would find one in every other process.
+	m.Faults("node_fault", "1 for each node that the leader finds suspected, slow or unreachable.", "node", func(report func(node, fault string)) {
+		if c.member.Leading() {
+			reportNodeFaults(detector.Health(f.Map()), report)
+		}
+	})
+	m.Faults("member_fault", "1 for each coordinator that the leader finds unreachable, lagging or vacant.", "member", func(report func(member, fault string)) {
+		if c.member.Leading() {
+			reportMemberFaults(c.member.Coordinators(), report)
+		}
+	})
+
+	m.Gauge("partitions", "Partitions that are placed.", func() float64 { return float64(len(f.Map().Partitions)) })
+	m.Gauge("partitions_without_primary", "Partitions without a primary.", func() float64 {
+		return countIf(f.Map().Partitions, func(p *partition.Configuration) bool { return p.Primary == "" })
+	})
+	m.Gauge("partitions_below_min_in_sync", "Partitions with too few replicas in sync for writes.", func() float64 {
+		now := f.Map()
+		return countIf(now.Partitions, func(p *partition.Configuration) bool { return len(p.Replicas) < now.Settings.MinInSync })
+	})
+	m.Gauge("partitions_under_replicated", "Partitions with fewer replicas in sync than the replication factor.", func() float64 {
+		now := f.Map()
+		return countIf(now.Partitions, func(p *partition.Configuration) bool { return len(p.Replicas) < now.Settings.ReplicationFactor })
+	})
+
+	m.Gauge("moves_underway", "Moves of replicas and primaries under way.", func() float64 { return float64(len(f.Map().Moves)) })
+	m.Gauge("moves_stuck", "Moves that make no progress.", func() float64 { return float64(len(c.loops.Outlook().StuckMoves)) })
+	m.Gauge("moves_paused", "1 while an operator has paused the moves.", func() float64 { return boolValue(f.Map().Rebalance.Paused) })
+}
+
+func reportNodeFaults(health map[partition.NodeID]liveness.Health, report func(node, fault string)) {
+	for id, h := range health {
+		if h.State == liveness.Suspected {
+			report(string(id), "suspected")
+		}
+		if len(h.ReportedSlowBy) > 0 {
+			report(string(id), "slow")
+		}
+		if len(h.UnreachableFrom) > 0 {
+			report(string(id), "unreachable")
+		}
+	}
+}
+
+func reportMemberFaults(members []mapjson.Coordinator, report func(member, fault string)) {
+	for _, one := range members {
+		if one.State != "leader" && one.State != "follower" {
+			report(one.ID, one.State)
+		}
+	}
+}
+
+func boolValue(b bool) float64 {
+	if b {
+		return 1
+	}
+	return 0
+}
+
+// countIf returns how many items match.
+func countIf[T any](items []T, matches func(*T) bool) (n float64) {
+	for i := range items {
+		if matches(&items[i]) {
+			n++
+		}
+	}
+	return n
+}
+
+// countCorruptReplicas counts the corrupt replicas of all nodes.
+func countCorruptReplicas(m *partition.Map, detector *loops.Detector) (count int) {
+	for i := range m.Nodes {
+		count += len(detector.Report(&m.Nodes[i]).CorruptReplicas)
+	}
+	return count
+}
