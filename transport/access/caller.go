@@ -54,11 +54,14 @@ type Caller struct {
 func (c *Caller) String() string { return c.kind + c.name }
 
 // Role returns the name of the caller's role, or "".
-func (c *Caller) Role() string {
+func (c *Caller) Role() string { return c.Rights().Name }
+
+// Rights returns the caller's role, or the zero Role. Its grants must not be modified.
+func (c *Caller) Rights() Role {
 	if c.role == nil {
-		return ""
+		return Role{}
 	}
-	return c.role.Name
+	return *c.role
 }
 
 // IsServer reports whether the caller is a node or a coordinator, by its certificate.

@@ -1,0 +1,174 @@
+// Package console serves the web page that shows a cluster. The files of the page are in the binary, and need no
+// credential: all that the page shows comes from the HTTP API, with the visitor's rights. So the page loads whatever
+// state its server is in.
+//
+// Nodes and coordinators call Handler for the paths that their API does not have.
+package console
+
+import (
+	"bytes"
+	"cmp"
+	"compress/gzip"
+	"crypto/sha256"
+	"embed"
+	"fmt"
+	"html/template"
+	"io/fs"
+	"net/http"
+	"path"
+	"regexp"
+	"strconv"
+	"strings"
+	"sync"
+
+	"github.com/holdfast-io/holdfast/transport/httpguard"
+)
+
+//go:embed page
+var embedded embed.FS
+
+// filesPrefix begins the path of each file but the index. No stored value has such a path, so the policy can
+// allow these scripts and no others.
+const filesPrefix = "/console/"
+
+// contentTypes replaces package mime, whose answers depend on the machine's files.
+var contentTypes = map[string]string{
+	".html": "text/html; charset=utf-8", ".js": "text/javascript; charset=utf-8", ".css": "text/css; charset=utf-8", ".txt": "text/plain; charset=utf-8",
+}
+
+// file is a file of the page.
+type file struct {
+	contentType string
+	plain       []byte
+	compressed  func() []byte
+}
+
+func newFile(name string, content []byte) *file {
+	return &file{cmp.Or(contentTypes[path.Ext(name)], "application/octet-stream"), content, sync.OnceValue(func() []byte {
+		var out bytes.Buffer
+		w := gzip.NewWriter(&out)
+		_, _ = w.Write(content) // a buffer takes all
+		_ = w.Close()
+		return out.Bytes()
+	})}
+}
+
+// site has all files of the page. It is immutable.
+type site struct {
+	hash  string // covers the names and contents of all files
+	index *file
+	files map[string]*file
+}
+
+// embeddedSite loads the page when the first browser asks for it.
+var embeddedSite = sync.OnceValues(func() (*site, error) { return loadSite(embedded) })
+
+// loadSite reads the directory page. Its index.html is a template, in which {{.Base}} is the path of the other files.
+func loadSite(source fs.FS) (*site, error) {
+	s, sum := &site{files: map[string]*file{}}, sha256.New()
+	err := fs.WalkDir(source, "page", func(name string, entry fs.DirEntry, err error) error {
+		if err != nil || entry.IsDir() {
+			return err
+		}
+		content, err := fs.ReadFile(source, name)
+		fmt.Fprintf(sum, "%s %d %s", name, len(content), content)
+		s.files[strings.TrimPrefix(name, "page/")] = newFile(name, content)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	s.hash = fmt.Sprintf("%.8x", sum.Sum(nil))
+	delete(s.files, "index.html")
+	var index bytes.Buffer
+	t, err := template.ParseFS(source, "page/index.html")
+	if err == nil {
+		err = t.Execute(&index, map[string]string{"Base": filesPrefix + s.hash})
+	}
+	s.index = newFile("index.html", index.Bytes())
+	return s, err
+}
+
+// URL returns the address of the console at a server's HTTP address.
+func URL(addr string, hasTLS bool) string {
+	if hasTLS {
+		return "https://" + addr + "/"
+	}
+	return "http://" + addr + "/"
+}
+
+// Handler serves "/" and the files below "/console/", and calls next for all other paths. The caller has checked the
+// Host header. Only the files of the page lose the Content-Security-Policy that the caller has set.
+func Handler(next http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path != "/" && !strings.HasPrefix(r.URL.Path, filesPrefix) {
+			next(w, r)
+			return
+		}
+		s, err := embeddedSite()
+		if err != nil {
+			panic(err) // a test loads the embedded files
+		}
+		switch f, caching := s.find(r.URL.Path); {
+		case f == nil:
+			next(w, r)
+		case r.Method != http.MethodGet && r.Method != http.MethodHead:
+			w.Header().Set("Allow", "GET, HEAD")
+			httpguard.Refusal{Status: http.StatusMethodNotAllowed, Code: "method-not-allowed", Detail: "this path is the console; keys are at /v1/kv/{key}"}.Write(w)
+		default:
+			w.Header().Set("Cache-Control", caching)
+			w.Header()["Content-Security-Policy"] = policies(r)
+			f.write(w, r)
+		}
+	}
+}
+
+// find returns the file of a path with its Cache-Control, or nil.
+func (s *site) find(urlPath string) (f *file, caching string) {
+	if urlPath == "/" {
+		return s.index, "no-cache"
+	}
+	hash, name, _ := strings.Cut(strings.TrimPrefix(urlPath, filesPrefix), "/")
+	if hash != s.hash { // during an upgrade, a load balancer may have got the index from another version
+		return s.files[name], "no-store"
+	}
+	return s.files[name], "public, max-age=31536000, immutable"
+}
+
+func (f *file) write(w http.ResponseWriter, r *http.Request) {
+	h, body := w.Header(), f.plain
+	if acceptsGzip(r) {
+		body = f.compressed()
+		h.Set("Content-Encoding", "gzip")
+	}
+	h.Set("Vary", "Accept-Encoding")
+	h.Set("Content-Type", f.contentType)
+	h.Set("Content-Length", strconv.Itoa(len(body)))
+	_, _ = w.Write(body) // if the write fails, the browser has disconnected
+}
+
+func acceptsGzip(r *http.Request) bool {
+	for coding := range strings.SplitSeq(strings.ReplaceAll(r.Header.Get("Accept-Encoding"), " ", ""), ",") {
+		if name, weight, hasWeight := strings.Cut(coding, ";q="); strings.EqualFold(name, "gzip") {
+			return !hasWeight || strings.Trim(weight, "0.") != ""
+		}
+	}
+	return false
+}
+
+// policyHost matches the hosts that a policy can name. IPv6 addresses and names with '_' are not among them.
+var policyHost = regexp.MustCompile(`^[A-Za-z0-9-]+(\.[A-Za-z0-9-]+)*(:[0-9]+)?$`)
+
+// policies returns the Content-Security-Policy of the page. 'self' alone would also allow a stored value as a script.
+// Behind a proxy that ends TLS, the origin has the scheme http, which in a policy also matches https.
+func policies(r *http.Request) []string {
+	if !policyHost.MatchString(r.Host) {
+		return []string{policy("'self'"), policy("*:*" + filesPrefix)} // a script must satisfy both
+	}
+	return []string{policy(strings.TrimSuffix(URL(r.Host, r.TLS != nil), "/") + filesPrefix)}
+}
+
+func policy(files string) string {
+	return "default-src 'none'; script-src " + files + "; style-src " + files +
+		"; img-src data:; connect-src 'self'; frame-ancestors 'none'; base-uri 'none'; form-action 'none'"
+}
