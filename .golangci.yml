@@ -149,6 +149,11 @@ linters:
             - github.com/holdfast-io/holdfast/transport/resolver$
             - github.com/holdfast-io/holdfast/transport/httpguard$
             - github.com/holdfast-io/holdfast/transport/httpaccess$
+        console:
+          list-mode: lax
+          files: ["**/transport/console/*.go", "!$test"]
+          deny: *project
+          allow: [github.com/holdfast-io/holdfast/transport/httpguard$]
         httpprofile:
           list-mode: lax
           files: ["**/transport/httpprofile/*.go", "!$test"]
@@ -391,6 +396,7 @@ linters:
           files: ["**/dataplane/*.go", "!$test"]
           deny: *project
           allow:
+            - github.com/holdfast-io/holdfast/transport/console$
             - github.com/holdfast-io/holdfast/transport/httprelay$
             - github.com/holdfast-io/holdfast/coordinator/datadir$
             - github.com/holdfast-io/holdfast/transport/certs$
@@ -630,6 +636,7 @@ linters:
           files: ["**/coordinator/*.go", "!$test"]
           deny: *project
           allow:
+            - github.com/holdfast-io/holdfast/transport/console$
             - github.com/holdfast-io/holdfast/transport/httprelay$
             - github.com/holdfast-io/holdfast/partition$
             - github.com/holdfast-io/holdfast/partition/mapjson$

@@ -13,6 +13,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/snapshot"
 	"github.com/holdfast-io/holdfast/dataplane/storage"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/console"
 )
 
 // startReplicas starts the executors with the replicas from disk, and then accepts maps and
@@ -54,8 +55,9 @@ func (n *DataNode) startReplicas(context.Context) error {
 	if n.Fenced() != nil { // the fence came during join, when no replicas existed yet
 		n.fenceReplicas()
 	}
+	advertised, _ := advertisedAddr(n.cfg.HTTPAddr, n.cfg.AdvertiseHTTPAddr, n.HTTPAddr()) // join has checked the addresses
 	n.cfg.Logger.Info("node started", slog.String("node", string(n.cfg.NodeID)),
-		slog.String("addr", n.HTTPAddr()), slog.String("peer_addr", n.PeerAddr()))
+		slog.String("addr", n.HTTPAddr()), slog.String("peer_addr", n.PeerAddr()), slog.String("console", console.URL(advertised, n.cfg.Certificates != nil)))
 	close(n.started)
 	return nil
 }

@@ -10,14 +10,16 @@ info:
   license: { name: Apache License 2.0, identifier: Apache-2.0 }
   description: |
     Send requests for keys to any node, and admin commands to any coordinator. The tags of an
-    operation say which of them answer it.
+    operation say which of them answer it. The other kind of server relays it, but only with a token: see
+    http-api.md. Operations for one node, such as `/v1/compact`, are not relayed.
 
     - `HEAD` works wherever `GET` does: the same status and headers, without the body.
     - Responses of nodes have `Holdfast-Node`, and responses of coordinators `Holdfast-Coordinator`. A
       response with neither comes from another program, such as a proxy. Treat it as status 504.
     - Every response to a valid HTTP request has `X-Content-Type-Options: nosniff` and
       `Content-Security-Policy: sandbox; default-src 'none'`. All but values and metrics have
-      `Cache-Control: no-store`.
+      `Cache-Control: no-store`. The console, at `/` and below `/console/`, is not part of this interface,
+      and has headers of its own.
     - Errors are problems (RFC 9457). Decide by their `code`, which never changes.
     - Requests for keys and admin commands with an unknown query parameter get 400.
     - Clients must ignore JSON fields that they do not know.
@@ -493,6 +495,21 @@ paths:
             application/json:
               schema: { $ref: "#/components/schemas/Cluster" }
         "503": { $ref: "#/components/responses/Unavailable" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  /v1/caller:
+    get:
+      operationId: getCaller
+      x-right: any
+      summary: Tell callers who they are, and what they may do
+      tags: [nodes, coordinators]
+      responses:
+        "200":
+          description: The caller.
+          headers: *serverHeaders
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Caller" }
         default: { $ref: "#/components/responses/AnyRequest" }
 
   /v1/plan:
@@ -1422,6 +1439,7 @@ components:
         | 400 | `tls-required` | the server has certificates, and the request came over `http://` |
         | 400 | `wrong-port` | the address is a peer port, not an HTTP port |
         | 401 | `unauthenticated` | there is no valid token or client certificate |
+        | 401 | `token-required` | another server must serve the request, and a client certificate cannot be relayed |
         | 401 | `certificate-refused` | the client's certificate is not valid any more |
         | 403 | `permission-denied` | the caller lacks a right. `detail` names it |
         | 403 | `cross-origin` | a web page of another origin sent a write or a command |
@@ -1429,7 +1447,8 @@ components:
         | 405 | `method-not-allowed` | the path does not support the method |
         | 417 | `expectation-failed` | over HTTP/2, `Expect` is not `100-continue` |
         | 421 | `host-not-allowed` | `Host` names another server |
-        | 503 | `unavailable` | the server has not received the users and tokens yet |
+        | 429 | `overloaded` | the server relays as many requests as it may |
+        | 503 | `unavailable` | the server has not received the users and tokens yet, or no server answers to which it could relay |
 
         A request that is not valid HTTP gets plain text, without `Holdfast-Node` or `Holdfast-Coordinator`:
 
@@ -1454,6 +1473,8 @@ components:
                   - tls-required
                   - wrong-port
                   - unauthenticated
+                  - token-required
+                  - overloaded
                   - certificate-refused
                   - permission-denied
                   - unavailable
@@ -2231,6 +2252,16 @@ components:
         prefix: { type: string }
         prefix_base64: { $ref: "#/components/schemas/Base64" }
         verbs: { type: array, minItems: 1, items: { enum: [read, write, list, watch] } }
+    Caller:
+      type: object
+      required: [authorization, credential, subject, role, capability, grants]
+      properties:
+        authorization: { type: boolean, description: "If false, every caller may do everything." }
+        credential: { enum: [token, certificate, none] }
+        subject: { type: string, description: "`token/ID` or `client/NAME`; empty without authorization." }
+        role: { type: string, description: Empty if the caller has no role. }
+        capability: { $ref: "#/components/schemas/Capability" }
+        grants: { type: array, items: { $ref: "#/components/schemas/Grant" } }
     AccessRole:
       type: object
       required: [name, capability]

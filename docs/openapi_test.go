@@ -92,7 +92,7 @@ func sentProblems(t *testing.T) map[string]bool {
 	}
 	definition := regexp.MustCompile(`(?:problem\{|Refusal\{|problem\(w, )(?:Status: )?(\d+|http\.Status\w+), (?:Code: )?"([a-z-]+)"`)
 	problems := map[string]bool{}
-	for _, path := range append(sources, "../dataplane/gateway/problem.go", "../transport/httpguard/guard.go", "../transport/httpaccess/routes.go", "../transport/httpguard/response.go", "../transport/httpguard/secure.go", "../transport/httpprofile/profile.go") {
+	for _, path := range append(sources, "../dataplane/gateway/problem.go", "../transport/httpguard/guard.go", "../transport/httpaccess/routes.go", "../transport/httpaccess/relayed.go", "../transport/httprelay/relay.go", "../transport/httpguard/response.go", "../transport/httpguard/secure.go", "../transport/httpprofile/profile.go") {
 		source, err := os.ReadFile(path)
 		if err != nil {
 			t.Fatal(err)

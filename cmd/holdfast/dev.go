@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"os"
 	"os/signal"
+	"path/filepath"
 	"syscall"
 	"time"
 
@@ -166,6 +167,10 @@ func (g devGuide) print(w io.Writer) {
 	}
 	for _, a := range g.Coordinators {
 		fmt.Fprintf(w, "  %-4s %s://%s (coordinator)\n", a.Name, scheme, a.HTTP)
+	}
+	fmt.Fprintf(w, "\nOpen the console in a browser: %s://%s/\n", scheme, g.Nodes[0].HTTP)
+	if g.clientDir != "" {
+		fmt.Fprintf(w, "The browser must trust %s, and the console asks for a token.\n", filepath.Join(g.clientDir, certs.AuthoritiesFile))
 	}
 	deletion := ""
 	if g.isTemporary {

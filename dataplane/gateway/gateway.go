@@ -2,8 +2,8 @@
 // request to a node that can serve it, and responds with what is known of the outcome. The package
 // dataplane creates a Gateway and implements its Backend.
 //
-// The gateway stores no data and opens no connections. Everything that goes to other nodes passes through
-// Backend.Send. DESIGN.md follows a request through the files.
+// The gateway stores no data, and opens connections only to relay commands to a coordinator. Everything that goes
+// to other nodes passes through Backend.Send. DESIGN.md follows a request through the files.
 //
 // With authorization, addRoutes gives each route its right. A handler judges each key that it has decoded
 // before it does anything else: denied(req.session().CheckKey(access.Write, key)) is the problem, or nil. A long

@@ -159,7 +159,7 @@ func TestInvalidRequestsAreRejected(t *testing.T) {
 			{method: "PURGE", path: "/nothing", status: 404, code: "no-such-route"},
 			{method: "DELETE", path: "/v1/nodes", status: 405, code: "method-not-allowed"},
 			{method: "GET", path: "/v2/kv/a", status: 404, code: "no-such-route"},
-			{method: "GET", path: "/", status: 404, code: "no-such-route"},
+			{method: "GET", path: "/console", status: 404, code: "no-such-route"},
 		} {
 			r := n.do(test.method, test.path, test.body, test.headers...).want(t, test.status, test.code)
 			var d httpguard.Problem

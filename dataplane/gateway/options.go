@@ -11,6 +11,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/transport/certs"
 	"github.com/holdfast-io/holdfast/transport/httpaccess"
+	"github.com/holdfast-io/holdfast/transport/httprelay"
 )
 
 // Limits are the limits for clients. Sizes are in bytes. A zero field has the default that ends its comment.
@@ -73,7 +74,8 @@ func (l Limits) Validate() error {
 // Options configure a Gateway. Only Backend is required.
 type Options struct {
 	Backend      Backend
-	StorageAdmin StorageAdmin // if this is nil, the gateway has no routes for storage commands
+	StorageAdmin StorageAdmin      // if this is nil, the gateway has no routes for storage commands
+	HTTPClient   *httprelay.Client // relays commands to coordinators; if this is nil, their paths get 404
 	Limits       Limits
 	Registerer   prometheus.Registerer // gets the gateway's metrics, and may be nil
 	Gatherer     prometheus.Gatherer   // serves /metrics; if this is nil, there is no such route

@@ -16,7 +16,7 @@ import (
 // addRoutes adds the routes that docs/http-api.md describes, each with the right that it requires.
 func (g *Gateway) addRoutes(o Options) {
 	g.router = chi.NewRouter()
-	routes := g.authorizer.Routes(g.router, func(w http.ResponseWriter, _ *http.Request) { routeNotFound.write(w) })
+	routes := g.authorizer.Routes(g.router, g.otherPaths(o.HTTPClient))
 
 	g.keyRoutes = map[string]http.HandlerFunc{}
 	for method, handler := range map[string]http.HandlerFunc{
@@ -38,6 +38,7 @@ func (g *Gateway) addRoutes(o Options) {
 	routes.Add("GET /v1/nodes", httpaccess.Identified, g.getNodes)
 	routes.Add("GET /v1/cluster", httpaccess.Identified, g.getCluster)
 	routes.Add("GET /v1/locate/*", httpaccess.Identified, g.getLocation)
+	routes.Add("GET /v1/caller", httpaccess.Identified, g.authorizer.ServeCaller)
 
 	routes.Add("GET /livez", httpaccess.Public, g.livez)
 	routes.Add("GET /startupz", httpaccess.Public, g.startupz)

@@ -71,6 +71,7 @@ func (d *demo) show(ctx context.Context) error {
 		return err
 	}
 	fmt.Println("   Three nodes store each partition. One of them is its primary, which orders the writes.")
+	fmt.Printf("   Watch what follows in the console: %s/\n", c.Coordinators[0].URL())
 	if d.Secure {
 		if err := d.createUser(ctx); err != nil {
 			return err

@@ -159,6 +159,7 @@ func mapExchanges(m *cluster.Member) []exchange {
 		{m, "GET /v1/locate/{key}", strings.Repeat("k", 1025), "", "", 400, nil},
 		{m, "GET /v1/nodes", "", "", "", 200, nil},
 		{m, "GET /v1/cluster", "", "", "", 200, nil},
+		{m, "GET /v1/caller", "", "", "", 200, nil},
 		{m, "GET /livez", "", "", "", 200, nil},
 		{m, "GET /startupz", "", "", "", 200, nil},
 		{m, "GET /readyz", "", "", "", 200, nil},

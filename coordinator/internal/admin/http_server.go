@@ -24,6 +24,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 	"github.com/holdfast-io/holdfast/transport/httpaccess"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
+	"github.com/holdfast-io/holdfast/transport/httprelay"
 )
 
 // Router takes admin commands to the leader.
@@ -48,6 +49,7 @@ type ServerConfig struct {
 	Scope      *lifecycle.Scope
 	FSM        *fsm.FSM
 	Authorizer *httpaccess.Authorizer // Authorizer is nil if authorization is off
+	HTTPClient *httprelay.Client
 	Router     Router
 	Commands   *Commands
 	Member     *raftgroup.Member
@@ -91,7 +93,7 @@ func (s *Server) Listen() error {
 	})
 	s.addr, s.listener = l.Addr().String(), clients
 	s.server = &http.Server{
-		Handler: s.checkClient(s.Handler()), ConnContext: httpguard.ConnContext, ReadHeaderTimeout: 5 * time.Second, ReadTimeout: 10 * time.Second,
+		Handler: s.checkClient(s.Handler(true)), ConnContext: httpguard.ConnContext, ReadHeaderTimeout: 5 * time.Second, ReadTimeout: 10 * time.Second,
 		WriteTimeout: protocol.MaxRequestTimeout + 5*time.Second, IdleTimeout: s.IdleTimeout, MaxHeaderBytes: 16 << 10,
 		ErrorLog: slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
 	}
@@ -147,7 +149,7 @@ func (s *Server) setCommonHeaders(w http.ResponseWriter) {
 }
 
 // Handler returns the routes. It checks neither the Host header nor the number of connections.
-func (s *Server) Handler() http.Handler {
+func (s *Server) Handler(hasConsole bool) http.Handler {
 	r := chi.NewRouter()
 	r.Use(func(next http.Handler) http.Handler {
 		return http.HandlerFunc(func(w http.ResponseWriter, q *http.Request) {
@@ -166,9 +168,7 @@ func (s *Server) Handler() http.Handler {
 			next.ServeHTTP(w, q)
 		})
 	})
-	s.addRoutes(s.Authorizer.Routes(r, func(w http.ResponseWriter, q *http.Request) {
-		problem(w, http.StatusNotFound, "no-such-route", "a coordinator has no route "+q.URL.Path+"; send requests for keys to a data node")
-	}))
+	s.addRoutes(s.Authorizer.Routes(r, s.otherPaths(hasConsole)))
 	return r
 }
 

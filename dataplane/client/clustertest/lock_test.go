@@ -27,6 +27,13 @@ import (
 // startInBubble starts a node in virtual time, and returns its HTTP address.
 func startInBubble(t *testing.T) string {
 	t.Helper()
+	_, addr := startWithCoordinator(t)
+	return addr
+}
+
+// startWithCoordinator is startInBubble, and also returns the node's coordinator.
+func startWithCoordinator(t *testing.T) (*coordinatortest.Group, string) {
+	t.Helper()
 	g, began := coordinatortest.New(t, 1), time.Now()
 	g.Settings = partition.Settings{Partitions: 1, ReplicationFactor: 1, ExpectNodes: 1}
 	g.Start()
@@ -44,7 +51,7 @@ func startInBubble(t *testing.T) string {
 	if _, err := delayedClient(t, n.HTTPAddr(), nil).Put(t.Context(), "ready", nil); err != nil {
 		t.Fatal(err)
 	}
-	return n.HTTPAddr()
+	return g, n.HTTPAddr()
 }
 
 // fault says how late a request and its response arrive, and whether the response is lost then.

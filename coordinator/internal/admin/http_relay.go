@@ -1,0 +1,48 @@
+package admin
+
+import (
+	"math/rand/v2"
+	"net/http"
+
+	"github.com/holdfast-io/holdfast/coordinator/liveness"
+	"github.com/holdfast-io/holdfast/coordinator/state"
+	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/console"
+	"github.com/holdfast-io/holdfast/transport/httprelay"
+)
+
+// otherPaths returns the handler of the paths without a route: those of the console, and those of data nodes.
+func (s *Server) otherPaths(hasConsole bool) http.HandlerFunc {
+	handler := func(w http.ResponseWriter, r *http.Request) {
+		problem(w, http.StatusNotFound, "no-such-route", "a coordinator has no route "+r.URL.Path+"; send requests for keys to a data node")
+	}
+	if hasConsole {
+		handler = console.Handler(handler)
+	}
+	relay := &httprelay.Relay{Client: s.HTTPClient, Authorizer: s.Authorizer, Paths: httprelay.NodePaths, Receivers: s.dataNodes, Logger: s.log}
+	relaying := relay.Handler(handler)
+	return func(w http.ResponseWriter, r *http.Request) {
+		if application := s.FSM.Map().Application; application != "" && application != state.DataNodeApplication {
+			handler(w, r) // the servers of another program must not get a caller's token
+			return
+		}
+		relaying(w, r)
+	}
+}
+
+// dataNodes returns the live nodes in random order, then the others.
+func (s *Server) dataNodes() []httprelay.Server {
+	m := s.FSM.Map()
+	health := s.Detector.Health(m)
+	var live, others []httprelay.Server
+	for _, i := range rand.Perm(len(m.Nodes)) {
+		n := &m.Nodes[i]
+		server := httprelay.Server{Role: certs.Node, ID: string(n.ID), Addr: n.HTTPAddr}
+		if health[n.ID].State == liveness.Live {
+			live = append(live, server)
+		} else {
+			others = append(others, server)
+		}
+	}
+	return append(live, others...)
+}
