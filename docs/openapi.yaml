@@ -119,6 +119,10 @@ paths:
           in: query
           description: The value expires after this time.
           schema: { $ref: "#/components/schemas/TTL", default: none }
+        - name: keep_ttl
+          in: query
+          description: The new value expires when the old one would have. If the key has no value, the new one does not expire. Not with `ttl`.
+          schema: { type: boolean, const: true }
         - name: Content-Encoding
           in: header
           description: Stored with the value. `identity` means that there is none.
@@ -1810,7 +1814,7 @@ components:
         | `op` | members in a batch | members in a transaction |
         |---|---|---|
         | `get` | conditions | |
-        | `put` | value, `ttl`, format, conditions | value, `ttl`, format |
+        | `put` | value, `ttl` or `keep_ttl`, format, conditions | value, `ttl` or `keep_ttl`, format |
         | `delete` | conditions | |
         | `touch` | `ttl`, conditions | `ttl` |
         | `increment` | | `delta`, `ttl`, format |
@@ -1823,6 +1827,7 @@ components:
         value: { type: string }
         value_base64: { $ref: "#/components/schemas/Base64" }
         ttl: { $ref: "#/components/schemas/TTL" }
+        keep_ttl: { type: boolean, const: true, description: The new value expires when the old one would have. }
         content_type: { $ref: "#/components/schemas/FormatField" }
         content_encoding: { $ref: "#/components/schemas/FormatField" }
         if_match: { $ref: "#/components/schemas/Condition" }

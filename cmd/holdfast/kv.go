@@ -152,10 +152,12 @@ func (f writeFlags) options() (options []client.Option, err error) {
 type putCommand struct {
 	dataFlags
 	writeFlags
-	TTL         *time.Duration `name:"ttl" env:"-" placeholder:"DURATION" computed:"none" limit:"1ms to 10 years" help:"Time after which the value expires."`
-	ContentType string         `env:"-" placeholder:"TYPE" computed:"none" limit:"255 bytes" help:"What the value is, as in text/plain. Readers get it back."`
-	Key         string         `arg:"" help:"The key."`
-	Value       *string        `arg:"" optional:"" help:"The value. With -, the command reads it from standard input."`
+	TTL             *time.Duration `name:"ttl" env:"-" placeholder:"DURATION" computed:"none" limit:"1ms to 10 years" help:"Time after which the value expires."`
+	KeepTTL         bool           `name:"keep-ttl" env:"-" help:"The new value expires when the old one would have. Not with --ttl."`
+	ContentType     string         `env:"-" placeholder:"TYPE" computed:"none" limit:"255 bytes" help:"What the value is, as in text/plain. Readers get it back."`
+	ContentEncoding string         `env:"-" placeholder:"ENCODING" computed:"none" limit:"255 bytes" help:"How the value is encoded, as in gzip. Readers get it back."`
+	Key             string         `arg:"" help:"The key."`
+	Value           *string        `arg:"" optional:"" help:"The value. With -, the command reads it from standard input."`
 }
 
 // Run sets the key.
@@ -167,8 +169,14 @@ func (c *putCommand) Run(ctx context.Context, t *terminal, server *client.Client
 	if c.TTL != nil { // the server refuses 0, which a script with a wrong variable may pass
 		options = append(options, client.TTL(*c.TTL))
 	}
+	if c.KeepTTL {
+		options = append(options, client.KeepTTL())
+	}
 	if c.ContentType != "" {
 		options = append(options, client.ContentType(c.ContentType))
+	}
+	if c.ContentEncoding != "" {
+		options = append(options, client.ContentEncoding(c.ContentEncoding))
 	}
 	if c.Value == nil { // in a loop over a file, an empty variable would make the rest of the file the value
 		return usageError(errors.New(`the value is missing: give one, or "" for an empty one, or - to read it from standard input`))

@@ -62,6 +62,23 @@ func (s *fakeKVNode) handle(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
+func TestPutSendsItsFlags(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := memhttp.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Query().Get("keep_ttl") != "true" || r.Header.Get("Content-Encoding") != "gzip" {
+				t.Errorf("got %s with %v, want keep_ttl and the encoding", r.URL, r.Header)
+			}
+			w.Header().Set("Holdfast-Node", "n1")
+			w.Header().Set("ETag", `"0000002a-7"`)
+		}))
+		defer s.Close()
+		if code, _, errOut := execute(t, "", "put", "k", "v", "--keep-ttl", "--content-encoding", "gzip", "--server", s.URL); code != exitOK {
+			t.Errorf("got exit code %d, want 0: %s", code, errOut)
+		}
+	})
+}
+
 // unusualStrings returns keys and values that a wrong encoding changes or confuses with each other.
 func unusualStrings() []string {
 	all := make([]byte, 255)

@@ -22,7 +22,7 @@ type Op struct {
 // GetOp reads a value.
 func GetOp(key string, options ...Option) Op { return Op{name: "get", key: key, options: options} }
 
-// PutOp sets the key to the value. It takes TTL, ContentType, ContentEncoding, and in a Batch conditions.
+// PutOp sets the key to the value. It takes TTL, KeepTTL, ContentType, ContentEncoding, and in a Batch conditions.
 func PutOp(key string, value []byte, options ...Option) Op {
 	return Op{name: "put", key: key, members: map[string]any{"value_base64": append([]byte{}, value...)}, options: options}
 }
@@ -64,6 +64,9 @@ func optionMembers(options []Option) map[string]any {
 		for name, values := range fields {
 			out[strings.ReplaceAll(strings.ToLower(name), "-", "_")] = values[0]
 		}
+	}
+	if op.query.Has(keepTTLParameter) {
+		out[keepTTLParameter] = true // all other members are strings
 	}
 	return out
 }

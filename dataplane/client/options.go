@@ -32,6 +32,14 @@ func TTL(d time.Duration) Option {
 	return func(op *operation) { op.query.Set("ttl", d.String()) }
 }
 
+// KeepTTL makes the value of a Put expire when the key's present value does. If the key has no value, the
+// new one does not expire. A server refuses KeepTTL together with TTL.
+func KeepTTL() Option {
+	return func(op *operation) { op.query.Set(keepTTLParameter, "true") }
+}
+
+const keepTTLParameter = "keep_ttl"
+
 // ContentType says what a Put's value is, as in "application/json". Readers get the type back.
 func ContentType(mediaType string) Option {
 	return func(op *operation) { op.header.Set("Content-Type", mediaType) }

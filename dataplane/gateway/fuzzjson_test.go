@@ -50,6 +50,7 @@ func fuzzJSON(f *testing.F, path string, apply func(*fakeBackend, replica.Operat
 func FuzzBatch(f *testing.F) {
 	for _, body := range []string{
 		`{"operations":[{"op":"put","key":"a","value":"1","ttl":"1m","content_type":"text/plain","if_none_match":"*"},{"op":"get","key":"b"}]}`,
+		`{"operations":[{"op":"put","key":"a","value":"1","keep_ttl":true}]}`,
 		`{"operations":[{"op":"delete","key_base64":"/w==","if_match":"\"0badcafe-1\""},{"op":"touch","key":"c","ttl":"none"}]}`,
 		`{"operations":[{"op":"put","key":"a\ud800","value":""}]}`, `{"operations":[{"op":"put","key":"a","KEY":"b","value":""}]}`,
 		`{"operations":[{"op":"put","key":"a","value_base64":"AA=="},{"op":"put","key":"a","value":""}]}`, `{"operations":[]}`, `{"operations":null}`, `[]`, ``,

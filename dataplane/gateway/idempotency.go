@@ -34,7 +34,7 @@ func newIdempotency(role, key string, op *replica.Operation) *entry.Idempotency 
 	hashField(h, op.Format)
 	hashNumber(h, uint64(op.TTL))
 	c := &op.Condition
-	hashNumber(h, uint64(b2i(c.IfMatchAny)|b2i(c.IfNoneMatchAny)<<1))
+	hashNumber(h, uint64(b2i(c.IfMatchAny)|b2i(c.IfNoneMatchAny)<<1|b2i(op.KeepTTL)<<2))
 	for _, list := range [2][]entry.ETag{c.IfMatch, c.IfNoneMatch} {
 		list = sortedETags(list)
 		hashNumber(h, uint64(len(list)))

@@ -26,6 +26,7 @@ func TestFingerprint(t *testing.T) {
 	for name, edit := range map[string]func(op *replica.Operation){
 		"method":           func(op *replica.Operation) { op.Action = replica.Delete },
 		"body":             func(op *replica.Operation) { op.Value = []byte("w") },
+		"keep_ttl":         func(op *replica.Operation) { op.KeepTTL = true },
 		"ttl":              func(op *replica.Operation) { op.TTL = time.Second },
 		"If-Match":         func(op *replica.Operation) { op.Condition.IfMatch = []entry.ETag{{Lineage: 1, Sequence: 2}} },
 		"If-None-Match":    func(op *replica.Operation) { op.Condition.IfNoneMatch = []entry.ETag{{Lineage: 1, Sequence: 2}} },

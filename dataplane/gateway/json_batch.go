@@ -30,7 +30,7 @@ type batchResult struct {
 
 // batchMembers has the members that the operations of a batch may have.
 var batchMembers = map[string]members{
-	"get": conditionMembers, "put": valueMembers | memberTTL | formatMembers | conditionMembers,
+	"get": conditionMembers, "put": valueMembers | ttlMembers | formatMembers | conditionMembers,
 	"delete": conditionMembers, "touch": memberTTL | conditionMembers,
 }
 
@@ -79,6 +79,7 @@ func (o *jsonOperation) fill(op *replica.Operation) (err error) {
 	if op.TTL, err = o.ttl(); err != nil {
 		return err
 	}
+	op.KeepTTL = o.KeepTTL != nil
 	if op.Format, err = o.format(); err != nil {
 		return err
 	}

@@ -62,6 +62,7 @@ type jsonOperation struct {
 	jsonKey
 	jsonValue
 	TTL             *string `json:"ttl,omitempty"`
+	KeepTTL         *bool   `json:"keep_ttl,omitempty"`
 	ContentType     *string `json:"content_type,omitempty"`
 	ContentEncoding *string `json:"content_encoding,omitempty"`
 	IfMatch         *string `json:"if_match,omitempty"`
@@ -70,12 +71,13 @@ type jsonOperation struct {
 }
 
 // members is a set of optional members of an operation.
-type members uint8
+type members uint16
 
 const (
 	memberValue members = 1 << iota
 	memberValueBase64
 	memberTTL
+	memberKeepTTL
 	memberContentType
 	memberContentEncoding
 	memberIfMatch
@@ -83,17 +85,18 @@ const (
 	memberDelta
 
 	valueMembers     = memberValue | memberValueBase64
+	ttlMembers       = memberTTL | memberKeepTTL
 	formatMembers    = memberContentType | memberContentEncoding
 	conditionMembers = memberIfMatch | memberIfNoneMatch
 )
 
 // memberNames has the names in the order of the bits.
-var memberNames = [...]string{"value", "value_base64", "ttl", "content_type", "content_encoding", "if_match", "if_none_match", "delta"}
+var memberNames = [...]string{"value", "value_base64", "ttl", "keep_ttl", "content_type", "content_encoding", "if_match", "if_none_match", "delta"}
 
 // members returns the optional members that the operation has.
 func (o *jsonOperation) members() (m members) {
 	for i, given := range [len(memberNames)]bool{
-		o.Value != nil, o.ValueBase64 != nil, o.TTL != nil, o.ContentType != nil, o.ContentEncoding != nil, o.IfMatch != nil, o.IfNoneMatch != nil, o.Delta != nil,
+		o.Value != nil, o.ValueBase64 != nil, o.TTL != nil, o.KeepTTL != nil, o.ContentType != nil, o.ContentEncoding != nil, o.IfMatch != nil, o.IfNoneMatch != nil, o.Delta != nil,
 	} {
 		if given {
 			m |= 1 << i
@@ -110,13 +113,16 @@ func (o *jsonOperation) checkMembers(allowed map[string]members) error {
 		return fmt.Errorf("op %s does not exist here; use one of %s", quoteInput(o.Op), strings.Join(slices.Sorted(maps.Keys(allowed)), ", "))
 	}
 	if other := o.members() &^ meaningful; other != 0 {
-		return fmt.Errorf("%s has no meaning for %s; leave it out", memberNames[bits.TrailingZeros8(uint8(other))], o.Op)
+		return fmt.Errorf("%s has no meaning for %s; leave it out", memberNames[bits.TrailingZeros16(uint16(other))], o.Op)
 	}
 	return nil
 }
 
 // ttl returns the time to live, or noTTL.
 func (o *jsonOperation) ttl() (time.Duration, error) {
+	if o.KeepTTL != nil && (!*o.KeepTTL || o.TTL != nil) {
+		return 0, errors.New("keep_ttl can only be true, in a put without ttl")
+	}
 	if o.TTL == nil {
 		if o.Op == "touch" {
 			return 0, errors.New("a touch needs a ttl, such as 30s or none")

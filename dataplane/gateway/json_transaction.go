@@ -28,7 +28,7 @@ type jsonCheck struct {
 
 // transactionMembers has the members that the operations of a transaction may have.
 var transactionMembers = map[string]members{
-	"get": 0, "put": valueMembers | memberTTL | formatMembers, "delete": 0, "touch": memberTTL, "increment": memberDelta | memberTTL | formatMembers,
+	"get": 0, "put": valueMembers | ttlMembers | formatMembers, "delete": 0, "touch": memberTTL, "increment": memberDelta | memberTTL | formatMembers,
 }
 
 var transactionActions = map[string]transaction.Action{
@@ -156,7 +156,8 @@ func (o *jsonOperation) fillTransaction(to *transaction.Op) (err error) {
 	if to.TTL, err = o.ttl(); err != nil {
 		return err
 	}
-	to.HasTTL, to.HasFormat = o.TTL != nil, o.ContentType != nil || o.ContentEncoding != nil
+	to.KeepTTL = o.KeepTTL != nil || to.Action == transaction.Increment && o.TTL == nil
+	to.HasFormat = o.ContentType != nil || o.ContentEncoding != nil
 	to.Format, err = o.format()
 	return err
 }

@@ -47,6 +47,7 @@ type query struct {
 	timeout   time.Duration
 	stale     bool
 	ttl       time.Duration // is the time to live of a PUT or PATCH, or noTTL
+	keepTTL   bool          // a PUT keeps the expiry of the key's value
 	wait      time.Duration // is how long a GET waits for a change, or noWait
 	ignoreTTL bool          // a GET does not wait for a new time of expiry
 }
@@ -108,6 +109,10 @@ func (g *Gateway) parseQuery(r *http.Request, kind requestKind) (q query, p *pro
 			if q.ttl, err = parseTTL(list[0]); err != nil {
 				return q, badTTL.with(err.Error())
 			}
+		case "keep_ttl":
+			if q.keepTTL = true; kind != kindPut || list[0] != "true" || values.Has("ttl") {
+				return q, badTTL.with("keep_ttl can only be true, in a PUT without ttl")
+			}
 		case "wait":
 			if q.wait, err = parseWait(list[0]); err != nil {
 				return q, badTimeout.with(err.Error())
@@ -117,7 +122,7 @@ func (g *Gateway) parseQuery(r *http.Request, kind requestKind) (q query, p *pro
 				return q, badParameter.with("ignore " + quoteInput(list[0]) + " is not supported; use ttl")
 			}
 		default:
-			return q, badParameter.with("unknown query parameter " + quoteInput(name) + "; use timeout, consistency, ttl, wait or ignore")
+			return q, badParameter.with("unknown query parameter " + quoteInput(name) + "; use timeout, consistency, ttl, keep_ttl, wait or ignore")
 		}
 	}
 	if p = checkWait(values, kind); p != nil {

@@ -71,7 +71,7 @@ func (req *writeRequest) parseHeader() (p *problem) {
 	if p != nil {
 		return p
 	}
-	req.timeout, req.op.TTL = q.timeout, q.ttl
+	req.timeout, req.op.TTL, req.op.KeepTTL = q.timeout, q.ttl, q.keepTTL
 	if req.op.Condition, p = parseConditions(req.r); p != nil {
 		return p
 	}

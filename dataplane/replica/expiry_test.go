@@ -190,3 +190,29 @@ func TestIdlePartitionWithTTLLogsTime(t *testing.T) {
 		t.Fatalf("got %d entries in %v, want 1", grown, timeEntryInterval)
 	}
 }
+
+// A put with KeepTTL takes the expiry of the newest value, committed or not. An expired value has none to give.
+func TestPutKeepsExpiry(t *testing.T) {
+	t.Parallel()
+	c := clusterWithShortTTL(t)
+	keep := func(tag string) entry.LoggedTime {
+		op := c.operation(tag, Put, "k", "w")
+		op.KeepTTL = true
+		c.do("n1", op)
+		return c.nodes["n1"].shard.replicas[0].uncommitted["k"].Expires
+	}
+	c.advance(100 * time.Millisecond)
+	c.nodes["n2"].stalled = true
+	if got := keep("after the expiry"); got != entry.Never {
+		t.Errorf("after an expired value: got expiry %d, want none", got)
+	}
+	touch := c.operation("touch", Touch, "k", "")
+	touch.TTL = time.Minute
+	c.do("n1", touch)
+	c.wantNoAnswer("touch")
+	want := c.nodes["n1"].shard.replicas[0].uncommitted["k"].Expires
+	c.advance(10 * time.Millisecond)
+	if got := keep("after the touch"); got != want || want == entry.Never {
+		t.Errorf("after an uncommitted touch: got expiry %d, want %d", got, want)
+	}
+}

@@ -65,6 +65,7 @@ type Operation struct {
 	// Transaction is the decoded Value of a Transact, and shares memory with Value.
 	Transaction *transaction.Transaction
 	TTL         time.Duration // a Put or Touch has a time to live, in whole milliseconds; zero: no expiry
+	KeepTTL     bool          // a Put keeps the expiry of the key's value, if there is one; TTL is zero then
 	Format      entry.Format  // a Put has the format of its value
 	// MaxValueSize is the size of the largest value, in bytes, that the sender of a Get has memory
 	// for; zero: any size. The driver omits larger values from the answer. The replica ignores the field.

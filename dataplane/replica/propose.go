@@ -104,11 +104,12 @@ func (r *replica) write(op Operation) {
 		r.queue = append(r.queue, op)
 		return
 	}
-	r.logWrite(&op, ok)
+	r.logWrite(&op, current, ok)
 }
 
-// logWrite logs the effect of a write. The answer waits until the entry commits.
-func (r *replica) logWrite(op *Operation, existed bool) {
+// logWrite logs the effect of a write. The answer waits until the entry commits. If existed is set,
+// current describes the key's value.
+func (r *replica) logWrite(op *Operation, current entry.Version, existed bool) {
 	e := &entry.Entry{
 		Kind: entry.Put, Existed: existed, Request: op.Request, LowestOpen: op.LowestOpen,
 		Key: op.Key, Value: op.Value, Format: op.Format, Idempotency: op.Idempotency,
@@ -127,6 +128,8 @@ func (r *replica) logWrite(op *Operation, existed bool) {
 	}
 	if op.TTL > 0 {
 		e.Expires = r.loggedNow() + entry.LoggedTime(op.TTL/time.Millisecond)
+	} else if op.KeepTTL && existed {
+		e.Expires = current.Expires
 	}
 	r.appendOwnEntry(e)
 	r.addWaiter(waiter{sequence: e.Sequence, tag: op.Tag, deadline: op.Deadline})

@@ -189,6 +189,8 @@ func (j *judgement) refuse(why transaction.Refusal, operation int) {
 func (j *judgement) fill(w *entry.Entry, o *transaction.Op, version entry.Version, result *transaction.OperationResult) (transaction.Refusal, error) {
 	if o.TTL > 0 {
 		w.Expires = j.loggedNow() + entry.LoggedTime(o.TTL/time.Millisecond)
+	} else if o.KeepTTL && w.Existed {
+		w.Expires = version.Expires
 	}
 	switch o.Action {
 	case transaction.Put:
@@ -217,9 +219,6 @@ func (j *judgement) increment(w *entry.Entry, o *transaction.Op, version entry.V
 		}
 		if old, err = strconv.ParseInt(string(value), 10, 64); err != nil || strconv.FormatInt(old, 10) != string(value) {
 			return transaction.NotAnInteger, nil
-		}
-		if !o.HasTTL {
-			w.Expires = version.Expires
 		}
 		if !o.HasFormat {
 			w.Format = version.Format

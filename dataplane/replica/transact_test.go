@@ -65,7 +65,7 @@ func getOp(key string) transaction.Op {
 }
 
 func addOp(key string, delta int64) transaction.Op {
-	return transaction.Op{Action: transaction.Increment, Key: []byte(key), Delta: delta}
+	return transaction.Op{Action: transaction.Increment, Key: []byte(key), Delta: delta, KeepTTL: true}
 }
 
 func TestTransactionChangesKeysTogether(t *testing.T) {
@@ -172,7 +172,7 @@ func TestIncrementKeepsTTLAndFormat(t *testing.T) {
 		t.Errorf("got version %+v, want expiry and format of %+v", after, before)
 	}
 	add := addOp("k", 1)
-	add.HasTTL = true
+	add.KeepTTL = false
 	c.transact("none", true, transaction.Transaction{Then: []transaction.Op{add}})
 	if after, _, _ = c.nodes["n1"].state.Lookup([]byte("k")); after.Expires != 0 {
 		t.Errorf("the value expires at %d, want never", after.Expires)
@@ -254,7 +254,7 @@ func TestTransactionThatIsTooLarge(t *testing.T) {
 	c.do("n1", c.operation("a", Put, "a", half))
 	c.do("n1", c.operation("b", Put, "b", half))
 	touch := func(key string) transaction.Op {
-		return transaction.Op{Action: transaction.Touch, Key: []byte(key), TTL: time.Hour, HasTTL: true}
+		return transaction.Op{Action: transaction.Touch, Key: []byte(key), TTL: time.Hour}
 	}
 	for tag, branch := range map[string][]transaction.Op{"read": {getOp("a"), getOp("b")}, "touch": {touch("a"), touch("b")}} {
 		if r := c.transact(tag, false, transaction.Transaction{Then: branch}); r.Refusal != transaction.TooLarge || r.Refused != 1 {

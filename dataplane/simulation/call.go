@@ -43,6 +43,7 @@ type call struct {
 	// transaction is that of a Transact. Its keys are in the partition of key.
 	transaction *transaction.Transaction
 	ttl         time.Duration
+	keepTTL     bool // puts and increments keep the expiry; ttl is zero then
 	format      entry.Format
 	// idempotency is shared with the calls that repeat this one; nil: no Idempotency-Key.
 	idempotency *entry.Idempotency
@@ -74,6 +75,9 @@ func (c *call) String() string {
 	}
 	if c.ttl > 0 {
 		s += fmt.Sprintf(" ttl %v", c.ttl)
+	}
+	if c.keepTTL {
+		s += " keep ttl"
 	}
 	switch {
 	case c.condition.IfMatchAny:
@@ -128,6 +132,8 @@ func (w *world) startCall() {
 	}
 	if c.action != replica.Get && c.action != replica.Delete && w.chance(w.profile.ttls) {
 		c.ttl = w.drawDuration(3 * time.Second).Round(time.Millisecond)
+	} else if c.action == replica.Put {
+		c.keepTTL = w.chance(w.profile.ttls)
 	}
 	if w.chance(0.1) {
 		c.condition, c.format = replica.Condition{}, ""
@@ -168,7 +174,7 @@ func (c *call) setIdempotencyKey() {
 	default:
 		c.key, c.action, c.value = earlier.key, earlier.action, earlier.value
 		c.condition, c.ttl, c.format, id = earlier.condition, earlier.ttl, earlier.format, earlier.idempotency
-		c.transaction = earlier.transaction
+		c.transaction, c.keepTTL = earlier.transaction, earlier.keepTTL
 		w.coverage[repeatedCalls]++
 	}
 	c.idempotency = id

@@ -168,6 +168,7 @@ var counterNames = [counters]string{
 	keysReused:           "idempotency keys reused for another request",
 	valuesExpired:        "expired values",
 	valuesRefreshed:      "touched values",
+	expiriesKept:         "writes that kept an expiry",
 	listsMade:            "lists of a partition",
 	secondaryLists:       "of these at a secondary",
 	transactionsApplied:  "transactions that changed keys",

@@ -183,6 +183,7 @@ const (
 	keysReused
 	valuesExpired
 	valuesRefreshed
+	expiriesKept
 	listsMade
 	secondaryLists
 	transactionsApplied

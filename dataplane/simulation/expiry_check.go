@@ -36,7 +36,7 @@ func (t *groundTruth) checkExpiry(k *keyHistory, e *entry.Entry) {
 	if was.put.Expires > e.LoggedAt {
 		w.fail("%s: %q expires at sequence %d in logged time %d, want %d or later", t.id, e.Key, e.Sequence, e.LoggedAt, was.put.Expires)
 	}
-	c := w.callsByRequest[was.put.Request]
+	c := was.ttlFrom
 	if c == nil {
 		return
 	}
@@ -59,6 +59,29 @@ func (t *groundTruth) checkRefreshed(k *keyHistory, e *entry.Entry) {
 	}
 }
 
+// checkKeptExpiry checks that a write with keepTTL has the expiry of the value before it, or none if there
+// was no value. The method returns the call that chose the write's expiry.
+func (t *groundTruth) checkKeptExpiry(k *keyHistory, e *entry.Entry) *call {
+	c := t.w.callsByRequest[e.Request]
+	if c == nil || !c.keepTTL || e.Kind != entry.Put || e.Refreshed {
+		return c
+	}
+	want, from := entry.Never, c
+	if n := len(k.versions); n > 0 && k.versions[n-1].present {
+		want, from = k.versions[n-1].put.Expires, k.versions[n-1].ttlFrom
+	}
+	if e.Expires != want {
+		t.w.fail("%s: %s gives %q the expiry %d at sequence %d, want %d", t.id, c, e.Key, e.Expires, e.Sequence, want)
+	}
+	if want != entry.Never {
+		t.w.coverage[expiriesKept]++
+		if want <= e.LoggedAt {
+			t.w.fail("%s: %s keeps the expiry %d of %q, which has passed in logged time %d", t.id, c, want, e.Key, e.LoggedAt)
+		}
+	}
+	return from
+}
+
 // expiryGrace is how long a value may outlive its TTL after all faults have ended: for a
 // takeover, a slow clock and the sweep.
 const expiryGrace = 4 * time.Second
@@ -71,7 +94,7 @@ func (w *world) isOverdue(t *groundTruth, s *keyVersion, at instant) bool {
 	if !s.present || s.put.Expires == 0 || !w.healed {
 		return false
 	}
-	c := w.callsByRequest[s.put.Request]
+	c := s.ttlFrom
 	since := max(s.at, max(w.healedAt, t.lastCopyStartedAt).add(expiryGrace))
 	return c != nil && at > since.add(time.Duration(float64(c.ttl)/minClockRate)+300*time.Millisecond)
 }

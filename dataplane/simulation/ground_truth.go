@@ -48,6 +48,7 @@ type keyVersion struct {
 	value    []byte
 	at       instant // the instant at which the first replica applied the write
 	put      *entry.Entry
+	ttlFrom  *call // the call that chose when the value expires; nil: there is none
 }
 
 // whenCommitted is the event for checkCopies at a commit.
@@ -105,7 +106,8 @@ func (t *groundTruth) checkApplied(by *replicaState, e *entry.Entry) {
 		write := e.Write(i)
 		k := t.key(write.Key)
 		t.checkRefreshed(k, write)
-		k.versions = append(k.versions, keyVersion{e.Sequence, write.Kind == entry.Put, write.Value, w.now, write})
+		ttlFrom := t.checkKeptExpiry(k, write)
+		k.versions = append(k.versions, keyVersion{e.Sequence, write.Kind == entry.Put, write.Value, w.now, write, ttlFrom})
 		t.checkExpiry(k, write)
 	}
 	t.checkIdempotency(e)

@@ -34,7 +34,7 @@ func (p *process) handleCall(c *call) {
 	now := p.now()
 	q := &request{p: p, call: c, op: replica.Operation{
 		Action: c.action, Partition: c.key.partition, Key: c.key.name, Value: c.value, Condition: c.condition,
-		TTL: c.ttl, Format: c.format, Idempotency: c.idempotency, Deadline: now.Add(c.timeout),
+		TTL: c.ttl, KeepTTL: c.keepTTL && c.action == replica.Put, Format: c.format, Idempotency: c.idempotency, Deadline: now.Add(c.timeout),
 	}}
 	action := c.action
 	if c.transaction != nil {

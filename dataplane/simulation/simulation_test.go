@@ -109,7 +109,7 @@ func TestSchedulesMeetRareEvents(t *testing.T) {
 		faultCoordinatorCutOneWay, faultCoordinatorCutBothWays, faultCoordinatorIsolated, faultStaleLeader, faultFollowerStalled, faultLeaderStalled,
 		staleLeaders, staleProposals, raftLeasesLost, commandsLost, oldMapsStreamed, mapStreamsMoved,
 		proposalsDropped, entriesSlowed, learnersGivenUp, slowNodesFound, slowDisksFound,
-		valuesExpired, valuesRefreshed, listsMade, secondaryLists, transactionsApplied, transactionsDecided,
+		valuesExpired, valuesRefreshed, expiriesKept, listsMade, secondaryLists, transactionsApplied, transactionsDecided,
 		watchesSynced, watchesResumed, watchesRestarted, changesWatched,
 		adminRepeated, adminAnswersLost, adminAttemptsLate, adminResultsLate, adminRefused, adminUnknown,
 	} {

@@ -54,12 +54,12 @@ func (c *call) drawBranch(keys []*key) (branch []transaction.Op) {
 		}
 		o := transaction.Op{Action: transaction.Get, Key: k.name}
 		if !reads {
-			o = transaction.Op{Action: transaction.Action(2 + w.pick(4)), Key: k.name, TTL: c.ttl, HasTTL: true}
+			o = transaction.Op{Action: transaction.Action(2 + w.pick(4)), Key: k.name, TTL: c.ttl}
 			switch o.Action {
 			case transaction.Put:
-				o.Value = []byte(strconv.Itoa(w.pick(3)))
+				o.Value, o.KeepTTL = []byte(strconv.Itoa(w.pick(3))), c.keepTTL
 			case transaction.Increment:
-				o.Delta = [...]int64{1, -1, 0, math.MaxInt64}[w.pick(4)]
+				o.Delta, o.KeepTTL = [...]int64{1, -1, 0, math.MaxInt64}[w.pick(4)], c.keepTTL
 			default:
 			}
 		}

@@ -72,7 +72,9 @@ func (o *Op) walk(w *codec.Walker) {
 	codec.Uint(w, &o.Action, "action")
 	w.Check(o.Action >= Get && o.Action <= lastAction, "action")
 	walkKey(w, &o.Key)
-	if codec.Bool(w, &o.HasTTL, "has ttl") {
+	if codec.Bool(w, &o.KeepTTL, "keep ttl") {
+		w.Check(o.Action == Put || o.Action == Increment, "keep ttl")
+	} else {
 		codec.Duration(w, &o.TTL, "ttl")
 	}
 	if codec.Bool(w, &o.HasFormat, "has format") {

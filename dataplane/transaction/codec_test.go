@@ -20,9 +20,9 @@ func examples() []*Transaction {
 			{Key: key, Condition: HasValue, Value: []byte("v")}, {Key: key, Condition: HasValue, Value: []byte{}},
 		}, Then: []Op{{Action: Get, Key: key}}, ReturnCurrent: true},
 		{Then: []Op{
-			{Action: Put, Key: key, Value: []byte("v"), TTL: time.Second, HasTTL: true, Format: "text/plain", HasFormat: true},
-			{Action: Delete, Key: []byte("b")}, {Action: Touch, Key: []byte("c"), HasTTL: true},
-			{Action: Increment, Key: []byte("d"), Delta: math.MinInt64},
+			{Action: Put, Key: key, Value: []byte("v"), TTL: time.Second, Format: "text/plain", HasFormat: true},
+			{Action: Delete, Key: []byte("b")}, {Action: Touch, Key: []byte("c")},
+			{Action: Increment, Key: []byte("d"), Delta: math.MinInt64, KeepTTL: true},
 		}, Else: []Op{{Action: Delete, Key: key}}},
 	}
 }

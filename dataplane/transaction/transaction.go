@@ -74,10 +74,10 @@ type Op struct {
 	Action Action
 	Key    []byte
 	Value  []byte // the value of a Put
-	// TTL is in whole milliseconds; zero means that the value does not expire. Without HasTTL, an
-	// Increment keeps the old one.
-	TTL    time.Duration
-	HasTTL bool
+	// TTL is in whole milliseconds; zero means that the value does not expire.
+	TTL time.Duration
+	// KeepTTL makes a Put or an Increment keep the expiry of the key's value, if there is one. TTL is zero then.
+	KeepTTL bool
 	// Format is that of the new value. Without HasFormat, an Increment keeps the old one.
 	Format    entry.Format
 	HasFormat bool

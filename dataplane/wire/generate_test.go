@@ -183,6 +183,9 @@ func drawOperation(t *rapid.T) replica.Operation {
 		}
 		op.Action, op.Key, op.Value, op.Transaction = replica.Transact, nil, encoded, decoded
 	}
+	if op.Action == replica.Put && rapid.Bool().Draw(t, "keep ttl") {
+		op.TTL, op.KeepTTL = 0, true
+	}
 	return op
 }
 

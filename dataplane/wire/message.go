@@ -16,7 +16,7 @@ import (
 
 // Version is the version of all encodings in this package. Nodes send the version in their handshake
 // and connect only to nodes with the same version. Raise the version whenever an encoding changes.
-const Version = 14
+const Version = 15
 
 // ErrMalformed is wrapped by all errors of the decoders. The bytes are truncated, changed,
 // or of another version.

@@ -88,6 +88,8 @@ func walkOperation(w *codec.Walker, op *replica.Operation, remaining *time.Durat
 	walkETags(w, &op.Condition.IfMatch, &op.Condition.IfMatchAny, "if-match")
 	walkETags(w, &op.Condition.IfNoneMatch, &op.Condition.IfNoneMatchAny, "if-none-match")
 	codec.Duration(w, &op.TTL, "ttl")
+	codec.Bool(w, &op.KeepTTL, "keep ttl")
+	w.Check(!op.KeepTTL || op.Action == replica.Put && op.TTL == 0, "keep ttl")
 	codec.Size(w, &op.MaxValueSize, "max value size")
 	op.Format.Walk(w)
 	codec.Bytes(w, &op.Key, "key")

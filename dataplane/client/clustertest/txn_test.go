@@ -50,3 +50,43 @@ func TestTxn(t *testing.T) {
 		t.Errorf("after refused transactions: got %v, %v, want the old count", v, err)
 	}
 }
+
+func TestKeepTTL(t *testing.T) {
+	t.Parallel()
+	c, ctx := newRealClient(t, client.Config{}), t.Context()
+	for name, put := range map[string]func(key string, options ...client.Option) error{
+		"put": func(key string, options ...client.Option) error {
+			_, err := c.Put(ctx, key, []byte("v"), options...)
+			return err
+		},
+		"batch": func(key string, options ...client.Option) error {
+			_, err := c.Batch(ctx, []client.Op{client.PutOp(key, []byte("v"), options...)})
+			return err
+		},
+		"transaction": func(key string, options ...client.Option) error {
+			_, err := c.Txn().Then(client.PutOp(key, []byte("v"), options...)).Do(ctx)
+			return err
+		},
+	} {
+		key := rand.Text()
+		for i, step := range []struct {
+			options []client.Option
+			expires bool
+		}{
+			{[]client.Option{client.KeepTTL()}, false}, // the key is absent
+			{[]client.Option{client.TTL(time.Hour)}, true},
+			{[]client.Option{client.KeepTTL()}, true},
+			{nil, false},
+		} {
+			if err := put(key, step.options...); err != nil {
+				t.Fatalf("%s, step %d: %v", name, i, err)
+			}
+			if v, err := c.Get(ctx, key); err != nil || (v.ExpiresIn > 0) != step.expires {
+				t.Errorf("%s, step %d: got %+v, %v, want a value that expires: %v", name, i, v, err, step.expires)
+			}
+		}
+		if err := put(key, client.KeepTTL(), client.TTL(time.Hour)); !errors.Is(err, client.ErrInvalid) {
+			t.Errorf("%s with both options: got %v, want ErrInvalid", name, err)
+		}
+	}
+}
