@@ -1,0 +1,128 @@
+// Keys and values are bytes. The Data view holds them as binary strings, with one character for each byte, as atob
+// returns them. This module converts them, and shows them as text. Nothing here makes HTML.
+
+const strictDecoder = new TextDecoder('utf-8', { fatal: true, ignoreBOM: true });
+
+export function toArray(binary) {
+  const array = new Uint8Array(binary.length);
+  for (let i = 0; i < array.length; i++) array[i] = binary.charCodeAt(i);
+  return array;
+}
+
+export function fromArray(array) {
+  const step = 8192; // a call takes a limited number of arguments
+  let binary = '';
+  for (let i = 0; i < array.length; i += step) binary += String.fromCharCode(...array.subarray(i, i + step));
+  return binary;
+}
+
+export const fromText = (text) => fromArray(new TextEncoder().encode(text));
+
+// toText returns null if the bytes are not UTF-8.
+export function toText(binary) {
+  try {
+    return strictDecoder.decode(toArray(binary));
+  } catch {
+    return null;
+  }
+}
+
+// member returns the bytes of an object's NAME or NAME_base64, or undefined.
+export function member(object, name) {
+  if (object[name] !== undefined) return fromText(object[name]);
+  return object[`${name}_base64`] === undefined ? undefined : atob(object[`${name}_base64`]);
+}
+
+// asMember is the reverse of member.
+export function asMember(name, binary) {
+  const text = toText(binary);
+  return text === null ? { [`${name}_base64`]: btoa(binary) } : { [name]: text };
+}
+
+const hex = (byte) => byte.charCodeAt(0).toString(16).padStart(2, '0');
+const escaped = (binary) => [...binary].map((byte) => `\\x${hex(byte)}`).join('');
+
+// UNUSUAL matches a backslash that looks like an escape, what may be a character of UTF-8, and other bytes outside ASCII.
+const UNUSUAL = /\\(?=x[\da-fA-F]{2})|[\xc2-\xdf][\x80-\xbf]|[\xe0-\xef][\x80-\xbf]{2}|[\xf0-\xf4][\x80-\xbf]{3}|[^ -~]/g;
+
+// label shows a key. Bytes that are invisible or not UTF-8 become \xNN, so different keys have different labels.
+export const label = (key) => key.replace(UNUSUAL, (binary) => {
+  const text = toText(binary);
+  return text === null || /[\p{C}\p{Z}\\]/u.test(text) ? escaped(binary) : text;
+});
+
+// parseLabel is the reverse of label, for what the visitor types.
+export const parseLabel = (text) => fromText(text).replace(/\\x([\da-fA-F]{2})/g, (_, n) => String.fromCharCode(parseInt(n, 16)));
+
+// shellWord quotes bytes for a command line.
+export function shellWord(binary) {
+  if (/^[\w/.:-]+$/.test(binary)) return binary;
+  return /^[ -&(-~]*$/.test(binary) ? `'${binary}'` : `$'${binary.replace(/[^\w/.:-]/g, escaped)}'`;
+}
+
+// MAX_EDITED is the size of the largest text in the editor, in bytes. Browsers become slow with more.
+const MAX_EDITED = 1 << 20;
+
+// whyNotEditable says why a value would not survive the editor byte for byte, or returns ''.
+export function whyNotEditable({ data, text, encoding }) {
+  if (encoding) return `it has the encoding ${encoding}`;
+  if (text === null) return 'it is not UTF-8';
+  if (data.length > MAX_EDITED) return 'it is larger than 1 MiB';
+  if (text.includes('\r')) return 'it has carriage returns (CRLF), which browsers change';
+  if (text.includes('\0')) return 'it has NUL bytes';
+  return text.startsWith('\ufeff') ? 'it begins with a byte order mark' : '';
+}
+
+export function isJSON(text) {
+  try {
+    JSON.parse(text);
+    return text !== null;
+  } catch {
+    return false;
+  }
+}
+
+const JSON_TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s"{}[\],:]+/g;
+const MAX_INDENT = 32;
+
+// indentJSON changes only white space. JSON.stringify would round numbers of 64 bits, and reorder or drop members.
+export function indentJSON(text) {
+  let depth = 0;
+  const newline = (change) => `\n${'  '.repeat(Math.min((depth += change), MAX_INDENT))}`;
+  return text.match(JSON_TOKEN).map((token) => {
+    if (token === '{' || token === '[') return token + newline(1);
+    if (token === '}' || token === ']') return newline(-1) + token;
+    if (token === ',') return token + newline(0);
+    return token === ':' ? ': ' : token;
+  }).join('');
+}
+
+// dump shows bytes as hexdump does.
+export function dump(binary) {
+  return (binary.match(/[^]{1,16}/g) ?? []).map((row, i) => {
+    const offset = (16 * i).toString(16).padStart(6, '0');
+    return `${offset}  ${[...row].map(hex).join(' ').padEnd(47)}  ${row.replace(/[^ -~]/g, '.')}`;
+  }).join('\n');
+}
+
+// LOOK_AHEAD is how many lines changedLines searches for a line that both texts have.
+const LOOK_AHEAD = 50;
+
+// changedLines returns the lines to remove from one text, and to add, to get another. It may name more lines than
+// necessary, but never too few.
+export function changedLines(before, after) {
+  const [old, now] = [before.split('\n'), after.split('\n')];
+  while (old.length && old.at(-1) === now.at(-1)) {
+    old.pop();
+    now.pop();
+  }
+  const added = (lines) => lines.map((line) => `+ ${line}`);
+  const changes = [];
+  let next = 0;
+  for (const line of old) {
+    const skipped = now.slice(next, next + LOOK_AHEAD).indexOf(line);
+    changes.push(skipped < 0 ? `− ${line}` : added(now.slice(next, next + skipped)));
+    next += skipped + 1;
+  }
+  return [...changes.flat(), ...added(now.slice(next))];
+}

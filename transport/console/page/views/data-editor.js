@@ -1,0 +1,180 @@
+// The forms of the Data view: the editor of a value, and the form for a new key.
+import { Problem, randomID } from '../api.js';
+import { Action, Prose, bytes, html, isUnknown, sentence, useEffect, useLayoutEffect, useMemo, useRef, useState } from '../ui.js';
+import { changedLines, fromArray, fromText, isJSON, label, parseLabel, shellWord, whyNotEditable } from './data-bytes.js';
+import { goTo, linkTo } from './data-place.js';
+import { TO_CHANGE, missing, put, write } from './data-requests.js';
+
+// AS_TYPED keeps a browser from correcting a field, and from sending it to a spelling service.
+export const AS_TYPED = { spellcheck: false, autocomplete: 'off', autocapitalize: 'off' };
+
+// drafts has the open editors by key. A draft stays while the visitor looks at other keys or views.
+const drafts = new Map();
+const NEW_KEY = ''; // names the draft of Create, because no key is empty
+
+export const hasDraft = (key) => drafts.has(key) && drafts.get(key).text !== (drafts.get(key).seen?.text ?? '');
+
+addEventListener('beforeunload', (e) => [...drafts.keys()].some(hasDraft) && e.preventDefault());
+
+// useDraft is useState for the draft of a key. Each change of a draft makes another request, which gets a new ID.
+export function useDraft(key) {
+  const [, redraw] = useState();
+  return [drafts.get(key), (draft) => {
+    if (draft) drafts.set(key, { ...draft, id: randomID() });
+    else drafts.delete(key);
+    redraw({});
+  }];
+}
+
+// draftOf begins with the stored text, never with its JSON view.
+export const draftOf = (seen) => ({ seen, text: seen.text, type: seen.type });
+
+// useSubmit runs the request of a draft, one at a time. The problem that it returns belongs to the present draft.
+function useSubmit(draft, send) {
+  const [{ busy = false, problem, id }, setOutcome] = useState({});
+  const submit = async () => {
+    if (busy) return;
+    setOutcome({ busy: true });
+    setOutcome(await send().then(() => ({}), (error) => ({ problem: error, id: draft.id })));
+  };
+  return { busy, problem: id === draft.id ? problem : undefined, submit };
+}
+
+const Refusal = ({ problem, children }) => html`<p class="refusal" role="alert">
+  <b>${isUnknown(problem) ? 'Outcome unknown. It is safe to repeat.' : 'Not saved.'}</b>
+  ${' '}<${Prose} text=${sentence(problem.message)} /> ${children}</p>`;
+
+// Heading takes the focus if the focused element has gone: after each step, and when a phone hides the list.
+export function Heading({ step, children }) {
+  const heading = useRef();
+  useEffect(() => {
+    const { activeElement, body } = document;
+    if (activeElement === body || !activeElement.getClientRects().length) heading.current.focus({ preventScroll: true });
+  }, [step]);
+  return html`<h1 ref=${heading} tabindex="-1">${children}</h1>`;
+}
+
+function useFocus() {
+  const field = useRef();
+  useLayoutEffect(() => field.current.focus(), []);
+  return field;
+}
+
+// Editor saves only over the value that the visitor has seen. After another client's change, it shows that change first.
+export function Editor({ name, value, draft, setDraft, change }) {
+  const { seen, text, type, id } = draft;
+  const { busy, problem, submit } = useSubmit(draft, async () => {
+    await change(() => write(name, seen, put(fromText(text), { type }), id), 'Saved.');
+    setDraft(null);
+  });
+  const mayBeOwnChange = busy || (problem && isUnknown(problem));
+  const conflict = value.etag !== seen.etag && !mayBeOwnChange;
+  const goOn = () => setDraft({ text, seen: value, type: value.etag && !whyNotEditable(value) ? value.type : type });
+  const save = () => conflict || submit();
+  const breaksJSON = useMemo(() => /json/i.test(type ?? '') && !isJSON(text), [text]);
+  return html`<textarea ref=${useFocus()} ...${AS_TYPED} aria-label="Value" value=${text} readonly=${busy}
+      rows=${Math.max(6, Math.min(18, (seen.text ?? text).split('\n', 18).length + 1))}
+      onInput=${(e) => setDraft({ ...draft, text: e.target.value })}
+      onKeyDown=${(e) => e.key === 'Enter' && (e.ctrlKey || e.metaKey) && save()} />
+    <p class="buttons"><button class="button primary" aria-disabled=${conflict || busy} onClick=${save}>Save</button>
+      <button class="button" disabled=${busy} onClick=${() => setDraft(null)}>Cancel</button>
+      ${breaksJSON ? html`<span class="state warn">This is not valid JSON.</span>` : html`<span class="muted">
+        ${seen.etag ? html`Saved only if the ETag is still <code>${seen.etag}</code>. Type and expiry stay.`
+          : 'Saved only if the key still has no value. The value will not expire.'}</span>`}</p>
+    ${conflict && html`<${Conflict} seen=${seen} value=${value} onGoOn=${goOn} onDiscard=${() => setDraft(null)} />`}
+    ${problem && !conflict && html`<${Refusal} problem=${problem} />`}`;
+}
+
+// Conflict stands below the editor, so the text does not move while the visitor types.
+function Conflict({ seen, value, onGoOn, onDiscard }) {
+  const notice = useRef();
+  useEffect(() => { notice.current.scrollIntoView({ block: 'nearest' }); }, []);
+  const reason = value.etag && whyNotEditable(value);
+  const lines = useMemo(() => (value.etag && !reason ? changedLines(seen.text ?? '', value.text) : []), [seen, value]);
+  let title = 'Another client changed this value while you edited it.', detail = 'The change:';
+  if (!value.etag) [title, detail] = ['This value was deleted, or has expired, while you edited it.', ''];
+  else if (reason) detail = `The editor cannot show the new value: ${reason}.`;
+  else if (!lines.length) detail = 'The stored text is the same as before. Its type or expiry may have changed.';
+  return html`<div class="notice" ref=${notice}>
+    <p role="alert"><b>${title}</b> Your text is not saved. ${detail}</p>
+    ${lines.length > 0 && html`<pre tabindex="0" role="region" aria-label="Changed lines">${lines.join('\n')}</pre>`}
+    <p class="buttons"><button class="button" onClick=${onGoOn}>Go on with my text</button>
+      <button class="button" onClick=${onDiscard}>Discard my text</button>
+      <span class="muted">If you go on and save, your text replaces the change.</span></p></div>`;
+}
+
+// MAX_VALUE is the size of the largest value, in bytes.
+const MAX_VALUE = 8 << 20;
+
+// FileButton lets the visitor choose a file, and calls onFile({ name, size, data }). A file that is too large has no data.
+export function FileButton({ needs, onFile, children }) {
+  const input = useRef();
+  const chosen = async ({ target }) => {
+    const [file] = target.files;
+    const data = file.size > MAX_VALUE ? undefined : fromArray(new Uint8Array(await file.arrayBuffer()));
+    target.value = ''; // the same file can be chosen again
+    onFile({ name: file.name, size: file.size, type: file.type, data });
+  };
+  return html`<input ref=${input} type="file" hidden onChange=${chosen} />
+    <${Action} needs=${needs} allowed=${!needs} onClick=${() => input.current.click()}>${children}</${Action}>`;
+}
+
+// commandLine returns a command for a key. rest is quoted already.
+export function commandLine(name, flags, key, ...rest) {
+  const end = key.startsWith('-') ? ['--'] : [];
+  return ['holdfast', name, ...[...flags, ...end, key].map(shellWord), ...rest].join(' ');
+}
+
+// writeFile writes a file's bytes. A transaction has no room for the largest values, because its limit includes the
+// key and the condition. The problem then has the command that does the same.
+export async function writeFile(key, seen, file, { type, encoding, ttl }, id) {
+  if (file.data === undefined) throw new Problem(413, 'value-too-large', `The file has ${bytes(file.size)}. A value may have 8 MiB.`);
+  await write(key, seen, put(file.data, { type, encoding, ttl }), id).catch((problem) => {
+    if (problem.code !== 'value-too-large') throw problem;
+    const flags = [
+      seen ? ['--if-match', seen.etag, '--keep-ttl'] : ['--if-absent'], type ? ['--content-type', type] : [],
+      encoding ? ['--content-encoding', encoding] : [], ttl && ttl !== 'none' ? ['--ttl', ttl] : [],
+    ].flat();
+    const command = commandLine('put', flags, key, '-', '<', shellWord(fromText(file.name)));
+    throw new Problem(413, problem.code, `The file is too large for the console. Run \`${command}\``);
+  });
+}
+
+// Create writes a key that has no value yet.
+export function Create({ caller, place, onWrite }) {
+  const [stored, setDraft] = useDraft(NEW_KEY);
+  const firstID = useMemo(randomID, []);
+  const empty = { name: label(place.key || place.prefix) + (place.key ? '' : place.begins), text: '', type: 'text/plain', ttl: '' };
+  const draft = stored ?? { ...empty, id: firstID };
+  const { name, text, type, file, id } = draft;
+  const key = parseLabel(name), options = { type: type.trim(), ttl: draft.ttl.trim() || 'none' };
+  const { busy, problem, submit } = useSubmit(draft, async () => {
+    await (file ? writeFile(key, null, file, options, id) : write(key, null, put(fromText(text), options), id));
+    setDraft(null);
+    onWrite();
+    if (isOpen.current) goTo({ ...place, key, create: false });
+  });
+  const isOpen = useRef(true);
+  useEffect(() => () => { isOpen.current = false; }, []);
+  const field = (member) => ({
+    ...AS_TYPED, name: member, value: draft[member], readonly: busy, onInput: (e) => setDraft({ ...draft, [member]: e.target.value }),
+  });
+  const needs = missing(caller, TO_CHANGE, key);
+  const cancel = () => {
+    setDraft(null);
+    goTo({ ...place, create: false });
+  };
+  return html`<form class="create" onSubmit=${(e) => { e.preventDefault(); if (!needs) submit(); }}><h1>New key</h1>
+    <label class="field">Key <input ref=${useFocus()} ...${field('name')} required /></label>
+    <div class="fields"><label class="field">Type <input ...${field('type')} /></label>
+      <label class="field">Time to live <input ...${field('ttl')} placeholder="none, or such as 15m" /></label></div>
+    ${file ? html`<p class="field">Value <code>${file.name}, ${bytes(file.size)}</code></p>`
+      : html`<label class="field">Value <textarea rows="8" ...${field('text')} /></label>`}
+    <p class="buttons">
+      <button class="button primary" aria-disabled=${busy || Boolean(needs)}>Create${needs && html` <small>needs ${needs}</small>`}</button>
+      <${FileButton} onFile=${(chosen) => setDraft({ ...draft, file: chosen, type: chosen.type })}>Use a file</${FileButton}>
+      <button type="button" class="button" disabled=${busy} onClick=${cancel}>Cancel</button>
+      <span class="muted">Created only if the key has no value yet.</span></p>
+    ${problem && html`<${Refusal} problem=${problem}>
+      ${problem.status === 412 && html`<a href=${linkTo({ ...place, key, create: false })}>Show it</a>`}</${Refusal}>`}</form>`;
+}

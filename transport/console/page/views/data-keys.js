@@ -1,0 +1,143 @@
+// The left side of the Data view: the folders and keys below a prefix, and their changes.
+import { Action, Prose, bytes, clock, duration, html, list, plural, sentence, useEffect, useRef, useState } from '../ui.js';
+import { label, member, parseLabel } from './data-bytes.js';
+import { AS_TYPED, hasDraft } from './data-editor.js';
+import { folderOf, goTo, linkTo } from './data-place.js';
+import { TO_CHANGE, grantsOf, listPage, missing, useRepeat, watch } from './data-requests.js';
+
+// TYPING is how long the list waits for the next typed character, in seconds. A list asks every node.
+const TYPING = 0.2;
+
+export function Crumbs({ place: { prefix, follow } }) {
+  const parts = [...prefix.matchAll(/[^/]*\/|[^/]+$/g)];
+  return html`<nav class="crumbs" aria-label="Prefix"><a href=${linkTo({ follow })}>All keys</a>
+    ${parts.map(({ 0: part, index }) => html`<span aria-hidden="true">/</span>
+      <a href=${linkTo({ prefix: prefix.slice(0, index + part.length), follow })}>
+        ${label(part.replace('/', '')) || html`<i>empty</i>`}</a>`)}</nav>`;
+}
+
+export function Keys({ caller, place, writes }) {
+  const scope = place.prefix + parseLabel(place.begins);
+  const changed = useRef(false); // the feed has seen a change that the list does not show yet
+  const cannotFollow = missing(caller, ['watch'], scope);
+  const mayCreateBelow = grantsOf(caller).some((g) => g.prefix.startsWith(scope) && !missing(caller, TO_CHANGE, g.prefix));
+  const cannotCreate = mayCreateBelow ? '' : missing(caller, TO_CHANGE, scope);
+  const open = (e) => {
+    e.preventDefault();
+    const { follow } = place;
+    location.hash = linkTo(scope.endsWith('/') ? { prefix: scope, follow } : { ...place, key: scope, create: false });
+  };
+  return html`<form class="tools" onSubmit=${open}>
+      <input ...${AS_TYPED} aria-label="Begins with" value=${place.begins} placeholder="Begins with…"
+        onInput=${(e) => goTo({ ...place, begins: e.target.value, after: '' })} />
+      ${cannotFollow ? html`<${Action} needs=${cannotFollow} allowed=${false}>Follow</${Action}>`
+        : html`<button type="button" class="button" aria-pressed=${place.follow}
+          onClick=${() => goTo({ ...place, follow: !place.follow })}>Follow</button>`}
+      <${Action} needs=${cannotCreate} allowed=${!cannotCreate}
+        onClick=${() => { location.hash = linkTo({ ...place, key: '', create: true }); }}>New key</${Action}></form>
+    ${place.follow && !cannotFollow && html`<${Feed} key="feed ${scope}" scope=${scope} place=${place} changed=${changed} />`}
+    ${missing(caller, ['list'], scope) ? html`<${Grants} caller=${caller} scope=${scope} place=${place} />`
+      : html`<${Page} key="page ${place.prefix}" caller=${caller} scope=${scope} place=${place} writes=${writes} changed=${changed} />`}`;
+}
+
+// Grants stands in place of a list that the caller may not read. It shows the granted prefixes below.
+function Grants({ caller, scope, place: { follow } }) {
+  const below = [...new Set(grantsOf(caller).map((g) => g.prefix))].filter((p) => p.startsWith(scope) && p !== scope).sort();
+  return html`<ul class="keys">${below.map((prefix) => html`<li key=${prefix}>
+      <a href=${linkTo({ prefix, follow })}><span class="name folder">${label(prefix)}</span></a></li>`)}</ul>
+    <p class="muted foot">The role ${caller.role} lacks the verb list here.
+      ${below.length ? ' It has rights for the prefixes above.' : ' To open a key, type its name and press Enter.'}</p>`;
+}
+
+// Page lists one page of what is directly below the prefix.
+function Page({ caller, scope, place, writes, changed }) {
+  const [page, setPage] = useState(null);
+  const [refreshes, setRefreshes] = useState(0);
+  const loadedBy = useRef(); // each new reason to read the list comes with a new signal
+  const problem = useRepeat(async (signal) => {
+    if (loadedBy.current === signal && !changed.current) return;
+    loadedBy.current = null;
+    changed.current = false;
+    setPage(await listPage(scope, place.after, signal));
+    loadedBy.current = signal;
+  }, [scope, place.after, writes, refreshes, caller.subject], place.begins ? TYPING : 0);
+  const counts = page && list([
+    page.folders.length && plural(page.folders.length, 'folder'), page.keys.length && plural(page.keys.length, 'key'),
+  ].filter(Boolean));
+  const isPart = page?.next || place.after;
+  const summary = isPart ? `${counts || 'Nothing'} on this page` : counts || (scope ? 'No key begins with this.' : 'There are no keys yet.');
+  return html`${page && html`<${Rows} page=${page} place=${place} />`}
+    ${problem && html`<p class="state warn foot" role="alert"><${Prose} text=${sentence(problem.message)} /></p>`}
+    ${page && html`<p class="muted foot pages"><span role="status">${summary}</span>
+      ${place.after && html`<a href=${linkTo({ ...place, after: '' })}>First page</a>`}
+      ${page.next && html`<a href=${linkTo({ ...place, after: page.next })}>Next page</a>`}
+      <button onClick=${() => setRefreshes(refreshes + 1)}>Refresh</button></p>`}`;
+}
+
+// Rows is one stop for the Tab key, so that the value is near. The arrow keys move within it.
+function Rows({ page: { folders, keys }, place }) {
+  const nameOf = (key) => label(key.slice(folderOf(place.prefix).length));
+  const stop = keys.find((k) => k.key === place.key)?.key ?? folders[0] ?? keys[0]?.key;
+  const rows = useRef();
+  useEffect(() => { // the link that opened this folder has gone, and with it the focus
+    const isLost = document.activeElement === document.body && navigator.userActivation.hasBeenActive && !place.key;
+    if (isLost) rows.current.querySelector('[tabindex="0"]')?.focus();
+  }, []);
+  const move = (e) => {
+    const row = e.target.closest('li');
+    const to = { ArrowDown: row.nextElementSibling, ArrowUp: row.previousElementSibling }[e.key];
+    if (!to) return;
+    e.preventDefault();
+    to.querySelector('a').focus();
+  };
+  return html`<ul class="keys" ref=${rows} onKeyDown=${move}>
+    ${folders.map((prefix) => html`<li key=${prefix}>
+      <a href=${linkTo({ prefix, follow: place.follow })} tabindex=${prefix === stop ? 0 : -1}>
+        <span class="name folder">${nameOf(prefix)}</span></a></li>`)}
+    ${keys.map(({ key, size, expires }) => html`<li key=${key}>
+      <a href=${linkTo({ ...place, key, create: false })} tabindex=${key === stop ? 0 : -1} aria-current=${key === place.key ? 'true' : null}>
+        <span class="name" title=${label(key)}>${nameOf(key) || html`<i>the prefix itself</i>`}</span>
+        <span class="muted">${hasDraft(key) && key !== place.key ? 'not saved' : timeLeft(expires)}</span>
+        <span class="size">${bytes(size)}</span></a></li>`)}</ul>`;
+}
+
+function timeLeft(expires) {
+  if (expires === null) return '';
+  const seconds = Math.round((expires - Date.now()) / 1000);
+  return seconds > 0 ? `${duration(seconds * 1000)} left` : 'expired';
+}
+
+const FEED_LINES = 6;
+
+// lineOf returns what the feed says about an event of a watch, or null.
+function lineOf(event) {
+  const line = (what, key) => ({ time: Date.now(), what, key });
+  switch (event.type) {
+    case 'put': return line(event.refreshed ? 'new TTL' : event.created ? 'created' : 'changed', member(event, 'key'));
+    case 'delete': return line(event.reason, member(event, 'key'));
+    case 'synced': return line('Following from now on.');
+    case 'resync': return line('Some changes are missing here.');
+    case 'end': return line(`Interrupted: ${event.reason}.`);
+    default: return null;
+  }
+}
+
+// Feed shows the newest changes. It has a fixed height, so the list below stays where it is. A new stream begins at
+// the present. Its event synced makes the list read again, so the list misses nothing.
+function Feed({ scope, place, changed }) {
+  const [lines, setLines] = useState([]);
+  const [broken, setBroken] = useState(false);
+  const onEvents = (events) => {
+    const fresh = events.map(lineOf).filter(Boolean).slice(-FEED_LINES).reverse();
+    setBroken(false);
+    if (!fresh.length) return;
+    changed.current = true;
+    setLines((old) => [...fresh, ...old].slice(0, FEED_LINES));
+  };
+  const problem = useRepeat((signal) => watch(scope, onEvents, signal), []);
+  useEffect(() => setBroken(Boolean(problem)), [problem]);
+  return html`<ul class="feed" aria-label="Changes">
+    ${broken && html`<li class="state warn" role="alert">Not following. ${problem?.status ? sentence(problem.message) : 'No connection.'}</li>`}
+    ${lines.slice(0, FEED_LINES - broken).map(({ time, what, key }) => html`<li><time>${clock(time)}</time><span>${what}</span>
+      ${key && html`<a href=${linkTo({ ...place, key, create: false })}>${label(key)}</a>`}</li>`)}</ul>`;
+}

@@ -1,0 +1,143 @@
+// The requests of the Data view, and the rights that they need. Keys travel in bodies and queries, never in paths:
+// browsers change the paths . and .., and proxies change more.
+import { Problem, getJSON, request, useVisible } from '../api.js';
+import { isUnknown, useEffect, useState } from '../ui.js';
+import { fromText, member, toText } from './data-bytes.js';
+
+// TIMEOUT is in seconds. It leaves a slow link time for a value of 8 MiB.
+const TIMEOUT = 60;
+
+const pause = (seconds) => new Promise((resolve) => { setTimeout(resolve, seconds * 1000); });
+
+// grantsOf returns the caller's grants, with the prefixes as bytes.
+export const grantsOf = (caller) => (caller.grants ?? []).map((g) => ({ prefix: member(g, 'prefix') ?? '', verbs: g.verbs }));
+
+// missing names the verbs that the caller lacks for a key or prefix, or returns ''.
+export function missing(caller, verbs, key) {
+  const granted = grantsOf(caller).filter((g) => key.startsWith(g.prefix)).flatMap((g) => g.verbs);
+  return verbs.filter((verb) => !granted.includes(verb)).join(' and ');
+}
+
+// TO_CHANGE has the verbs for any write of this view, because a condition reads the key.
+export const TO_CHANGE = ['read', 'write'];
+
+// isFinal tells whether the same request would be refused again.
+const isFinal = ({ status }) => status >= 400 && status < 500 && ![408, 409, 429].includes(status);
+
+// useRepeat calls step(signal) while the tab is visible, with a second between the calls, until a refusal is final.
+// The first call comes after the delay, in seconds. It returns the last call's problem, or null.
+export function useRepeat(step, dependencies, delay = 0) {
+  const [problem, setProblem] = useState(null);
+  const visible = useVisible();
+  useEffect(() => {
+    if (!visible) return undefined;
+    const stop = new AbortController();
+    (async () => {
+      for (await pause(delay); !stop.signal.aborted; await pause(1)) {
+        const failure = await step(stop.signal).then(() => null, (error) => error);
+        if (stop.signal.aborted) return;
+        setProblem(failure);
+        if (failure && isFinal(failure)) return;
+      }
+    })();
+    return () => stop.abort();
+  }, [visible, ...dependencies]);
+  return problem;
+}
+
+// describe returns what lists and transactions say about a value. expires is by the browser's clock, or null.
+const describe = (json) => ({
+  etag: json.etag, type: json.content_type, encoding: json.content_encoding,
+  expires: json.expires_in === undefined ? null : Date.now() + json.expires_in * 1000,
+});
+
+// transact runs operations only if the key still has the value that the visitor has seen. A value without an ETag
+// stands for an absent key.
+async function transact(key, seen, members, { headers, signal }) {
+  const check = { key_base64: btoa(key), ...(seen?.etag ? { etag: seen.etag } : { absent: true }) };
+  const response = await request('POST', '/v1/txn', {
+    body: JSON.stringify({ checks: [check], ...members }),
+    headers: { 'Content-Type': 'application/json', ...headers }, signal, timeout: TIMEOUT,
+  });
+  return { ...(await response.json()), partition: response.headers.get('Holdfast-Partition')?.replace('partition-', '') };
+}
+
+// read returns the key's value. The server sends the bytes only if they are not those of known.
+export async function read(key, known, signal) {
+  const { succeeded, current, partition } = await transact(key, known, { return_current: true }, { signal });
+  if (succeeded) return known ?? {};
+  if (!current.existed) return {};
+  const data = member(current, 'value') ?? '';
+  return { ...describe(current), data, text: current.value ?? toText(data), partition };
+}
+
+// put is the operation that replaces a value's bytes. Without a ttl, the expiry stays.
+export const put = (data, { type, encoding, ttl }) => ({
+  op: 'put', value_base64: btoa(data), content_type: type || undefined, content_encoding: encoding,
+  ...(ttl ? { ttl } : { keep_ttl: true }),
+});
+
+const ATTEMPTS = 3;
+
+// inDoubt has the IDs of writes that may have been applied. The refusal of a later attempt does not change that.
+const inDoubt = new Set();
+
+// write applies an operation if the key still has the value seen, and otherwise throws a Problem with status 412.
+// All attempts have id as their Idempotency-Key. If the outcome stays unknown, the caller may use the id again.
+export async function write(key, seen, operation, id) {
+  const members = { then: [{ ...operation, key_base64: btoa(key) }] };
+  for (let attempt = 1; ; attempt++) {
+    const { succeeded, problem } = await transact(key, seen, members, { headers: { 'Idempotency-Key': id } })
+      .catch((error) => ({ problem: error }));
+    if (!problem) {
+      inDoubt.delete(id);
+      if (succeeded) return;
+      throw new Problem(412, 'precondition-failed', seen?.etag ? 'The value has changed since you saw it.' : 'This key has a value.');
+    }
+    if (isUnknown(problem) || problem.code === 'in-progress') inDoubt.add(id);
+    if (!inDoubt.has(id)) throw problem;
+    if (attempt === ATTEMPTS) throw new Problem(504, 'outcome-unknown', 'The server has not confirmed the change.');
+    await pause(attempt / 2);
+  }
+}
+
+const PAGE_SIZE = 100;
+
+// listPage returns the folders and keys directly below a prefix. next is undefined on the last page.
+export async function listPage(prefix, after, signal) {
+  const query = new URLSearchParams({ prefix_base64: btoa(prefix), delimiter: '/', limit: PAGE_SIZE });
+  if (after) query.set('after_base64', btoa(after));
+  const page = await getJSON(`/v1/kv?${query}`, { signal, timeout: TIMEOUT });
+  const folders = [...(page.common_prefixes ?? []).map(fromText), ...(page.common_prefixes_base64 ?? []).map(atob)];
+  const keys = page.items.map((item) => ({ ...describe(item), key: member(item, 'key'), size: item.size }));
+  return { folders: folders.sort(), keys, next: member(page, 'next') };
+}
+
+// MAX_SILENCE is in seconds. A healthy stream has a bookmark every 10 s.
+const MAX_SILENCE = 25;
+
+// watch calls onEvents with the events of a prefix as they arrive, until the stream ends. It uses fetch, because
+// EventSource cannot send a token.
+export async function watch(prefix, onEvents, signal) {
+  const silence = new AbortController();
+  const awaitMore = () => setTimeout(() => silence.abort(), MAX_SILENCE * 1000);
+  let timer = awaitMore(), rest = '';
+  try {
+    const response = await request('GET', `/v1/watch?${new URLSearchParams({ prefix_base64: btoa(prefix) })}`, {
+      headers: { Accept: 'application/x-ndjson' }, signal: AbortSignal.any([signal, silence.signal]),
+    });
+    const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+    for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
+      clearTimeout(timer);
+      const lines = (rest + chunk.value).split('\n');
+      rest = lines.pop();
+      const events = lines.filter(Boolean).flatMap((line) => JSON.parse(line).events);
+      onEvents(events);
+      if (events.at(-1)?.type === 'end') return await pause(events.at(-1).retry_after);
+      timer = awaitMore();
+    }
+    return undefined;
+  } finally {
+    clearTimeout(timer);
+  }
+}
