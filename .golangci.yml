@@ -184,6 +184,12 @@ linters:
               desc: only tests compare servers with the OpenAPI document
             - pkg: github.com/getkin/kin-openapi
               desc: only tests compare servers with the OpenAPI document
+        metricstest-users:
+          list-mode: lax
+          files: ["!$test"]
+          deny:
+            - pkg: github.com/holdfast-io/holdfast/docs/metricstest
+              desc: only tests read the list of metrics
         memnet-users:
           list-mode: lax
           files: ["!**/coordinator/coordinatortest/*.go", "!**/memhttp/*.go", "!$test"]
