@@ -356,6 +356,13 @@ linters:
             - github.com/holdfast-io/holdfast/dataplane/storage$
             - github.com/holdfast-io/holdfast/dataplane/watch$
             - github.com/holdfast-io/holdfast/dataplane/wire$
+        activity:
+          list-mode: lax
+          files: ["**/dataplane/activity/*.go", "!$test"]
+          deny: *project
+          allow:
+            - github.com/holdfast-io/holdfast/partition
+            - github.com/holdfast-io/holdfast/coordinator/status$
         gateway:
           list-mode: lax
           files: ["**/dataplane/gateway/**/*.go", "!$test"]
@@ -378,6 +385,8 @@ linters:
             - github.com/holdfast-io/holdfast/dataplane/transaction$
             - github.com/holdfast-io/holdfast/dataplane/watch$
             - github.com/holdfast-io/holdfast/dataplane/routing$
+            - github.com/holdfast-io/holdfast/dataplane/activity$
+            - github.com/holdfast-io/holdfast/coordinator/status$
             - github.com/holdfast-io/holdfast/dataplane/gateway
         dataplane-client:
           list-mode: lax

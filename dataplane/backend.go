@@ -6,6 +6,7 @@ import (
 	"slices"
 	"sync"
 
+	"github.com/holdfast-io/holdfast/coordinator/status"
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/dataplane/gateway"
 	"github.com/holdfast-io/holdfast/dataplane/listing"
@@ -194,6 +195,20 @@ func (r *requestIDs) close(number uint64) {
 type storageAdmin struct{ engine *storage.Engine }
 
 var _ gateway.StorageAdmin = storageAdmin{}
+
+// Disk implements gateway.StorageAdmin. Space that only root may use counts as used.
+func (a storageAdmin) Disk() (used, total int64) {
+	total = a.engine.DiskSize()
+	return max(0, total-a.engine.DiskFree()), total
+}
+
+// ReplicaSizes implements gateway.StorageAdmin.
+func (a storageAdmin) ReplicaSizes() (sizes []status.ReplicaSize) {
+	for id, size := range a.engine.Sizes {
+		sizes = append(sizes, status.ReplicaSize{Partition: id, Keys: size.Keys, Bytes: size.Bytes})
+	}
+	return sizes
+}
 
 // Compact implements gateway.StorageAdmin.
 func (a storageAdmin) Compact() gateway.CompactionStatus {

@@ -72,6 +72,8 @@ type Config struct {
 	Application string
 	// Zone is a label for nodes that may fail together.
 	Zone string
+	// Version is the program's version, which the node reports.
+	Version string
 
 	// MemtableSize limits the memtables, in bytes for the whole node.
 	MemtableSize int64

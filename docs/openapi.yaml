@@ -516,6 +516,32 @@ paths:
               schema: { $ref: "#/components/schemas/Caller" }
         default: { $ref: "#/components/responses/AnyRequest" }
 
+  /v1/report:
+    get:
+      operationId: getReport
+      x-right: view
+      summary: Describe the activity of this node
+      description: Servers ask each other for this, and merge the answers. It is served beyond the limit of connections.
+      tags: [nodes]
+      parameters:
+        - name: with
+          in: query
+          description: The parts to add, separated by commas.
+          schema: { type: string, examples: ["traffic,load,hot-keys"] }
+        - name: from
+          in: query
+          description: "`RUN.NEXT` of an earlier report's traffic. Steps that the earlier report had are left out."
+          schema: { type: string }
+      responses:
+        "200":
+          description: The report.
+          headers: *serverHeaders
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Report" }
+        "400": { $ref: "#/components/responses/InvalidRead" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
   /v1/plan:
     get:
       operationId: getPlan
@@ -2350,6 +2376,105 @@ components:
 
     # Storage of one node
 
+    Report:
+      type: object
+      required: [node, figures]
+      properties:
+        node: { $ref: "#/components/schemas/ServerID" }
+        figures: { $ref: "#/components/schemas/Figures" }
+        traffic: { $ref: "#/components/schemas/NodeTraffic" }
+        load: { $ref: "#/components/schemas/NodeLoad" }
+        hot_keys: { $ref: "#/components/schemas/HotKeys" }
+    Figures:
+      type: object
+      description: A figure that is not known is left out.
+      required: [started, version, requests, connections, max_connections, refused_connections]
+      properties:
+        started: { type: string, format: date-time }
+        version: { type: string }
+        requests: { type: number, description: Requests of this node's clients per second. }
+        disk_used: { type: integer, format: int64 }
+        disk_total: { type: integer, format: int64, description: Bytes of the data directory's file system. }
+        memory_used: { type: integer, format: int64, description: Bytes of the Go runtime. Cached files do not count. }
+        memory_limit: { type: integer, format: int64, description: "The sum of the node's memory budgets, or GOMEMLIMIT." }
+        connections: { type: integer }
+        max_connections: { type: integer }
+        refused_connections: { type: integer, description: Connections beyond the limit in the last minute. }
+        certificate_expires: { type: string, format: date-time, description: The earliest end of the node's certificate and its authorities. }
+        hot_partition:
+          type: object
+          description: Present while a key is hot at this node.
+          required: [partition, requests, share]
+          properties:
+            partition: { $ref: "#/components/schemas/PartitionID" }
+            requests: { type: number, description: The key's requests per second at this node. }
+            share: { type: number, description: "The key's part of this node's operations, from 0 to 1." }
+    NodeTraffic:
+      type: object
+      required: [run, next, age, bounds, steps]
+      properties:
+        run: { type: string, description: Differs for each start of the node. }
+        next: { type: integer, description: "The number of the step in progress. Steps take 10 s, and count from 0." }
+        age: { type: number, description: Seconds since that step began. }
+        bounds: { type: array, items: { type: number }, description: "Upper bounds of the latency buckets, in seconds." }
+        steps: { type: array, items: { $ref: "#/components/schemas/Step" } }
+    Step:
+      type: object
+      description: The requests of one step. Counts of 0, and steps without requests, are left out.
+      required: [number]
+      properties:
+        number: { type: integer }
+        reads: { type: integer }
+        writes: { type: integer }
+        overloaded: { type: integer }
+        unavailable: { type: integer }
+        unknown: { type: integer }
+        disk_full: { type: integer }
+        read_latency: { type: array, items: { type: integer }, description: Requests in each bucket. The last bucket has no bound. }
+        write_latency: { type: array, items: { type: integer } }
+    NodeLoad:
+      type: object
+      required: [replicas, rates]
+      properties:
+        replicas:
+          type: array
+          items:
+            type: object
+            required: [partition, keys, bytes]
+            properties:
+              partition: { $ref: "#/components/schemas/PartitionID" }
+              keys: { type: integer, format: int64 }
+              bytes: { type: integer, format: int64 }
+        rates:
+          type: array
+          description: What this node's clients have asked of each partition in the last minute, per second.
+          items:
+            type: object
+            required: [partition, requests, traffic]
+            properties:
+              partition: { $ref: "#/components/schemas/PartitionID" }
+              requests: { type: number }
+              traffic: { type: number }
+    HotKeys:
+      type: object
+      required: [window, requests, traffic, keys]
+      properties:
+        window: { type: number, description: The rates are averages over this many seconds. }
+        requests: { type: number, description: Operations on all keys per second. }
+        traffic: { type: number, description: Bytes of their keys and values per second. }
+        keys: { type: array, items: { $ref: "#/components/schemas/HotKey" }, description: The key with the most requests is first. }
+        missing_nodes: { $ref: "#/components/schemas/NodeIDs" }
+    HotKey:
+      type: object
+      description: Rates from samples. A key that the caller may not list has no name.
+      required: [partition, requests, traffic, read_share]
+      properties:
+        key: { type: string }
+        key_base64: { type: string, contentEncoding: base64, description: The name if it is not UTF-8. }
+        partition: { $ref: "#/components/schemas/PartitionID" }
+        requests: { type: number }
+        traffic: { type: number }
+        read_share: { type: number, description: "The part of the requests that are reads, from 0 to 1." }
     Compaction:
       type: object
       required: [number, running, files, candidates, skipped, bytes_before, bytes_after, reclaimable]

@@ -156,7 +156,7 @@ func (c *nodeCommand) config(log *slog.Logger, fail func(error)) dataplane.Confi
 		},
 		DiskReserve: int64(c.DiskReserve), DiskResume: int64(c.DiskResume), DiskHeadroom: c.DiskHeadroom, ExpiryRate: c.ExpiryRate, ScrubRate: int64(c.ScrubRate),
 		CompactRate: int64(c.CompactRate), QuarantineLimit: int64(c.QuarantineLimit),
-		Registerer: registry, Gatherer: registry, Logger: log,
+		Registerer: registry, Gatherer: registry, Logger: log, Version: version,
 		Failed: fail,
 	}.WithDefaults()
 	config.Timings.HashCheckInterval = c.HashCheckInterval

@@ -4,12 +4,17 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
 
 // Report is the response of a data node to GET /v1/report: what the node knows of itself.
 type Report struct {
 	Node    partition.NodeID `json:"node"`
 	Figures Figures          `json:"figures"`
+	// The other parts are nil unless the parameter "with" names them.
+	Traffic *NodeTraffic `json:"traffic,omitempty"`
+	Load    *NodeLoad    `json:"load,omitempty"`
+	HotKeys *HotKeys     `json:"hot_keys,omitempty"`
 }
 
 // Figures are the current figures of a data node. Sizes are in bytes, and rates are per second. A figure that
@@ -22,13 +27,14 @@ type Figures struct {
 	// DiskUsed and DiskTotal describe the file system of the data directory.
 	DiskUsed  int64 `json:"disk_used,omitempty"`
 	DiskTotal int64 `json:"disk_total,omitempty"`
-	// MemoryUsed is the memory of the process, without files that the kernel caches.
+	// MemoryUsed is the memory of the Go runtime, and MemoryLimit is its soft limit: the sum of the node's budgets.
+	// Files that the kernel caches do not count.
 	MemoryUsed  int64 `json:"memory_used,omitempty"`
 	MemoryLimit int64 `json:"memory_limit,omitempty"`
 	// Connections counts the open connections of HTTP clients.
 	Connections    int `json:"connections"`
 	MaxConnections int `json:"max_connections"`
-	// RefusedConnections counts the connections that MaxConnections has ended or refused in the last minute.
+	// RefusedConnections counts the connections that were beyond the limit in the last minute.
 	RefusedConnections int `json:"refused_connections"`
 	// CertificateExpires is the earliest end of the node's certificates. It is zero without TLS.
 	CertificateExpires time.Time `json:"certificate_expires,omitzero"`
@@ -41,4 +47,85 @@ type HotPartition struct {
 	Partition partition.ID `json:"partition"`
 	Requests  float64      `json:"requests"` // is the key's rate at this node
 	Share     float64      `json:"share"`    // is the key's part of all operations at this node, from 0 to 1
+}
+
+const (
+	// TrafficStep is the time between two copies of a node's counters.
+	TrafficStep = 10 * time.Second
+	// TrafficSteps is how many steps nodes and gatherers keep: one hour.
+	TrafficSteps = 360
+)
+
+// NodeTraffic is the last hour of a node. The node numbers its steps from 0 by its steady clock, and reports no
+// time of day. So the node's wall clock may be wrong, or be set.
+type NodeTraffic struct {
+	Run    string          `json:"run"`    // differs for each start of the node
+	Next   int64           `json:"next"`   // is the number of the step in progress
+	Age    mapjson.Seconds `json:"age"`    // is the time since that step began
+	Bounds []float64       `json:"bounds"` // are the upper bounds of the latency buckets, in seconds
+	Steps  []Step          `json:"steps"`  // has the oldest step first, and no step without requests
+}
+
+// Step has the requests that a node has finished in one TrafficStep.
+type Step struct {
+	Number int64 `json:"number"`
+	Counts
+}
+
+// Counts counts requests by their outcome. An operation of a batch counts as a request.
+type Counts struct {
+	Reads       int64 `json:"reads,omitempty"`
+	Writes      int64 `json:"writes,omitempty"`
+	Overloaded  int64 `json:"overloaded,omitempty"`  // status 429
+	Unavailable int64 `json:"unavailable,omitempty"` // status 503
+	Unknown     int64 `json:"unknown,omitempty"`     // status 504
+	DiskFull    int64 `json:"disk_full,omitempty"`   // status 507
+
+	ReadLatency  Buckets `json:"read_latency,omitzero"`
+	WriteLatency Buckets `json:"write_latency,omitzero"`
+}
+
+// LatencyBounds is the number of bounds of a histogram of latencies.
+const LatencyBounds = 16
+
+// Buckets counts the requests in each bucket of a histogram. The last bucket has no upper bound.
+type Buckets [LatencyBounds + 1]int64
+
+// Add adds other counts with sign 1, or subtracts them with sign -1.
+func (c *Counts) Add(other *Counts, sign int64) {
+	c.Reads += sign * other.Reads
+	c.Writes += sign * other.Writes
+	c.Overloaded += sign * other.Overloaded
+	c.Unavailable += sign * other.Unavailable
+	c.Unknown += sign * other.Unknown
+	c.DiskFull += sign * other.DiskFull
+	for i := range c.ReadLatency {
+		c.ReadLatency[i] += sign * other.ReadLatency[i]
+		c.WriteLatency[i] += sign * other.WriteLatency[i]
+	}
+}
+
+// Requests returns the sum of all outcomes.
+func (c *Counts) Requests() int64 {
+	return c.Reads + c.Writes + c.Overloaded + c.Unavailable + c.Unknown + c.DiskFull
+}
+
+// NodeLoad has what a node knows of the load of partitions.
+type NodeLoad struct {
+	Replicas []ReplicaSize   `json:"replicas"`
+	Rates    []PartitionRate `json:"rates"` // has the requests of this node's clients in the last minute
+}
+
+// ReplicaSize has the number of keys of a replica, and the bytes of its keys and values.
+type ReplicaSize struct {
+	Partition partition.ID `json:"partition"`
+	Keys      int64        `json:"keys"`
+	Bytes     int64        `json:"bytes"`
+}
+
+// PartitionRate has the operations on a partition, and the bytes of their keys and values, per second.
+type PartitionRate struct {
+	Partition partition.ID `json:"partition"`
+	Requests  float64      `json:"requests"`
+	Traffic   float64      `json:"traffic"`
 }

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"slices"
 
+	"github.com/holdfast-io/holdfast/dataplane/activity"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/dataplane/routing"
 	"github.com/holdfast-io/holdfast/partition"
@@ -26,6 +27,7 @@ type batchRequest struct {
 	conditions []replica.Condition // belong to reads: a replica ignores such conditions, so the response applies them
 	results    []batchResult
 	pending    []int // these operations have no result yet
+	partitions int   // the cluster has this many partitions
 	reads      int
 	largeBytes int  // is the size of the response's values above firstReadSize
 	isShort    bool // the batch has got no memory, and does not wait for memory again
@@ -48,6 +50,7 @@ func (req *batchRequest) serve() *problem {
 			return p
 		}
 		req.run()
+		req.countResults()
 	}
 	defer req.stopWithRight(req.valuesRight)()
 	req.respondJSON(batchResponse{Results: req.results})
@@ -67,6 +70,9 @@ func (req *batchRequest) parse() *problem {
 		return p
 	}
 	req.operations, p = parseBatch(req.body.bytes)
+	if p == nil && !slices.ContainsFunc(req.operations, func(op replica.Operation) bool { return op.Action != replica.Get }) {
+		req.kind = kindReadBatch
+	}
 	return p
 }
 
@@ -76,6 +82,7 @@ func (req *batchRequest) prepare() *problem {
 	if p != nil {
 		return p
 	}
+	req.partitions = len(m.Partitions)
 	deadline, s := req.newDeadline(req.gateway.backend.Now()), req.session()
 	req.conditions, req.pending = make([]replica.Condition, len(req.operations)), make([]int, 0, len(req.operations))
 	for i := range req.operations {
@@ -146,6 +153,25 @@ func (req *batchRequest) runRound(indices []int) {
 	}
 }
 
+// countResults counts the operations by their outcomes. The batch itself succeeds even if all operations fail.
+func (req *batchRequest) countResults() {
+	var reads, writes [outcomeCount]float64
+	for i := range req.results {
+		o := outcomeOf(req.results[i].Status)
+		if req.operations[i].Action == replica.Get {
+			reads[o]++
+		} else {
+			writes[o]++
+		}
+	}
+	for o := range outcomeCount {
+		if reads[o]+writes[o] > 0 {
+			req.gateway.metrics.batchReads[o].Add(reads[o])
+			req.gateway.metrics.batchWrites[o].Add(writes[o])
+		}
+	}
+}
+
 // valuesRight returns an error if a caller has lost the right to a value in the response.
 func (req *batchRequest) valuesRight(c *access.Caller) (err error) {
 	for i := 0; err == nil && i < len(req.operations); i++ {
@@ -161,6 +187,13 @@ func (req *batchRequest) take(i int, d *routing.Decision) {
 	op, condition := &req.operations[i], &req.conditions[i]
 	if d.Verdict != routing.Answered || d.Answer.OmittedSize == 0 || readStatus(condition, etagOf(&d.Answer)) != http.StatusOK {
 		req.results[i] = newBatchResult(op, condition, d)
+		size := len(op.Value)
+		if op.Action == replica.Get && req.results[i].Status == http.StatusOK {
+			size = len(d.Answer.Value)
+		}
+		activity.Count(req.gateway.activity, op.Key, activity.Operation{
+			Partition: op.Partition, Partitions: req.partitions, IsRead: op.Action == replica.Get, ValueBytes: size, From: req.r.RemoteAddr,
+		})
 		if op.Action != replica.Get && !req.session().MayRead(string(op.Key)) {
 			req.results[i].Existed = nil
 		}

@@ -22,6 +22,7 @@ import (
 
 	"github.com/go-chi/chi/v5"
 
+	"github.com/holdfast-io/holdfast/dataplane/activity"
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/dataplane/listing"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
@@ -91,6 +92,8 @@ type Backend interface {
 // Gateway serves the HTTP interface of a node. It is safe for concurrent use.
 type Gateway struct {
 	backend        Backend
+	storage        StorageAdmin // may be nil
+	version        string
 	limits         Limits
 	log            *slog.Logger
 	certificates   *certs.Store // is nil for plain HTTP
@@ -105,6 +108,8 @@ type Gateway struct {
 	responseMemory memoryBudget // limits large responses
 	initialReads   memoryBudget // counts reads, not bytes
 	watches        watches
+	activity       *activity.Recorder
+	listener       atomic.Pointer[httpguard.Listener] // is nil before Serve
 
 	forwarders         sync.Pool // has *forwarder
 	nodeHeader         []string  // is the value of Holdfast-Node
@@ -127,13 +132,17 @@ func New(o Options) (*Gateway, error) {
 		o.Logger = slog.New(slog.DiscardHandler)
 	}
 	g := &Gateway{
-		backend: o.Backend, limits: limits, log: o.Logger, certificates: o.Certificates, insecure: o.Insecure,
+		backend: o.Backend, storage: o.StorageAdmin, version: o.Version, limits: limits, log: o.Logger, certificates: o.Certificates, insecure: o.Insecure,
 		nodeHeader: []string{string(o.Backend.Self())},
 		guard:      httpguard.New(o.Hosts...),
 	}
 	g.forwarders.New = func() any { return newForwarder(g) }
 	var err error
 	if g.metrics, err = newMetrics(o.Registerer); err != nil {
+		return nil, fmt.Errorf("gateway metrics: %w", err)
+	}
+	if err = g.startActivity(); err != nil {
+		g.metrics.registry.Close()
 		return nil, fmt.Errorf("gateway metrics: %w", err)
 	}
 	g.requestMemory = memoryBudget{size: limits.RequestMemory, largeLimit: limits.RequestMemory - limits.RequestMemory/8, oldestExtra: max(limits.MaxValueBytes, maxJSONBytes),

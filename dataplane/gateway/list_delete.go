@@ -25,7 +25,7 @@ type deletedKeys struct {
 // request with the returned position, until there is none. After an error some keys may be
 // deleted, and the client can repeat the request.
 func (g *Gateway) deletePrefix(w http.ResponseWriter, r *http.Request) {
-	req := listRequest{exchange: g.newExchange(w, r, kindList)}
+	req := listRequest{exchange: g.newExchange(w, r, kindDeletePrefix)}
 	defer req.finish()
 	req.fail(req.serveDeletion())
 }

@@ -3,6 +3,7 @@ package gateway
 import (
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/holdfast-io/holdfast/coordinator/status"
 	"github.com/holdfast-io/holdfast/dataplane/metrics"
 )
 
@@ -39,13 +40,16 @@ const (
 	kindPatch
 	kindDelete
 	kindTransaction
+	kindReadTransaction // neither branch writes
 	kindBatch
-	kindList // the client lists or deletes the keys with a prefix
+	kindReadBatch // no operation writes
+	kindList
+	kindDeletePrefix
 	kindWatch
 	kindCount
 )
 
-var kindNames = [kindCount]string{"get", "wait", "put", "patch", "delete", "txn", "batch", "list", "watch"}
+var kindNames = [kindCount]string{"get", "wait", "put", "patch", "delete", "txn", "read-txn", "batch", "read-batch", "list", "delete-prefix", "watch"}
 
 // servedRoute says which node served a request.
 type servedRoute uint8
@@ -59,58 +63,68 @@ const (
 
 var routeNames = [routeCount]string{"local", "primary", "forwarded"}
 
+// latencyBounds are the upper bounds of the buckets of latencies, in seconds.
+var latencyBounds = prometheus.ExponentialBuckets(50e-6, 2.5, status.LatencyBounds)
+
 // gatewayMetrics has a counter for each combination of labels. Finding the counter for each request would
 // cost more than counting.
 type gatewayMetrics struct {
-	registry          *metrics.Registry
-	requests          [kindCount][outcomeCount]prometheus.Counter
-	duration          [kindCount]prometheus.Observer
-	served            [routeCount]prometheus.Counter
-	retries           prometheus.Counter
-	disconnects       prometheus.Counter
-	refused           *prometheus.CounterVec // has the code as its label
-	auditErrors       prometheus.Counter
-	requestMemory     prometheus.Gauge
-	bodiesRejected    prometheus.Counter
-	responseMemory    prometheus.Gauge
-	responsesRejected prometheus.Counter
-	watches           prometheus.Gauge
-	watchMessages     prometheus.Counter
-	watchBytes        prometheus.Counter
-	slowWatches       prometheus.Counter
-	initialReads      prometheus.Gauge
-	readsRejected     prometheus.Counter
+	registry                *metrics.Registry
+	requests                [kindCount][outcomeCount]prometheus.Counter
+	duration                [kindCount]prometheus.Histogram
+	batchReads, batchWrites [outcomeCount]prometheus.Counter // count operations
+	connectionsRefused      prometheus.Counter
+	served                  [routeCount]prometheus.Counter
+	retries                 prometheus.Counter
+	disconnects             prometheus.Counter
+	refused                 *prometheus.CounterVec // has the code as its label
+	auditErrors             prometheus.Counter
+	requestMemory           prometheus.Gauge
+	bodiesRejected          prometheus.Counter
+	responseMemory          prometheus.Gauge
+	responsesRejected       prometheus.Counter
+	watches                 prometheus.Gauge
+	watchMessages           prometheus.Counter
+	watchBytes              prometheus.Counter
+	slowWatches             prometheus.Counter
+	initialReads            prometheus.Gauge
+	readsRejected           prometheus.Counter
 }
 
 // newMetrics registers the metrics. to may be nil.
 func newMetrics(to prometheus.Registerer) (*gatewayMetrics, error) {
 	r := metrics.NewRegistry(to)
 	m := &gatewayMetrics{
-		registry:          r,
-		retries:           r.Counter("gateway_retries_total", "Repeated attempts to serve client requests."),
-		disconnects:       r.Counter("gateway_client_disconnects_total", "Requests whose client disconnected before the response."),
-		refused:           r.CounterVec("gateway_requests_refused_total", "Requests refused because of their caller's rights, by error code.", "code"),
-		auditErrors:       r.Counter("gateway_audit_errors_total", "Lines that could not be written to the audit log."),
-		requestMemory:     r.Gauge("gateway_request_memory_bytes", "Memory of request bodies."),
-		bodiesRejected:    r.Counter("gateway_requests_rejected_total", "Requests rejected because there was no memory for their bodies."),
-		responseMemory:    r.Gauge("gateway_response_memory_bytes", "Memory of large values while clients read them."),
-		responsesRejected: r.Counter("gateway_responses_rejected_total", "Reads rejected because there was no memory for their large values."),
-		watches:           r.Gauge("gateway_watches", "Open watches, and GETs that wait for a change."),
-		watchMessages:     r.Counter("gateway_watch_messages_total", "Messages sent to watches."),
-		watchBytes:        r.Counter("gateway_watch_bytes_total", "Bytes of messages sent to watches."),
-		slowWatches:       r.Counter("gateway_slow_watches_total", "Watches ended because their clients read too slowly."),
-		initialReads:      r.Gauge("gateway_watch_initial_reads", "Watches that read their initial contents, or many changes that they have missed."),
-		readsRejected:     r.Counter("gateway_watch_initial_reads_rejected_total", "Watches ended because too many others read their initial contents or missed changes."),
+		registry:           r,
+		retries:            r.Counter("gateway_retries_total", "Repeated attempts to serve client requests."),
+		disconnects:        r.Counter("gateway_client_disconnects_total", "Requests whose client disconnected before the response."),
+		refused:            r.CounterVec("gateway_requests_refused_total", "Requests refused because of their caller's rights, by error code.", "code"),
+		connectionsRefused: r.Counter("gateway_connections_refused_total", "HTTP connections that were beyond the limit."),
+		auditErrors:        r.Counter("gateway_audit_errors_total", "Lines that could not be written to the audit log."),
+		requestMemory:      r.Gauge("gateway_request_memory_bytes", "Memory of request bodies."),
+		bodiesRejected:     r.Counter("gateway_requests_rejected_total", "Requests rejected because there was no memory for their bodies."),
+		responseMemory:     r.Gauge("gateway_response_memory_bytes", "Memory of large values while clients read them."),
+		responsesRejected:  r.Counter("gateway_responses_rejected_total", "Reads rejected because there was no memory for their large values."),
+		watches:            r.Gauge("gateway_watches", "Open watches, and GETs that wait for a change."),
+		watchMessages:      r.Counter("gateway_watch_messages_total", "Messages sent to watches."),
+		watchBytes:         r.Counter("gateway_watch_bytes_total", "Bytes of messages sent to watches."),
+		slowWatches:        r.Counter("gateway_slow_watches_total", "Watches ended because their clients read too slowly."),
+		initialReads:       r.Gauge("gateway_watch_initial_reads", "Watches that read their initial contents, or many changes that they have missed."),
+		readsRejected:      r.Counter("gateway_watch_initial_reads_rejected_total", "Watches ended because too many others read their initial contents or missed changes."),
 	}
 	requests := r.CounterVec("gateway_requests_total", "Client requests for keys, by method and outcome.", "method", "outcome")
 	duration := r.HistogramVec("gateway_request_duration_seconds", "Time from a request's header to its response, body included.",
-		prometheus.ExponentialBuckets(50e-6, 2.5, 16), "method")
+		latencyBounds, "method")
 	served := r.CounterVec("gateway_served_total", "Client requests that got an answer, by the node that served them.", "route")
 	for kind, name := range kindNames {
 		for o, label := range outcomeNames {
 			m.requests[kind][o] = requests.WithLabelValues(name, label)
 		}
-		m.duration[kind] = duration.WithLabelValues(name)
+		m.duration[kind] = duration.WithLabelValues(name).(prometheus.Histogram)
+	}
+	operations := r.CounterVec("gateway_batch_operations_total", "Operations of batches that got a result, by access (read, write) and outcome.", "access", "outcome")
+	for o, label := range outcomeNames {
+		m.batchReads[o], m.batchWrites[o] = operations.WithLabelValues("read", label), operations.WithLabelValues("write", label)
 	}
 	for route, label := range routeNames {
 		m.served[route] = served.WithLabelValues(label)

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/holdfast-io/holdfast/coordinator/status"
 	"github.com/holdfast-io/holdfast/docs/openapitest"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
@@ -14,6 +15,13 @@ func TestOpenAPIDocumentMatchesRoutesAndTypes(t *testing.T) {
 		openapitest.CheckRoutes(t, "nodes", serve(t, newFakeBackend("n4"), Limits{}).gateway.router)
 		for name, value := range map[string]any{
 			"Problem":         httpguard.Problem{},
+			"Report":          status.Report{},
+			"Figures":         status.Figures{},
+			"NodeTraffic":     status.NodeTraffic{},
+			"Step":            status.Step{},
+			"NodeLoad":        status.NodeLoad{},
+			"HotKeys":         status.HotKeys{},
+			"HotKey":          status.HotKey{},
 			"Item":            listItem{},
 			"ListPage":        listPage{},
 			"CommonPrefix":    prefixLine{},

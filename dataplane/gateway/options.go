@@ -82,6 +82,7 @@ type Options struct {
 	Logger       *slog.Logger          // if this is nil, the gateway does not log
 	Certificates *certs.Store          // if this is nil, the gateway serves plain HTTP
 	Insecure     bool                  // the operator has accepted that there is no TLS
+	Version      string                // is the program's version, for /v1/report
 	// Hosts are the host names that clients may use for this node. IP addresses and localhost
 	// are always allowed. "*" allows all names.
 	Hosts []string

@@ -78,8 +78,15 @@ func (p *problem) with(detail string) *problem {
 }
 
 // outcome returns the label of the metrics for a request that ends with the problem.
-func (p *problem) outcome() outcome {
-	switch p.status {
+func (p *problem) outcome() outcome { return outcomeOf(p.status) }
+
+// outcomeOf returns the label of the metrics for a problem's status, or for the status of an operation of a batch.
+func outcomeOf(status int) outcome {
+	switch status {
+	case http.StatusOK:
+		return outcomeOK
+	case http.StatusNotModified:
+		return outcomeNotModified
 	case http.StatusNotFound:
 		return outcomeNotFound
 	case http.StatusPreconditionFailed:

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"strconv"
 
+	"github.com/holdfast-io/holdfast/dataplane/activity"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/transport/access"
 )
@@ -57,10 +58,21 @@ func (req *readRequest) parseHeader() (q query, p *problem) {
 // read responds with the key's value, or returns a problem.
 func (req *readRequest) read() *problem {
 	var a replica.Answer
-	if p := req.fetch(&a); p != nil {
-		return p
+	p := req.fetch(&a)
+	if p == nil {
+		p = req.respond(&a)
 	}
-	return req.respond(&a)
+	req.count(&a)
+	return p
+}
+
+// count counts the read for the load of its key, after the response.
+func (req *readRequest) count(a *replica.Answer) {
+	size := 0
+	if req.outcome == outcomeOK && req.r.Method != http.MethodHead {
+		size = len(a.Value)
+	}
+	activity.Count(req.gateway.activity, req.key, req.operation(true, size))
 }
 
 // fetch gets the answer of a replica. It reads a large value in two steps: the first step returns only the size.

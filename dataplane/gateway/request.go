@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/activity"
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/dataplane/routing"
@@ -182,6 +183,11 @@ func (req *keyRequest) forward(f *forwarder) (*replica.Answer, *problem) {
 		return nil, req.verdictProblem(o)
 	}
 	return &o.decision.Answer, nil
+}
+
+// operation describes an operation of the request, for the load of its key.
+func (req *keyRequest) operation(isRead bool, valueBytes int) activity.Operation {
+	return activity.Operation{Partition: req.partition.id, Partitions: req.partition.count, IsRead: isRead, ValueBytes: valueBytes, From: req.r.RemoteAddr}
 }
 
 // countServed counts a request whose response has a replica's answer.

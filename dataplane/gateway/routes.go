@@ -39,6 +39,7 @@ func (g *Gateway) addRoutes(o Options) {
 	routes.Add("GET /v1/cluster", httpaccess.Identified, g.getCluster)
 	routes.Add("GET /v1/locate/*", httpaccess.Identified, g.getLocation)
 	routes.Add("GET /v1/caller", httpaccess.Identified, g.authorizer.ServeCaller)
+	routes.Add("GET /v1/report", httpaccess.CanView, g.getReport)
 
 	routes.Add("GET /livez", httpaccess.Public, g.livez)
 	routes.Add("GET /startupz", httpaccess.Public, g.startupz)

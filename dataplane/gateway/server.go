@@ -107,6 +107,13 @@ func ResponseAtPeerPort(node partition.NodeID) []byte {
 // listener's error otherwise.
 func (g *Gateway) Serve(l net.Listener) error {
 	limited := httpguard.NewListener(l, g.limits.MaxConnections, func() time.Duration { return time.Duration(g.backend.Now()) }, g.log)
+	limited.OnRefused = g.metrics.connectionsRefused.Inc
+	g.listener.Store(limited)
+	recording, stopRecording := context.WithCancel(context.Background())
+	var recorder sync.WaitGroup
+	recorder.Go(func() { g.activity.Run(recording) })
+	defer recorder.Wait()
+	defer stopRecording()
 	g.watches.setLimit(min(g.limits.MaxWatches, limited.Limit()*4/5)) // other requests need connections too
 	clients := httpguard.Secure(limited, httpguard.SecureOptions{
 		Certificates: g.certificates, Timeout: g.limits.ReadHeaderTimeout, Header: headerNode + ": " + g.nodeHeader[0], Logger: g.log,

@@ -4,13 +4,18 @@ import (
 	"net/http"
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/status"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/httpaccess"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
-// StorageAdmin has the commands that free disk space. Its methods return at once.
+// StorageAdmin says what takes disk space, and has the commands that free it. Its methods return at once.
 type StorageAdmin interface {
+	// Disk returns the used and the total bytes of the data directory's file system, or zeros if they are not known.
+	Disk() (used, total int64)
+	// ReplicaSizes returns the sizes of all replicas.
+	ReplicaSizes() []status.ReplicaSize
 	// Compact starts a compaction of all partition files. If one is running, Compact does nothing.
 	Compact() CompactionStatus
 	// CompactionStatus returns the status of the last compaction.

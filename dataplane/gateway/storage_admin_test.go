@@ -10,12 +10,20 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+
+	"github.com/holdfast-io/holdfast/coordinator/status"
 )
 
 // fakeStorage counts commands.
 type fakeStorage struct {
 	compactions, emptied atomic.Int64
 	err                  error
+}
+
+func (d *fakeStorage) Disk() (used, total int64) { return 30, 100 }
+
+func (d *fakeStorage) ReplicaSizes() []status.ReplicaSize {
+	return []status.ReplicaSize{{Partition: 3, Keys: 2, Bytes: 20}}
 }
 
 func (d *fakeStorage) Compact() CompactionStatus {

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"strconv"
 
+	"github.com/holdfast-io/holdfast/dataplane/activity"
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/dataplane/transaction"
@@ -41,6 +42,9 @@ func (req *transactionRequest) serve() (p *problem) {
 	}
 	if req.transaction, p = parseTransaction(req.body.bytes); p != nil {
 		return p
+	}
+	if req.transaction.IsReadOnly() {
+		req.kind = kindReadTransaction
 	}
 	if p = req.authorize(); p != nil {
 		return p
@@ -86,6 +90,7 @@ func (req *transactionRequest) run() *problem {
 		a, p := req.forward(f) // each round has a new ID: the primary may refuse first attempts of the last ID (Q4)
 		switch {
 		case p != nil:
+			req.countOperations(req.transaction.Then, nil)
 			return p
 		case a.OmittedSize == 0:
 			return req.respond(a)
@@ -122,6 +127,7 @@ func (req *transactionRequest) respond(a *replica.Answer) *problem {
 	if a.Outcome == replica.Done {
 		encoded = []byte(a.Result.Details)
 	} else if a.Outcome != replica.Decided {
+		req.countOperations(req.transaction.Then, nil)
 		return req.answerProblem(a)
 	}
 	req.countServed()
@@ -137,6 +143,10 @@ func (req *transactionRequest) respond(a *replica.Answer) *problem {
 	if result.FailedCheck >= 0 {
 		name, branch = "else", req.transaction.Else
 	}
+	req.countOperations(branch, result.Operations)
+	if len(branch) == 0 && result.FailedCheck >= 0 && result.FailedCheck < len(req.transaction.Checks) { // clients may compete for the check's key
+		activity.Count(req.gateway.activity, req.transaction.Checks[result.FailedCheck].Key, req.operation(true, 0))
+	}
 	if result.Refusal != transaction.NotRefused {
 		return refusalProblem(result, branch, fmt.Sprintf("%s[%d]", name, result.Refused))
 	}
@@ -144,6 +154,17 @@ func (req *transactionRequest) respond(a *replica.Answer) *problem {
 	defer req.stopWithRight(transactionRight(req.transaction))()
 	req.respondJSON(req.response(a, result, branch))
 	return nil
+}
+
+// countOperations counts the operations of a branch for the load of their keys. A branch that has not run has no results.
+func (req *transactionRequest) countOperations(branch []transaction.Op, results []transaction.OperationResult) {
+	for i := range branch {
+		size := len(branch[i].Value)
+		if i < len(results) && results[i].Value != nil {
+			size = len(results[i].Value.Data)
+		}
+		activity.Count(req.gateway.activity, branch[i].Key, req.operation(!branch[i].Writes(), size))
+	}
 }
 
 // response returns the JSON of a result. branch has the operations that have run.

@@ -38,6 +38,7 @@ func (req *waitRequest) serve() *problem {
 	if p := req.awaitPartition(req.key); p != nil {
 		return p
 	}
+	defer req.count(&req.answer)
 	req.timeout += req.wait // a read at the end of the wait has the default timeout
 	req.deadline = req.gateway.backend.Now().Add(req.timeout - req.mapWait)
 	if !req.readAwaited() { // often there is no need to wait

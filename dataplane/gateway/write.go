@@ -3,6 +3,7 @@ package gateway
 import (
 	"net/http"
 
+	"github.com/holdfast-io/holdfast/dataplane/activity"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 )
 
@@ -36,6 +37,7 @@ func (req *writeRequest) serve() *problem {
 	if p := req.readValue(); p != nil {
 		return p
 	}
+	activity.Count(req.gateway.activity, req.key, req.operation(false, len(req.op.Value)))
 	f := req.gateway.acquireForwarder(req.handOverBody())
 	defer f.finish()
 	op := &f.add(req.op).op

@@ -29,6 +29,7 @@ const (
 // diskMonitor has the measured state of the data directory's disk.
 type diskMonitor struct {
 	free         atomic.Int64              // free bytes
+	size         atomic.Int64              // bytes of the file system
 	files        atomic.Int64              // bytes of all partition files
 	full         atomic.Bool               // measureDisk has found too little free space
 	lastNoSpace  atomic.Pointer[time.Time] // when a write last failed for lack of space
@@ -64,6 +65,17 @@ func availableBytes(s *unix.Statfs_t) int64 {
 // DiskFree returns the free bytes on the disk of the data directory, as last measured.
 func (e *Engine) DiskFree() int64 { return e.disk.free.Load() }
 
+// DiskSize returns the size of the data directory's file system in bytes, or 0 if it is not known yet. The engine
+// measures the size every fileBytesInterval, because an operator may enlarge a volume.
+func (e *Engine) DiskSize() int64 { return e.disk.size.Load() }
+
+func (e *Engine) measureDiskSize() {
+	var s unix.Statfs_t
+	if unix.Statfs(e.options.Dir, &s) == nil { // a disk that does not work fails the next write
+		e.disk.size.Store(int64(s.Blocks * uint64(s.Bsize)))
+	}
+}
+
 // FileBytes returns the size of all partition files. The engine measures the size every fileBytesInterval.
 func (e *Engine) FileBytes() int64 { return e.disk.files.Load() }
 
@@ -89,6 +101,7 @@ func (e *Engine) watchDisk(quit <-chan struct{}) {
 			if now.Sub(filesMeasured) >= fileBytesInterval {
 				filesMeasured = now
 				e.disk.files.Store(e.measureFiles())
+				e.measureDiskSize()
 			}
 			if !e.DiskFull() && now.After(reserveRetry) && e.ensureReserve() != nil {
 				reserveRetry = now.Add(noSpaceDuration)

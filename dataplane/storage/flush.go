@@ -167,7 +167,7 @@ func (p *Partition) beginFlush(force bool) (b flushBatch, ok bool) {
 func (p *Partition) finishFlush(f *partitionfile.File, b *flushBatch) (retired bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.file, p.flushed = f, b.Meta.Applied
+	p.file, p.flushed, p.fileStats = f, b.Meta.Applied, f.Meta().Stats
 	p.fileExpiries, p.flushCount = partitionfile.ExpiryScan{Next: b.nextExpiry}, p.flushCount+1
 	if !p.retired {
 		p.total.Add(-p.immutable.bytes)
@@ -216,6 +216,7 @@ func (p *Partition) unflushedSize() (bytes int64, unflushed bool) {
 func (p *Partition) load(f *partitionfile.File, o *Options) (err error) {
 	m := f.Meta()
 	p.applied, p.flushed, p.loggedTime, p.hash, p.file = m.Applied, m.Applied, m.LoggedTime, m.Hash, f
+	p.fileStats = m.Stats
 	if p.requests, err = f.Requests(); err != nil {
 		return err
 	}

@@ -40,11 +40,12 @@ type Partition struct {
 	hash         uint64    // rolling hash of all applied entries
 	requests     partitionfile.Requests
 	fileExpiries partitionfile.ExpiryScan
-	flushCount   uint64              // how many flushes have ended
-	postponed    *flushBatch         // a failed flush that is to be retried
-	flushErr     error               // why no flush is possible any more
-	file         *partitionfile.File // the file is nil until the first flush
-	retired      bool                // the replica was dropped or replaced, and total does not count its memtables
+	fileStats    partitionfile.DataStats // the file had these when the last flush ended
+	flushCount   uint64                  // how many flushes have ended
+	postponed    *flushBatch             // a failed flush that is to be retried
+	flushErr     error                   // why no flush is possible any more
+	file         *partitionfile.File     // the file is nil until the first flush
+	retired      bool                    // the replica was dropped or replaced, and total does not count its memtables
 }
 
 // memtable has what was applied since a flush began.
@@ -55,13 +56,16 @@ type memtable struct {
 	bytes       int64                       // memory of entries and idempotency results
 	idempotency partitionfile.IdempotencyResults
 	expiries    expiryHeap
+	change      sizeChange
 }
 
 // put sets the latest entry of a key, and returns by how much the memory grows.
 func (t *memtable) put(e *entry.Entry) (grown int64) {
-	if old := t.entries[string(e.Key)]; old != nil {
+	old := t.entries[string(e.Key)]
+	if old != nil {
 		grown -= memtableCost(old)
 	}
+	t.change.record(old, e)
 	// Go's map replaces a string key on assignment too, so the old entry's memory is freed.
 	t.entries[e.KeyString()] = e
 	if t.sorted != nil {

@@ -175,6 +175,8 @@ func mapExchanges(m *cluster.Member) []exchange {
 func nodeExchanges(n *cluster.Member) []exchange {
 	return []exchange{
 		{n, "GET /syncz", "", "", "", 200, nil},
+		{n, "GET /v1/report", "", "?with=traffic,load,hot-keys", "", 200, nil},
+		{n, "GET /v1/report", "", "?with=all", "", 400, nil},
 		{n, "GET /v1/compact", "", "", "", 200, nil},
 		{n, "POST /v1/compact", "", "", "", 200, nil},
 		{n, "POST /v1/compact", "", "", "", 403, []string{"Via", "1.1 proxy"}},

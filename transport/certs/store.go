@@ -161,6 +161,20 @@ func (s *Store) replace(old, next *set, now time.Time) {
 // Identity returns the identity of this process. It is zero for a client without a certificate.
 func (s *Store) Identity() Identity { return s.current.Load().identity }
 
+// Expires returns the earliest end of the process's own certificate and of the authorities that it trusts.
+func (s *Store) Expires() (earliest time.Time) {
+	now := s.current.Load()
+	if now.own != nil {
+		earliest = now.own.Leaf.NotAfter
+	}
+	for _, a := range now.authorities {
+		if earliest.IsZero() || a.NotAfter.Before(earliest) {
+			earliest = a.NotAfter
+		}
+	}
+	return earliest
+}
+
 // CheckOwner returns an error unless the certificates belong to a process with this role and name.
 // An empty name means any.
 func (s *Store) CheckOwner(role Role, name string) error {

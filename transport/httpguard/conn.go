@@ -104,8 +104,8 @@ func connOf(ctx context.Context) *limitedConn {
 }
 
 // probes are the paths that a client reaches at the limit of connections. Otherwise an orchestrator would
-// restart a process for being busy.
-var probes = []string{"/livez", "/readyz", "/startupz", "/syncz", "/metrics"}
+// restart a process for being busy, and no console would learn why the process refuses clients.
+var probes = []string{"/livez", "/readyz", "/startupz", "/syncz", "/metrics", "/v1/report"}
 
 var tooManyConnections = Refusal{http.StatusTooManyRequests, "too-many-connections",
 	"this server has as many connections as it may have, or your address has as many as are still free; " +

@@ -26,6 +26,9 @@ type Listener struct {
 	log             *slog.Logger
 	pauses          pauseDetector
 
+	// OnRefused, if set, is called for each connection beyond the limit. Set it before the first Accept.
+	OnRefused func()
+
 	mu     sync.Mutex
 	conns  map[*limitedConn]struct{}
 	spare  []*limitedConn // has the oldest connection first
@@ -55,6 +58,13 @@ func NewListener(l net.Listener, limit int, clock func() time.Duration, log *slo
 
 // Limit returns how many connections there may be.
 func (l *Listener) Limit() int { return l.limit }
+
+// Open returns how many connections are open, without those beyond the limit.
+func (l *Listener) Open() int {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return len(l.conns) - len(l.spare)
+}
 
 // Accept implements net.Listener.
 func (l *Listener) Accept() (net.Conn, error) {
@@ -92,6 +102,9 @@ func (l *Listener) add(c *limitedConn) bool {
 func (l *Listener) acquire(from string) bool {
 	err := l.slots.Acquire(from)
 	if err != nil {
+		if l.OnRefused != nil {
+			l.OnRefused()
+		}
 		l.refused.Do(func() { l.log.Warn("too many HTTP connections; new ones get 429, except for probes", "err", err) })
 	}
 	return err == nil

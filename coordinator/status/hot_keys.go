@@ -1,0 +1,82 @@
+package status
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"unicode/utf8"
+
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+)
+
+// HotKeys is the response to GET /v1/hot-keys, and a part of a node's Report. Rates are per second.
+type HotKeys struct {
+	Window   mapjson.Seconds `json:"window"`   // the rates are averages over this time
+	Requests float64         `json:"requests"` // counts the operations on all keys
+	Traffic  float64         `json:"traffic"`  // counts the bytes of their keys and values
+	Keys     []HotKey        `json:"keys"`     // has the key with the most requests first
+	// MissingNodes did not answer, so the requests of their clients are not counted.
+	MissingNodes []partition.NodeID `json:"missing_nodes,omitzero"`
+}
+
+// HotKey has the estimated rates of a key. A key that the caller may not list has no name.
+type HotKey struct {
+	Key       string       `json:"key,omitempty"`
+	KeyBase64 []byte       `json:"key_base64,omitempty"` // is the name if that is not UTF-8
+	Partition partition.ID `json:"partition"`
+	Requests  float64      `json:"requests"`
+	Traffic   float64      `json:"traffic"`
+	ReadShare float64      `json:"read_share"` // is the part of the requests that are reads, from 0 to 1
+}
+
+// SetName sets the key's name. The empty name hides it.
+func (k *HotKey) SetName(name string) {
+	if k.Key, k.KeyBase64 = name, nil; !utf8.ValidString(name) {
+		k.Key, k.KeyBase64 = "", []byte(name)
+	}
+}
+
+func (k *HotKey) name() string { return k.Key + string(k.KeyBase64) }
+
+// HideNames removes the names of the keys that a caller may not list.
+func (h *HotKeys) HideNames(mayList func(key string) bool) {
+	for i := range h.Keys {
+		if k := &h.Keys[i]; !mayList(k.name()) {
+			k.SetName("")
+		}
+	}
+}
+
+// MergeKeys sums the rates of equal keys. It returns the limit keys with the most requests and the limit keys with
+// the most traffic, by requests. The result is never nil. Keys without names are not summed.
+func MergeKeys(keys []HotKey, limit int) []HotKey {
+	merged, indices := []HotKey{}, map[string]int{}
+	for _, k := range keys {
+		i, isKnown := indices[k.name()]
+		if !isKnown || k.name() == "" {
+			indices[k.name()], merged = len(merged), append(merged, k)
+		} else if m := &merged[i]; m.Requests+k.Requests > 0 {
+			m.ReadShare = (m.ReadShare*m.Requests + k.ReadShare*k.Requests) / (m.Requests + k.Requests)
+			m.Requests, m.Traffic = m.Requests+k.Requests, m.Traffic+k.Traffic
+		}
+	}
+	// The order of equal rates must not depend on the names, which a caller may not be allowed to see.
+	slices.SortStableFunc(merged, func(a, b HotKey) int { return cmp.Compare(b.Traffic, a.Traffic) })
+	byRequests := func(a, b HotKey) int { return cmp.Compare(b.Requests, a.Requests) }
+	if len(merged) > limit {
+		slices.SortStableFunc(merged[limit:], byRequests)
+		candidates := merged[:min(len(merged), 2*limit)]
+		least := slices.SortedFunc(slices.Values(candidates), byRequests)[limit-1].Requests
+		merged = append(merged[:limit], slices.DeleteFunc(candidates[limit:], func(k HotKey) bool { return k.Requests < least })...)
+	}
+	slices.SortStableFunc(merged, byRequests)
+	for i := range merged {
+		k := &merged[i]
+		k.Requests, k.Traffic, k.ReadShare = Round(k.Requests), Round(k.Traffic), Round(k.ReadShare)
+	}
+	return merged
+}
+
+// Round rounds a rate or a share to three decimal places, which keeps the JSON short.
+func Round(rate float64) float64 { return math.Round(rate*1000) / 1000 }
