@@ -1,6 +1,7 @@
 package coordinator
 
 import (
+	"github.com/holdfast-io/holdfast/coordinator/internal/admin"
 	"github.com/holdfast-io/holdfast/coordinator/internal/loops"
 	"github.com/holdfast-io/holdfast/coordinator/liveness"
 	"github.com/holdfast-io/holdfast/coordinator/state"
@@ -49,6 +50,8 @@ func (c *Coordinator) addGauges(detector *loops.Detector) {
 		return countIf(now.Partitions, func(p *partition.Configuration) bool { return len(p.Replicas) < now.Settings.ReplicationFactor })
 	})
 
+	m.Gauge("refused_processes", "Nodes and coordinators that were refused because of their settings, cluster or address, in the last ten minutes.",
+		func() float64 { return float64(len(admin.RefusedProcesses(f))) })
 	m.Gauge("moves_underway", "Moves of replicas and primaries under way.", func() float64 { return float64(len(f.Map().Moves)) })
 	m.Gauge("moves_stuck", "Moves that make no progress.", func() float64 { return float64(len(c.loops.Outlook().StuckMoves)) })
 	m.Gauge("moves_paused", "1 while an operator has paused the moves.", func() float64 { return boolValue(f.Map().Rebalance.Paused) })

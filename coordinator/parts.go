@@ -27,8 +27,8 @@ func newCoordinator(config Config) (*Coordinator, error) {
 	detector, leases := loops.NewDetector(c.scope, c.fsm, t.TickInterval), loops.NewLeases(c.scope)
 	c.member = c.newMember(detector, leases)
 	c.loops = loops.New(loops.Config{
-		TickInterval: t.TickInterval, ReplaceAfter: t.ReplaceAfter, Scope: c.scope, FSM: c.fsm, Metrics: c.metrics,
-		Member: c.member, Detector: detector, Leases: leases,
+		ID: config.ID, TickInterval: t.TickInterval, ReplaceAfter: t.ReplaceAfter, LeaderTimeout: t.LeaderTimeout,
+		Scope: c.scope, FSM: c.fsm, Metrics: c.metrics, Member: c.member, Detector: detector, Leases: leases,
 	})
 	c.streams = streams.New(streams.Config{
 		KeepaliveInterval: t.KeepaliveInterval, Scope: c.scope, FSM: c.fsm, Member: c.member, Detector: detector, Authorizer: authorizer,

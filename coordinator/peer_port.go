@@ -127,7 +127,7 @@ func (p *peerPort) Request(conn transport.Conn, body []byte, reply func([]byte))
 		reply(protocol.Encode(protocol.Reply{Code: protocol.OK, Term: p.member.Term()}))
 	case protocol.ForwardedRequest:
 		p.handleTimed(conn, m.Timeout, m.Request, reply, func(ctx context.Context, request protocol.Message) protocol.Reply {
-			return p.router.handleForwarded(ctx, request, m.AccessVersion)
+			return p.router.handleForwarded(raftgroup.WithOperator(ctx, m.Operator), request, m.AccessVersion)
 		})
 	case protocol.TimedRequest:
 		p.handleTimed(conn, m.Timeout, m.Request, reply, p.router.route)

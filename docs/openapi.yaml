@@ -572,6 +572,41 @@ paths:
               schema: { $ref: "#/components/schemas/Moves" }
         default: { $ref: "#/components/responses/AnyRequest" }
 
+  /v1/events:
+    get:
+      operationId: getEvents
+      x-right: view
+      summary: List what happened in the cluster
+      description: The coordinators keep 2,000 events. The parameters select some of them.
+      tags: [coordinators]
+      parameters:
+        - { name: after, in: query, description: Only events with a higher ID., schema: { type: integer, format: int64, minimum: 0 } }
+        - { name: limit, in: query, description: Only this many of the newest selected events., schema: { type: integer, minimum: 1 } }
+        - { name: node, in: query, description: Only events that name this node or coordinator., schema: { type: string } }
+        - { name: partition, in: query, description: "Only events that name this partition: `5` or `partition-5`.", schema: { type: string } }
+        - { name: kind, in: query, description: Only events of this kind., schema: { $ref: "#/components/schemas/EventKind" } }
+        - { name: If-None-Match, in: header, description: The ETag of an earlier response to the same query., schema: { type: string } }
+      responses:
+        "200":
+          description: The events, newest first.
+          headers: &eventHeaders
+            Holdfast-Node: { $ref: "#/components/headers/Node" }
+            Holdfast-Coordinator: { $ref: "#/components/headers/Coordinator" }
+            ETag: { description: Changes with each new event., schema: { type: string } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Events" }
+        "304":
+          description: There is no new event.
+          headers: *eventHeaders
+        "400":
+          description: "`bad-request`: a parameter is invalid."
+          headers: *errorHeaders
+          content:
+            application/problem+json:
+              schema: { $ref: "#/components/schemas/Problem" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
   /v1/owners:
     get:
       operationId: getOwners
@@ -2117,6 +2152,16 @@ components:
           description: "How the answering server protects its connections: with certificates; because only its machine can reach it; or not at all."
           enum: [tls, loopback, insecure]
         foreign_nodes: { type: array, items: { $ref: "#/components/schemas/ForeignNode" } }
+        refused:
+          description: Nodes and coordinators that were refused because of their settings, cluster or address. Each is listed for ten minutes after its last attempt, or until the node is accepted.
+          type: array
+          items:
+            type: object
+            required: [name, reason, since]
+            properties:
+              name: { type: string }
+              reason: { type: string }
+              since: { type: string, format: date-time }
         bootstrap_blocked: { type: string, description: Why the coordinators do not create a cluster. }
     ForeignNode:
       description: A node of another cluster that calls this coordinator.
@@ -2125,6 +2170,31 @@ components:
       properties:
         node: { type: string, description: Empty for a program that follows the map. }
         cluster_id: { type: string }
+
+    # Events
+
+    Events:
+      type: object
+      required: [events, last_event]
+      properties:
+        events: { type: array, items: { $ref: "#/components/schemas/ClusterEvent" } }
+        last_event: { type: integer, format: int64, description: "ID of the newest event that the server knows, whatever the parameters; 0 if there is none." }
+    ClusterEvent:
+      type: object
+      required: [id, time, kind, level, subject, nodes, partitions, text]
+      properties:
+        id: { type: integer, format: int64, description: "Rises from event to event, by one or more." }
+        time: { type: string, format: date-time, description: By the clock of the leading coordinator. }
+        kind: { $ref: "#/components/schemas/EventKind" }
+        level: { enum: [info, warning, critical] }
+        subject: { type: string, description: "A node, a coordinator, a partition, a role, a user, a token or a setting." }
+        nodes: { type: array, maxItems: 8, items: { type: string } }
+        partitions: { type: array, maxItems: 256, items: { $ref: "#/components/schemas/PartitionID" } }
+        text: { type: string, description: What happened and why. The wording may change. }
+        took: { type: number, description: "How long it took, in seconds." }
+        code: { type: string, description: "The code of the fault that the event reports, such as `node-down`." }
+    EventKind:
+      enum: [failover, node, restart, move, replica, disk, setting, access, coordinator, recovery, certificate, load]
 
     # Rebalancing
 

@@ -176,6 +176,7 @@ func (p *failoverPlanner) addChange(failed partition.NodeID, change partition.Ch
 		f = &state.FailNode{Node: failed}
 		if n, known := p.m.Node(failed); known {
 			f.IncarnationNumber = n.IncarnationNumber
+			f.Suspicion, f.Silence = p.health[failed].Suspicion(n), p.health[failed].failedFor
 		}
 		p.failures[failed] = f
 	}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/state"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -43,6 +44,21 @@ type Health struct {
 
 	// isStalled says that the node is suspected only because of an fsync that may end soon.
 	isStalled bool
+	// isSlow says that the node is suspected because of an fsync. failedFor is how long the fault has lasted.
+	isSlow    bool
+	failedFor time.Duration
+}
+
+// Suspicion returns the condition of a suspected node, for its event. It returns nil in any other state.
+func (h Health) Suspicion(n *partition.Node) *state.Condition {
+	if h.State != Suspected {
+		return nil
+	}
+	c := &state.Condition{Kind: state.NodeDown, Subject: string(n.ID), IncarnationNumber: n.IncarnationNumber, Text: "Suspected: " + h.Reason}
+	if h.isSlow {
+		c.Kind = state.NodeSlow
+	}
+	return c
 }
 
 // Live returns the live nodes of the map, sorted.
@@ -116,15 +132,19 @@ func (d *Detector) judgeHeartbeats(now time.Duration, mapNode *partition.Node) H
 	n := d.nodes[mapNode.ID]
 	b := d.incarnations[IncarnationOf(mapNode)]
 	if b == nil || b.lastHeartbeat < d.resetAt {
-		return d.judgeUnheard(now, n)
+		h := d.judgeUnheard(now, n)
+		if b != nil {
+			h.failedFor = now - b.lastHeartbeat
+		}
+		return h
 	}
 	if silent := now - b.lastHeartbeat; silent > suspectAfter {
-		return Health{State: Suspected, Reason: fmt.Sprintf("no heartbeat for over %v", suspectAfter)}
+		return Health{State: Suspected, Reason: fmt.Sprintf("no heartbeat for over %v", suspectAfter), failedFor: silent}
 	}
 	if min(b.report.OldestFsync, now-b.continuousSince) > suspectAfter {
 		return Health{
 			State: Suspected, Reason: fmt.Sprintf("an fsync takes over %v", suspectAfter),
-			isStalled: b.report.OldestFsync < diskFailedAfter,
+			isStalled: b.report.OldestFsync < diskFailedAfter, isSlow: true, failedFor: b.report.OldestFsync,
 		}
 	}
 	if reason := d.mapLag(b, n); reason != "" {

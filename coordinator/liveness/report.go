@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/state"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -37,6 +38,34 @@ type Report struct {
 	// It may contain the node itself.
 	SlowNodes []partition.NodeID `json:"slow_nodes,omitempty"`
 	Load      Load               `json:"load"`
+	// Notices are faults that only this node knows, at most MaxNotices. They only become events.
+	Notices []Notice `json:"notices,omitempty"`
+	// Leaderless is for how long the node has heard of no leading coordinator. The node still reports it
+	// for some seconds after it has heard of one again.
+	Leaderless time.Duration `json:"leaderless_ns,omitempty"`
+}
+
+// MaxNotices limits the notices of a heartbeat.
+const MaxNotices = 16
+
+// The kinds of notices. The leader ignores others.
+const (
+	ReplicaCorrupt      = state.ReplicaCorrupt
+	LearnerGivenUp      = state.LearnerGivenUp
+	CertificateExpiring = state.CertificateExpiring
+	KeyHot              = state.KeyHot
+	TooManyConnections  = state.TooManyConnections
+)
+
+// Notice is a fault that a node reports for as long as it lasts, and at least for a second. It has no free
+// text, so it cannot name a key.
+type Notice struct {
+	Kind      state.ConditionKind `json:"kind"`
+	Partition partition.ID        `json:"partition"` // of ReplicaCorrupt, LearnerGivenUp and KeyHot
+	Learner   partition.NodeID    `json:"learner"`   // of LearnerGivenUp
+	// Value is the key's requests per second for KeyHot, the limit for TooManyConnections, and the end in Unix
+	// seconds for CertificateExpiring.
+	Value int64 `json:"value"`
 }
 
 // NotServing is a partition that its primary does not serve.

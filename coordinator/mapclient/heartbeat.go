@@ -19,6 +19,21 @@ type Learner = liveness.Learner
 // NotServing is a partition that a heartbeat reports as not served yet.
 type NotServing = liveness.NotServing
 
+// Notice is a fault that only the node knows. A heartbeat has at most MaxNotices.
+type Notice = liveness.Notice
+
+// MaxNotices limits the notices of a heartbeat.
+const MaxNotices = liveness.MaxNotices
+
+// The kinds of notices.
+const (
+	ReplicaCorrupt      = liveness.ReplicaCorrupt
+	LearnerGivenUp      = liveness.LearnerGivenUp
+	CertificateExpiring = liveness.CertificateExpiring
+	KeyHot              = liveness.KeyHot
+	TooManyConnections  = liveness.TooManyConnections
+)
+
 // heartbeatInterval is the time between heartbeats. The coordinators suspect a node that
 // misses four heartbeats.
 const heartbeatInterval = 250 * time.Millisecond
@@ -29,9 +44,10 @@ func (c *Client) sendHeartbeats() {
 	ticks := time.NewTicker(heartbeatInterval)
 	defer ticks.Stop()
 	var pending undeliveredMap
+	var gap leaderGap
 	for {
 		if c.fenced.Load() == nil { // a fenced program must not report for its node
-			c.sendHeartbeat(&pending)
+			c.sendHeartbeat(&pending, &gap)
 		}
 		select {
 		case <-c.ctx.Done():
@@ -41,7 +57,7 @@ func (c *Client) sendHeartbeats() {
 	}
 }
 
-func (c *Client) sendHeartbeat(pending *undeliveredMap) {
+func (c *Client) sendHeartbeat(pending *undeliveredMap, gap *leaderGap) {
 	var r Report
 	if c.config.Report != nil {
 		r = c.config.Report()
@@ -51,6 +67,7 @@ func (c *Client) sendHeartbeat(pending *undeliveredMap) {
 		r.MapVersion, r.MapHistory = applied.Version, applied.History
 	}
 	r.MapPending = pending.pendingFor(time.Now(), r.MapVersion, c.Map().Version)
+	r.Leaderless = gap.length(time.Now(), c.stream.leaderAt())
 	body := protocol.Encode(protocol.Heartbeat{Report: r})
 	for _, l := range c.coordinators() {
 		_ = l.conn.Send(body) // a disconnected coordinator gets the next heartbeat
@@ -73,4 +90,38 @@ func (u *undeliveredMap) pendingFor(now time.Time, acted, newest uint64) time.Du
 		return 0
 	}
 	return now.Sub(u.seen)
+}
+
+const (
+	// minLeaderGap is the shortest time without news of a leader that counts: two keepalives.
+	minLeaderGap = 500 * time.Millisecond
+	// reportGapFor is how long heartbeats still report a gap after its end. The node may connect to the new
+	// leader only then.
+	reportGapFor = 5 * time.Second
+)
+
+// leaderGap measures the time without a leader. A coordinator that was down itself cannot know that time.
+type leaderGap struct {
+	leaderAt time.Time     // the last news of a leader
+	last     time.Duration // the length of the last gap that has ended
+	endedAt  time.Time
+}
+
+// length returns the length of the gap that goes on or has just ended, or 0. leaderAt is the time of the
+// last news of a leader.
+func (g *leaderGap) length(now, leaderAt time.Time) time.Duration {
+	if leaderAt.IsZero() {
+		return 0
+	}
+	if ended := leaderAt.Sub(g.leaderAt); !g.leaderAt.IsZero() && ended > minLeaderGap+heartbeatInterval {
+		g.last, g.endedAt = ended, now
+	}
+	g.leaderAt = leaderAt
+	if now.Sub(g.endedAt) > reportGapFor {
+		g.last = 0
+	}
+	if silent := now.Sub(leaderAt); silent > minLeaderGap {
+		return max(silent, g.last)
+	}
+	return g.last
 }

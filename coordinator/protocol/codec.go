@@ -8,6 +8,7 @@ import (
 	"fmt"
 
 	"github.com/holdfast-io/holdfast/coordinator/internal/pack"
+	"github.com/holdfast-io/holdfast/coordinator/liveness"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -44,6 +45,7 @@ var messages = pack.Kinds[Message]{
 	22: AccessVersion{},
 	23: AccessTable{},
 	24: ChangeAccessRequest{},
+	25: ReportRefusals{},
 }
 
 func (Heartbeat) isMessage()               {}
@@ -70,6 +72,7 @@ func (ConfirmTerm) isMessage()             {}
 func (AccessVersion) isMessage()           {}
 func (AccessTable) isMessage()             {}
 func (ChangeAccessRequest) isMessage()     {}
+func (ReportRefusals) isMessage()          {}
 
 // Encode returns the encoded message. Two equal messages have equal encodings within
 // one release of holdfast.
@@ -104,6 +107,10 @@ func validate(m Message) error {
 	switch m := m.(type) {
 	case nil:
 		return errors.New("no kind of message")
+	case Heartbeat:
+		if len(m.Report.Notices) > liveness.MaxNotices {
+			return fmt.Errorf("%d notices: want at most %d", len(m.Report.Notices), liveness.MaxNotices)
+		}
 	case MapSnapshot:
 		if m.Map == nil {
 			return errors.New("no map")

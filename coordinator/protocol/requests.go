@@ -72,6 +72,12 @@ type ProposeChanges struct{ Changes []partition.Change }
 // backup. The last entry in the backup's Raft log has this term and index.
 type ReportRestoreRequest struct{ Term, Index uint64 }
 
+// ReportRefusals tells the leader which processes another coordinator has refused. A process with wrong
+// settings may know only that coordinator.
+type ReportRefusals struct {
+	Reasons map[string]string // the key is the name of the process
+}
+
 // TimedRequest is a request with the time that its sender waits for the reply, counted
 // from the arrival of the request.
 type TimedRequest struct {
@@ -87,6 +93,7 @@ type ForwardedRequest struct {
 	// AccessVersion is that of the access table by which the sender has judged the caller. The leader
 	// accepts no admin command if a caller has lost a right since that table.
 	AccessVersion uint64
+	Operator      string // the caller of an admin command, for the events; "" if authorization is off
 }
 
 // MaxRequestTimeout is the longest timeout that a request may have.

@@ -47,6 +47,7 @@ type bookkeeping struct {
 	LastOwnerToken    uint64            // the highest one so far
 	Access            *access.Table     // Access is nil before the first change
 	SigningKey        access.SigningKey // the key signs Access, and is zero before the first change
+	Events            eventLog
 }
 
 // retiredStore is a store that another one has replaced under the same node ID.

@@ -33,7 +33,12 @@ func sampleCommands() []Command {
 			ID: 1, Epoch: 2, Lineage: 3, Primary: "n1", Replicas: replicas(1), Learners: replicas(2), Eligible: replicas(2), Unavailable: replicas(3),
 		}}},
 		ChangePartitions{Changes: []partition.Change{change, {Partition: 4}}},
-		FailNode{Node: "n1", IncarnationNumber: 9, Changes: []partition.Change{change}},
+		FailNode{Node: "n1", IncarnationNumber: 9, Changes: []partition.Change{change}, Suspicion: &Condition{Kind: NodeDown, Subject: "n1", Text: "Suspected"}, Silence: 1 << 30},
+		RecordEvents{
+			Begun:    []Condition{{Kind: ReplicaCorrupt, Subject: "n1", IncarnationNumber: 1, Text: "corrupt", Partitions: []partition.ID{0, 9}, Since: 5}},
+			Ended:    []ConditionEnd{{Kind: NodeDown, Subject: "n1", Ago: 1 << 30}},
+			Election: Election{Leader: "c1", Term: 1 << 40, Leaderless: 1 << 33, IsOutage: true},
+		},
 		RecoverPartition{Partition: 65535, Node: "n1", Epoch: 1 << 40},
 		UnsafeRecoverPartition{Partition: 1, Node: "n1", Lineage: 1<<32 - 1, Epoch: 3},
 		ConfirmReplicas{Nodes: replicas(1, 2)},
@@ -49,7 +54,7 @@ func sampleCommands() []Command {
 		AcceptIncarnation{Node: "n1", Store: 3, Incarnation: partition.Incarnation{Number: 6, ID: 7}, AcceptedIncarnation: partition.Incarnation{Number: 4, ID: 5}},
 		EndMoves{Moves: []MoveEnd{{Partition: 3, StartVersion: 1 << 40}, {Partition: 4, StartVersion: 2, Cancel: true, Reason: "n4 is dead"}}},
 		NewLineage{Mask: 1 << 31},
-		AdminCommand{ID: "a", Fingerprint: 1 << 60, Command: SetWeight{Node: "n1", Weight: 2}, Unfinished: true, RemovedStore: 9, Node: "n1", Partition: 7, Note: "note"},
+		AdminCommand{ID: "a", Fingerprint: 1 << 60, Command: SetWeight{Node: "n1", Weight: 2}, Unfinished: true, RemovedStore: 9, Node: "n1", Partition: 7, Note: "note", Operator: "token/a"},
 		AdminCommand{ID: "b", Refused: "no"},
 		SetRebalance{Change: partition.RebalanceSettings{Paused: true, MaxConcurrentMoves: 5, MaxConcurrentMovesPerNode: 2, Throttle: 1 << 40}.AsChange()},
 		SetRebalance{},
@@ -229,7 +234,7 @@ func TestUnknownFieldIsPartOfHistory(t *testing.T) {
 	later := pack.Append(slices.Clone(entry[:2]), laterConfirmReplicas{Nodes: replicas(1), Added: true})
 	a, b := threeReplicas(t, 3), threeReplicas(t, 3)
 	for c, entry := range map[*cluster][]byte{a: entry, b: later} {
-		if r, err := c.m.ApplyEntry(1, c.index+1, entry); err != nil || r.Err != nil {
+		if r, err := c.m.ApplyEntry(1, c.index+1, 0, entry); err != nil || r.Err != nil {
 			t.Fatalf("got %+v, %v, want the command applied", r, err)
 		}
 	}
@@ -245,7 +250,7 @@ func TestApplyEntrySetsTermOfRestore(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := c.m.ApplyEntry(7, c.index+1, entry); err != nil {
+	if _, err := c.m.ApplyEntry(7, c.index+1, 0, entry); err != nil {
 		t.Fatal(err)
 	}
 	if got, want := c.m.bookkeeping.LastRestore, (RaftPosition{Term: 7, Index: c.index + 1}); got != want {

@@ -3,6 +3,7 @@ package state
 import (
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/access"
@@ -92,6 +93,10 @@ type FailNode struct {
 	Node              partition.NodeID
 	IncarnationNumber uint64
 	Changes           []partition.Change
+	// Suspicion and Silence are for the events. Suspicion is nil if the node shuts down. Silence is the time
+	// for which the node has failed already.
+	Suspicion *Condition
+	Silence   time.Duration
 }
 
 // RecoverPartition makes an eligible replica the primary, and the only replica in sync. No
@@ -205,6 +210,8 @@ type AdminCommand struct {
 	Node      partition.NodeID
 	Partition partition.ID
 	Note      string
+	// Operator is the caller, for the events: "token/k3j9x2". It is "" if authorization is off.
+	Operator string
 }
 
 // ReportForeignMap names the map of a node or a follower. If that map is newer than the

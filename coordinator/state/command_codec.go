@@ -45,6 +45,7 @@ var commands = pack.Kinds[Command]{
 	25: PlaceEmpty{},
 	26: ChangeAccess{},
 	27: AdoptAccess{},
+	28: RecordEvents{},
 }
 
 func (CreateCluster) isCommand()          {}
@@ -74,6 +75,7 @@ func (ExpireNode) isCommand()             {}
 func (PlaceEmpty) isCommand()             {}
 func (ChangeAccess) isCommand()           {}
 func (AdoptAccess) isCommand()            {}
+func (RecordEvents) isCommand()           {}
 
 // Encode returns the Raft log entry of a command. Its error wraps ErrInvalid if no
 // coordinator could decode the entry: in the log it would stop all of them.

@@ -48,7 +48,7 @@ func (m *Machine) FrozenMap() FrozenMap { return m.bookkeeping.Frozen }
 // change the map, or users and tokens, on the basis of old data.
 func isAllowedWhileFrozen(c Command) bool {
 	switch c := c.(type) {
-	case CreateCluster, RegisterNode, ReportForeignMap, ReportRestore, RecoverMap, AcceptIncarnation, AdoptAccess:
+	case CreateCluster, RegisterNode, ReportForeignMap, ReportRestore, RecoverMap, AcceptIncarnation, AdoptAccess, RecordEvents:
 		return true
 	case ChangeAccess:
 		return IsAccessChangeAllowedWhileFrozen(c.Change)
@@ -97,6 +97,9 @@ func (t *txn) freeze() {
 		return
 	}
 	t.bookkeeping.Frozen = FrozenMap{Since: t.index, ReportsRevision: t.index}
+	t.bookkeeping.Events.add(Event{
+		Kind: "recovery", Level: levelCritical, Subject: "cluster", Text: "The map is frozen until holdfast recover-map: the coordinators have an old one",
+	})
 }
 
 // showsForeignHistory reports whether a registration proves that the coordinators went back to an

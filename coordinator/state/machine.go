@@ -14,6 +14,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/internal/pack"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/access"
 )
 
 // Machine is the replicated state. Any goroutine may call Map. Only the goroutine that
@@ -55,15 +56,16 @@ func (m *Machine) RemovedStores() []partition.Replica { return m.bookkeeping.Rem
 // and store. The list is immutable.
 func (m *Machine) UnsettledIncarnations() []UnsettledIncarnation { return m.bookkeeping.Unsettled }
 
-// ApplyEntry applies one entry of the Raft log, with its term and index. It returns an
-// error, and changes nothing, if the entry cannot be decoded: the coordinator must then stop.
-// If the command is refused, the Result has the reason.
-func (m *Machine) ApplyEntry(term, index uint64, entry []byte) (Result, error) {
+// ApplyEntry applies one entry of the Raft log, with its term and index, and the time at which
+// the leader appended it. Only events depend on that time. ApplyEntry returns an error, and
+// changes nothing, if the entry cannot be decoded: the coordinator must then stop. If the
+// command is refused, the Result has the reason.
+func (m *Machine) ApplyEntry(term, index uint64, at access.Time, entry []byte) (Result, error) {
 	c, err := Decode(entry)
 	if err != nil {
 		return Result{}, err
 	}
-	return m.applyEntry(index, entry, WithTerm(c, term)), nil
+	return m.applyEntry(index, at, entry, WithTerm(c, term)), nil
 }
 
 // WithTerm returns the command with the term of its log entry, if its effect depends on that.
@@ -84,19 +86,26 @@ func WithTerm(c Command, term uint64) Command {
 
 // Apply applies a command as if it stood in the Raft log at that index. Tests and the
 // simulator use it.
-func (m *Machine) Apply(index uint64, c Command) Result { return m.applyEntry(index, encode(c), c) }
+func (m *Machine) Apply(index uint64, c Command) Result { return m.ApplyAt(index, 0, c) }
+
+// ApplyAt is Apply with the time of the entry.
+func (m *Machine) ApplyAt(index uint64, at access.Time, c Command) Result {
+	return m.applyEntry(index, at, encode(c), c)
+}
 
 // applyEntry adds the entry to the map's history as it stands in the log, not encoded again:
 // another release may encode the same command differently.
-func (m *Machine) applyEntry(index uint64, entry []byte, c Command) Result {
+func (m *Machine) applyEntry(index uint64, at access.Time, entry []byte, c Command) Result {
 	m.bookkeeping.History.addCommand(index, entry)
+	m.bookkeeping.Events.Now = at
 	if a, admin := c.(AdminCommand); admin {
 		return m.applyAdmin(index, a)
 	}
-	return m.apply(index, c)
+	return m.apply(index, c, "")
 }
 
-func (m *Machine) apply(index uint64, c Command) Result {
+// apply applies a command, and records its events. operator is the caller of an admin command, or "".
+func (m *Machine) apply(index uint64, c Command, operator string) Result {
 	t := &txn{index: index, old: m.Map(), bookkeeping: &m.bookkeeping}
 	if _, creates := c.(CreateCluster); !creates && t.old.ClusterID == "" {
 		return Result{Err: fmt.Errorf("apply %T: %w", c, ErrNoCluster)}
@@ -123,6 +132,9 @@ func (m *Machine) apply(index uint64, c Command) Result {
 	for i := range r.Partitions {
 		current, _ := m.Map().Partition(r.Partitions[i].Partition)
 		r.Partitions[i].Current = current.Clone() // a pointer into the map would keep the whole map in memory
+	}
+	if r.Err == nil {
+		(&narrator{eventLog: &m.bookkeeping.Events, old: t.old, next: m.Map(), operator: operator}).narrate(c, r)
 	}
 	return r
 }
@@ -186,6 +198,8 @@ func (t *txn) execute(c Command) Result {
 		return Result{Err: t.changeAccess(c)}
 	case AdoptAccess:
 		return Result{Err: t.bookkeeping.adoptAccess(c.Table)}
+	case RecordEvents:
+		return Result{} // the narrator applies it
 	}
 	return Result{Err: fmt.Errorf("apply %T: %w", c, ErrInvalid)}
 }

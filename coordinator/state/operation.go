@@ -76,9 +76,16 @@ func (m *Machine) applyAdmin(index uint64, c AdminCommand) Result {
 	operation.Unfinished, operation.Refused = c.Unfinished, truncate(c.Refused)
 	operation.Node, operation.Note = c.Node, truncate(c.Note)
 	if c.Command != nil && c.Refused == "" {
-		if r := m.apply(index, c.Command); r.Err != nil {
+		if r := m.apply(index, c.Command, c.Operator); r.Err != nil {
 			operation.Unfinished, operation.Refused = false, truncate(r.Err.Error())
 		}
+	}
+	if known && c.Command == nil && c.Refused == "" { // this is the last step of a change of the coordinators
+		text := "Added with a new data directory"
+		if operation.RemovedStore != partition.NoStore {
+			text = "Removed: its vote is vacant"
+		}
+		(&narrator{eventLog: &m.bookkeeping.Events, operator: c.Operator}).say(Event{Kind: "coordinator", Subject: string(c.Node), Text: text})
 	}
 	after := m.Map()
 	operation.Version, operation.Rebalance = after.Version, after.Rebalance

@@ -85,7 +85,7 @@ func (w *world) recreatedBackup() backup {
 	}
 	m, e := state.New(), &logEntry{term: 1, command: raw}
 	m.Apply(1, create)
-	e.mapStamp = m.Map().Stamp()
+	e.mapStamp, e.lastEvent = m.Map().Stamp(), m.LastEvent()
 	b := backup{machine: m.Snapshot(), log: []*logEntry{e}}
 	for i := range b.members {
 		b.members[i] = raftDirectory{term: 1, log: slices.Clip(b.log)}

@@ -60,7 +60,7 @@ func (r *raftGroup) isRegistrationPending(id partition.NodeID) bool {
 }
 
 // fullCheckInterval is the number of entries between two comparisons of the coordinators'
-// whole state. Map versions and hashes are compared after every entry.
+// whole state, with the events. The map's stamp and the last event's ID are compared after every entry.
 const fullCheckInterval = 32
 
 // commit records that the leader of a term has committed its log up to here.
@@ -78,7 +78,7 @@ func (r *raftGroup) commit(term uint64, log []*logEntry) {
 			}
 			r.applyCommitted(e)
 		}
-		e.mapStamp, e.snapshotHash = r.machine.Map().Stamp(), notHashed
+		e.mapStamp, e.lastEvent, e.snapshotHash = r.machine.Map().Stamp(), r.machine.LastEvent(), notHashed
 		if len(r.log)%fullCheckInterval == 0 {
 			e.snapshotHash = snapshotHash(r.machine)
 		}
@@ -97,7 +97,7 @@ func (r *raftGroup) applyCommitted(e *logEntry) {
 	w := r.w
 	c := w.decodeCommand(e)
 	before := r.machine.Map()
-	result := r.machine.Apply(uint64(len(r.log)), c)
+	result := r.machine.ApplyAt(uint64(len(r.log)), e.time, c)
 	after := r.machine.Map()
 	if w.trace.text {
 		w.logf("coordinators apply %T %s", c, describeResult(result))

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/state"
+	"github.com/holdfast-io/holdfast/transport/access"
 )
 
 // enqueueTimeout is how long a proposal may wait for Raft's main loop, as in the
@@ -76,7 +77,7 @@ func (c *coordinator) completeWrites() {
 			next.reply(nil)
 			continue
 		}
-		next.entry.term = c.term
+		next.entry.term, next.entry.time = c.term, access.Time(time.Duration(w.now).Milliseconds())
 		c.log = append(c.log, next.entry)
 		c.pendingResults = append(c.pendingResults, pendingResult{len(c.log), next.reply})
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/state"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/access"
 )
 
 // notHashed is the snapshotHash of an entry after which the state was not hashed.
@@ -14,11 +15,13 @@ const notHashed = 0
 // logEntry is an entry of the coordinators' log.
 type logEntry struct {
 	term           uint64
+	time           access.Time      // the leader appended the entry at this time
 	command        []byte           // the encoded command, or nil for a barrier
 	registeredNode partition.NodeID // the node that the command registers
 
 	// The state after the entry, as raftGroup computed it.
 	mapStamp     partition.Stamp
+	lastEvent    uint64
 	snapshotHash uint64 // the hash of the whole state, or notHashed
 }
 
@@ -159,7 +162,7 @@ func (w *world) checkCoordinatorsEqual() {
 			e := w.raft.log[c.applied]
 			c.applied++
 			if e.command != nil {
-				c.machine.Apply(uint64(c.applied), w.decodeCommand(e))
+				c.machine.ApplyAt(uint64(c.applied), e.time, w.decodeCommand(e))
 			}
 		}
 		if !w.hasFailed() && snapshotHash(c.machine) != snapshotHash(w.raft.machine) {

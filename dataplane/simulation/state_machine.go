@@ -34,7 +34,7 @@ func (c *coordinator) apply() {
 		result := state.Result{}
 		if e.command != nil {
 			var err error
-			if result, err = c.machine.ApplyEntry(e.term, uint64(c.applied), e.command); err != nil {
+			if result, err = c.machine.ApplyEntry(e.term, uint64(c.applied), e.time, e.command); err != nil {
 				w.fail("%s cannot apply an entry: %v", c.name(), err)
 				return
 			}
@@ -57,7 +57,7 @@ func (c *coordinator) apply() {
 // checkMachine checks that the state after an entry is the same as at the other
 // coordinators.
 func (c *coordinator) checkMachine(e *logEntry) {
-	if s := c.machine.Map().Stamp(); s != e.mapStamp || e.snapshotHash != notHashed && e.snapshotHash != snapshotHash(c.machine) {
+	if s := c.machine.Map().Stamp(); s != e.mapStamp || c.machine.LastEvent() != e.lastEvent || e.snapshotHash != notHashed && e.snapshotHash != snapshotHash(c.machine) {
 		c.w.fail("%s has a different state than the other coordinators after entry %d: map %v, want %v", c.name(), c.applied, s, e.mapStamp)
 	}
 }

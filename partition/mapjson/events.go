@@ -14,7 +14,7 @@ import (
 
 // Event is something that happened in the cluster, as the coordinators recorded it.
 type Event struct {
-	// ID rises with each event. After the coordinators were restored from a backup, it jumps ahead.
+	// ID rises from event to event, by one or more. It also rises after the coordinators were restored from a backup.
 	ID    uint64    `json:"id"`
 	Time  time.Time `json:"time"`  // by the leader's clock, in whole milliseconds
 	Kind  string    `json:"kind"`  // one of EventKinds

@@ -85,6 +85,9 @@ type Cluster struct {
 	// ForeignNodes are nodes of other clusters that call this coordinator. Only
 	// coordinators report them.
 	ForeignNodes []ForeignNode `json:"foreign_nodes,omitempty"`
+	// Refused are the nodes and coordinators that were refused because of their settings, cluster or address.
+	// Only coordinators report them.
+	Refused []RefusedProcess `json:"refused,omitempty"`
 	// BootstrapBlocked says why coordinators with empty data directories do not create a
 	// cluster.
 	BootstrapBlocked string `json:"bootstrap_blocked,omitempty"`
@@ -117,6 +120,14 @@ func SecurityOf(hasCertificates, insecure bool) Security {
 type ForeignNode struct {
 	Node      string `json:"node"`
 	ClusterID string `json:"cluster_id"`
+}
+
+// RefusedProcess is a process that the leader has refused. It is listed until it is accepted, and at most for
+// ten minutes after its last attempt.
+type RefusedProcess struct {
+	Name   string    `json:"name"`
+	Reason string    `json:"reason"`
+	Since  time.Time `json:"since"`
 }
 
 // Location is the answer to /v1/locate/{key}.

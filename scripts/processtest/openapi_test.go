@@ -192,6 +192,7 @@ func coordinatorExchanges(leader *cluster.Member, other string) []exchange {
 		{leader, "GET /v1/plan", "", "", "", 200, nil},
 		{leader, "GET /v1/owners", "", "", "", 200, nil},
 		{leader, "GET /v1/overrides", "", "", "", 200, nil},
+		{leader, "GET /v1/events", "", "", "", 200, nil},
 		{leader, "GET /v1/recover-map", "", "", "", 200, nil},
 		{leader, "POST /v1/roles/{id}", "reader", "", `{"capability":"view","grants":[{"prefix":"a/","verbs":["read","list"]}]}`, 200, nil},
 		{leader, "POST /v1/roles/{id}", "reader", "", `{"grants":[{"prefix":"a/","verbs":["reed"]}]}`, 400, nil},

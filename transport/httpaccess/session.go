@@ -108,6 +108,14 @@ func (s *Session) Role() string {
 	return s.caller.Role()
 }
 
+// Name returns the caller's name, such as "client/ci" or "token/k3j9x2", or "" if authorization is off.
+func (s *Session) Name() string {
+	if s == nil {
+		return ""
+	}
+	return s.caller.String()
+}
+
 // noteRefusal counts an error, adds the error to the audit log, and returns it.
 func (s *Session) noteRefusal(err error) error {
 	if err == nil {

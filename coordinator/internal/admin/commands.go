@@ -136,7 +136,7 @@ func (c *Commands) lookUpOperation(op *operation) (recorded state.OperationRecor
 // that and changes nothing.
 func (c *Commands) applyOperation(ctx context.Context, op *operation, step state.AdminCommand) (state.OperationRecord, error) {
 	step.ID, step.Fingerprint = op.id, op.fingerprint
-	step.Partition = op.partition
+	step.Partition, step.Operator = op.partition, raftgroup.OperatorOf(ctx)
 	if step.Node == "" {
 		step.Node = op.node
 	}

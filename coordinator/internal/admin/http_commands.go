@@ -11,6 +11,7 @@ import (
 
 	"github.com/go-chi/chi/v5"
 
+	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/state"
 	"github.com/holdfast-io/holdfast/partition"
@@ -53,7 +54,7 @@ func (s *Server) serveCommand(w http.ResponseWriter, r *http.Request, m protocol
 	_ = http.NewResponseController(w).SetReadDeadline(time.Time{}) // the deadline was for the body, which is read
 	caller := s.Authorizer.Session(r)
 	caller.SetCommand(commandName(m))
-	reply, err := s.Router.RouteCommand(r.Context(), timeout, m, caller.CheckAgain)
+	reply, err := s.Router.RouteCommand(raftgroup.WithOperator(r.Context(), caller.Name()), timeout, m, caller.CheckAgain)
 	if err != nil {
 		caller.Refuse(w, err)
 		return

@@ -68,6 +68,7 @@ func (s *Server) getCluster(w http.ResponseWriter, _ *http.Request) {
 	for _, n := range s.Member.Discovery().ForeignCallers() {
 		cluster.ForeignNodes = append(cluster.ForeignNodes, mapjson.ForeignNode(n))
 	}
+	cluster.Refused = RefusedProcesses(s.FSM)
 	cluster.Security = mapjson.SecurityOf(s.Certificates != nil, s.Insecure)
 	if err := s.Member.Discovery().BootstrapBlocked(); err != nil {
 		cluster.BootstrapBlocked = err.Error()

@@ -25,6 +25,7 @@ func (s *Server) addRoutes(r httpaccess.Routes) {
 	r.Add("GET /v1/owners", httpaccess.CanView, s.getOwners)
 	r.Add("GET /v1/plan", httpaccess.CanView, s.getPlan)
 	r.Add("GET /v1/moves", httpaccess.CanView, s.getMoves)
+	r.Add("GET /v1/events", httpaccess.CanView, s.getEvents)
 	r.Add("GET /v1/recover-map", httpaccess.CanView, s.getRecoverMap)
 	r.Add("GET /v1/openapi.yaml", httpaccess.Public, getOpenAPI)
 	r.Add("GET "+httpprofile.Route, httpaccess.CanAdmin, httpprofile.Handler(s.Authorizer == nil))

@@ -100,7 +100,7 @@ func (f *FSM) Apply(l *raft.Log) any {
 // apply applies an entry to the state machine. It returns a panic as an error.
 func (f *FSM) apply(l *raft.Log) (r state.Result, err error) {
 	defer lifecycle.RecoverTo(&err)
-	return f.mu.machine.ApplyEntry(l.Term, l.Index, l.Data)
+	return f.mu.machine.ApplyEntry(l.Term, l.Index, max(0, access.TimeOf(l.AppendedAt)), l.Data) // Raft replicates the leader's time with the entry
 }
 
 // publish makes the state machine's map and access table visible to readers. isRestored means that they come from a
@@ -187,6 +187,27 @@ func (f *FSM) Unsettled() []state.UnsettledIncarnation {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return append([]state.UnsettledIncarnation{}, f.mu.machine.UnsettledIncarnations()...)
+}
+
+// Events returns the events, oldest first.
+func (f *FSM) Events() []state.Event {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.mu.machine.Events()
+}
+
+// LastEvent returns the ID of the newest event, or 0.
+func (f *FSM) LastEvent() uint64 {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.mu.machine.LastEvent()
+}
+
+// EventState returns the conditions that go on, and what else a leader needs to record events.
+func (f *FSM) EventState() state.EventState {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.mu.machine.EventState()
 }
 
 // Owners returns the owner of each partition. The list is immutable.

@@ -20,8 +20,10 @@ import (
 
 // Config has what the loops need. The durations are those of coordinator.Timings.
 type Config struct {
-	TickInterval time.Duration
-	ReplaceAfter time.Duration
+	ID            string // the ID of this coordinator
+	TickInterval  time.Duration
+	ReplaceAfter  time.Duration
+	LeaderTimeout time.Duration
 
 	Scope    *lifecycle.Scope
 	FSM      *fsm.FSM
@@ -57,6 +59,7 @@ func (l *Loops) Start() {
 	l.Scope.Go(l.detectorCommitLoop)
 	l.Scope.Go(l.rebalanceLoop)
 	l.Scope.Go(l.ownersLoop)
+	l.Scope.Go(l.eventsLoop)
 	l.Scope.Go(func() { l.proposals.run(l.Scope.Context()) })
 }
 

@@ -86,6 +86,38 @@ func (c *callers) foreignTo(clusterID string) (foreign []protocol.ForeignNode, u
 	return foreign, unassigned
 }
 
+// maxRefusals limits the refused processes that wait for TakeRefusals.
+const maxRefusals = 32
+
+// refusals are the reasons for which processes were refused, by name.
+type refusals struct {
+	mu     sync.Mutex
+	byName map[string]string
+}
+
+// NoteRefusal remembers that a node or a coordinator was refused because of its settings, cluster or address.
+func (d *Discovery) NoteRefusal(name, reason string) {
+	r := &d.refusals
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.byName == nil {
+		r.byName = map[string]string{}
+	}
+	if len(r.byName) < maxRefusals && partition.NodeID(name).IsValid() {
+		r.byName[name] = fmt.Sprintf("%.1000s", reason)
+	}
+}
+
+// TakeRefusals returns the reasons of the refusals since the last call, by name.
+func (d *Discovery) TakeRefusals() map[string]string {
+	r := &d.refusals
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	taken := r.byName
+	r.byName = nil
+	return taken
+}
+
 // ForeignCallers returns this coordinator's callers from other clusters.
 func (d *Discovery) ForeignCallers() []protocol.ForeignNode {
 	out, _ := d.callers.foreignTo(cmp.Or(d.ClusterID(), d.config.ClusterID))

@@ -42,6 +42,7 @@ type Discovery struct {
 
 	requests *discoveryRequests
 	callers  callers
+	refusals refusals
 	blockers atomic.Pointer[[]protocol.ForeignNode] // why no cluster was created at the last attempt
 	waiting  atomic.Pointer[groupDecision]          // waiting is nil once the group is founded
 }

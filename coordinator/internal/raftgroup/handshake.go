@@ -33,7 +33,9 @@ func (d *Discovery) handshake() []byte {
 func (d *Discovery) verifyHandshake(raw []byte, peer *certs.Peer) (any, error) {
 	h, err := protocol.DecodeHandshake(raw)
 	if err == nil {
-		err = checkOwner(h, peer)
+		if err = checkOwner(h, peer); err != nil {
+			d.NoteRefusal(peer.Identity.Name, err.Error())
+		}
 	}
 	if err != nil {
 		return nil, fmt.Errorf("coordinator %s: %w", d.config.ID, err)
@@ -44,8 +46,14 @@ func (d *Discovery) verifyHandshake(raw []byte, peer *certs.Peer) (any, error) {
 			d.log.Error("node of another cluster refused: it has the wrong --coordinators or the wrong data directory",
 				"node", h.Name, "cluster", d.ClusterID(), "other_cluster", h.ClusterID)
 		}
+		if h.Role != protocol.RoleFollower { // a follower has no name, and no part in the cluster
+			d.NoteRefusal(h.Name, fmt.Sprintf("it belongs to cluster %s: it has the wrong addresses of coordinators, or the wrong data directory", h.ClusterID))
+		}
 		// The error does not name this cluster's ID: a caller could use it to get in.
 		return nil, fmt.Errorf("coordinator %s %s %s, which belongs to cluster %s", d.config.ID, otherClusterText, h.Name, h.ClusterID)
+	}
+	if h.Role == protocol.RoleCoordinator && !d.IsMember(h) {
+		d.NoteRefusal(h.Name, "--initial-cluster of the other coordinators does not name it")
 	}
 	return h, nil
 }

@@ -95,6 +95,19 @@ func (mb *Member) SendToPeers(m protocol.Message) {
 	}
 }
 
+type operatorKey struct{}
+
+// WithOperator returns the context of an admin command with the name of its caller. Forward passes the name on.
+func WithOperator(ctx context.Context, name string) context.Context {
+	return context.WithValue(ctx, operatorKey{}, name)
+}
+
+// OperatorOf returns the name that WithOperator has set, or "".
+func OperatorOf(ctx context.Context) string {
+	name, _ := ctx.Value(operatorKey{}).(string)
+	return name
+}
+
 // Forward sends a request to the leader, and returns the reply. The version is that of the access table by which
 // the caller was judged.
 func (mb *Member) Forward(ctx context.Context, request []byte, version uint64) protocol.Reply {
@@ -105,7 +118,7 @@ func (mb *Member) Forward(ctx context.Context, request []byte, version uint64) p
 	}
 	left := lifecycle.TimeLeft(ctx, protocol.MaxRequestTimeout)
 	answered := make(chan protocol.Reply, 1)
-	p.link.Call(protocol.Encode(protocol.ForwardedRequest{Timeout: left, Request: request, AccessVersion: version}), left, func(raw []byte, err error) {
+	p.link.Call(protocol.Encode(protocol.ForwardedRequest{Timeout: left, Request: request, AccessVersion: version, Operator: OperatorOf(ctx)}), left, func(raw []byte, err error) {
 		answered <- forwardedReply(leader, raw, err)
 	})
 	select {

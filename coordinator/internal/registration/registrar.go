@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"strings"
 	"sync"
 
 	"github.com/cespare/xxhash/v2"
@@ -72,6 +73,16 @@ func New(c Config) *Registrar { return &Registrar{Config: c} }
 
 // Register adds a node's incarnation to the map, as the leader.
 func (r *Registrar) Register(ctx context.Context, m protocol.Register) protocol.Reply {
+	reply := r.register(ctx, m)
+	// A frozen map makes every node wait, and an ephemeral cluster refuses each program whose lease has run out.
+	isRefused := reply.Code == protocol.Refused || reply.Code == protocol.Invalid || reply.Code == protocol.Wait && !r.State.IsFrozen()
+	if isRefused && !(r.State.Map().Settings.Ephemeral && strings.Contains(reply.Text, state.ErrOldIncarnation.Error())) {
+		r.Member.Discovery().NoteRefusal(string(m.Node.ID), strings.TrimPrefix(reply.Text, fmt.Sprintf("register node %s: ", m.Node.ID)))
+	}
+	return reply
+}
+
+func (r *Registrar) register(ctx context.Context, m protocol.Register) protocol.Reply {
 	operation := fmt.Sprintf("register node %s", m.Node.ID)
 	current := r.State.Map()
 	if err := errors.Join(partition.ValidateMetadata(m.Node.Metadata), checkSize(&m), checkReported(current, &m)); err != nil {

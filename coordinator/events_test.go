@@ -1,0 +1,248 @@
+package coordinator_test
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"reflect"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator"
+	"github.com/holdfast-io/holdfast/coordinator/cluster"
+	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
+	"github.com/holdfast-io/holdfast/coordinator/liveness"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+)
+
+// eventsAt returns a coordinator's events for a query.
+func eventsAt(t *testing.T, c *coordinator.Coordinator, query string) []mapjson.Event {
+	t.Helper()
+	var got mapjson.Events
+	if status := requestAsAdmin(t, c, http.MethodGet, "/v1/events?"+query, "", &got); status != http.StatusOK {
+		t.Fatalf("events with %q: got status %d", query, status)
+	}
+	return got.Events
+}
+
+// waitEvent returns the newest event of a query whose text contains a part.
+func waitEvent(t *testing.T, c *coordinator.Coordinator, query, part string) (found mapjson.Event) {
+	t.Helper()
+	coordinatortest.Eventually(t, fmt.Sprintf("an event with %s and %q", query, part), func() bool {
+		events := eventsAt(t, c, query)
+		i := slices.IndexFunc(events, func(e mapjson.Event) bool { return strings.Contains(e.Text, part) })
+		if i >= 0 {
+			found = events[i]
+		}
+		return i >= 0
+	})
+	return found
+}
+
+func countCode(events []mapjson.Event, code string) int {
+	return len(slices.DeleteFunc(events, func(e mapjson.Event) bool { return e.Code != code }))
+}
+
+// pass lets the time of a bubble pass.
+func pass(d time.Duration) { <-time.After(d) }
+
+// All coordinators have the same events, also after they have read their logs and snapshots again.
+func TestEventsOfFailover(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := startGroupWithNodes(t, 3)
+		leader := g.Leader()
+		primaries := leader.Map().PrimaryCounts()["n2"]
+		g.Pause("n2")
+		failover := waitEvent(t, leader, "kind=failover&node=n2", "a new primary")
+		if took := time.Duration(failover.Took); took < time.Second || took > 2*time.Second || len(failover.Partitions) != primaries || time.Since(failover.Time) > time.Second {
+			t.Errorf("got %+v, want %d partitions just now, after 1 to 2 s", failover, primaries)
+		}
+		if e := waitEvent(t, leader, "kind=node&node=n2", "Suspected: no heartbeat"); e.Code != "node-down" || e.ID > failover.ID {
+			t.Errorf("got %+v, want the code node-down, before the failover", e)
+		}
+		pass(3 * time.Second)
+		g.Heal()
+		if e := waitEvent(t, leader, "node=n2", "Back"); time.Duration(e.Took) < 2*time.Second || time.Duration(e.Took) > 5*time.Second {
+			t.Errorf("got %+v, want about 3 s", e)
+		}
+
+		before := eventsAt(t, leader, "node=n2")
+		g.Stop(g.IDs...)
+		g.Start()
+		for _, id := range g.IDs {
+			coordinatortest.Eventually(t, id+" to have the same events", func() bool {
+				return reflect.DeepEqual(eventsAt(t, g.Coordinator(id), "node=n2"), before)
+			})
+		}
+	})
+}
+
+func TestIdleClusterWritesNoEvents(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g, leader := startUnreplicatedGroup(t)
+		c := nodeConfig(g, 1, numbered(1), partition.Incarnation{})
+		c.Report = func() cluster.Report { return cluster.Report{Load: liveness.Load{DiskFull: true}} }
+		mustJoin(t, c)
+		commits := func() string {
+			var metrics string
+			request(t, leader, http.MethodGet, "/metrics", "", &metrics)
+			lines := slices.DeleteFunc(strings.Split(metrics, "\n"), func(l string) bool { return !strings.Contains(l, `outcome="applied"`) })
+			if len(lines) == 0 {
+				t.Fatal("no metric counts the commits")
+			}
+			return strings.Join(lines, "\n")
+		}
+		pass(30 * time.Second) // the node's replicas are confirmed meanwhile
+		before := commits()
+		pass(15 * time.Second)
+		if after := commits(); after != before {
+			t.Errorf("got %s, want still %s", after, before)
+		}
+	})
+}
+
+// Each fault that a node reports has one event, whoever leads, and however often the node changes its mind.
+func TestEventsOfReportedFaults(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g, leader := startUnreplicatedGroup(t)
+		var isFaulty atomic.Bool
+		var heartbeats atomic.Int64
+		c := nodeConfig(g, 1, numbered(1), partition.Incarnation{})
+		c.Report = func() cluster.Report {
+			n := heartbeats.Add(1)
+			if !isFaulty.Load() || n%4 == 0 {
+				return cluster.Report{}
+			}
+			return cluster.Report{Load: liveness.Load{DiskFull: true}, SlowNodes: []partition.NodeID{"n1"}, Notices: []liveness.Notice{
+				{Kind: liveness.ReplicaCorrupt, Partition: 2}, {Kind: liveness.KeyHot, Partition: 1, Value: n},
+				{Kind: liveness.CertificateExpiring, Value: 1e9}, {Kind: liveness.TooManyConnections, Value: 10}, {Kind: 200},
+			}}
+		}
+		mustJoin(t, c)
+		waitEvent(t, leader, "", "placed")
+		version := leader.Map().Version
+		isFaulty.Store(true)
+		waitEvent(t, leader, "partition=1", "is hot")
+		g.Stop(leader.ID())
+		leader = g.Leader(leader.ID())
+		pass(12 * time.Second)
+		isFaulty.Store(false)
+		if e := waitEvent(t, leader, "kind=disk", "room again"); time.Duration(e.Took) < 11*time.Second || time.Duration(e.Took) > 14*time.Second {
+			t.Errorf("got %+v, want about 12 s", e)
+		}
+		for _, code := range []string{"disk-full", "slow-node", "corrupt-replica", "hot-key", "certificate-expiring", "too-many-connections"} {
+			if n := countCode(eventsAt(t, leader, "node=n1"), code); n != 1 {
+				t.Errorf("got %d events with the code %s, want 1", n, code)
+			}
+		}
+		waitEvent(t, leader, "kind=coordinator", "does not reach")
+		if n := countCode(eventsAt(t, leader, ""), "no-leader"); n != 0 || leader.Map().Version != version {
+			t.Errorf("got %d outages and map version %d, want none and still %d", n, leader.Map().Version, version)
+		}
+	})
+}
+
+// No coordinator has run during the outage, so the nodes tell its length.
+func TestEventOfOutage(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := startGroupWithNodes(t, 3)
+		pass(time.Second)
+		g.Stop(g.IDs...)
+		pass(8 * time.Second)
+		g.Start()
+		e := waitEvent(t, g.Leader(), "kind=coordinator", "had no leader")
+		if took := time.Duration(e.Took); e.Code != "no-leader" || took < 8*time.Second || took > 12*time.Second {
+			t.Errorf("got %+v, want the code no-leader, and 8 to 12 s", e)
+		}
+	})
+}
+
+// The node knows only a coordinator that does not lead.
+func TestEventOfWrongSettings(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g, leader := startUnreplicatedGroup(t)
+		refused := func() []mapjson.RefusedProcess {
+			var got mapjson.Cluster
+			request(t, leader, http.MethodGet, "/v1/cluster", "", &got)
+			return got.Refused
+		}
+		c := nodeConfig(g, 1, numbered(1), partition.Incarnation{})
+		c.ClusterID, c.Coordinators = "another", []string{coordinatortest.PeerAddr(others(g, leader.ID())[0])}
+		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+		defer cancel()
+		if _, err := cluster.Join(ctx, c); err == nil {
+			t.Fatal("a node of another cluster has joined")
+		}
+		waitEvent(t, leader, "node=n1", "belongs to cluster another")
+		c = nodeConfig(g, 2, numbered(1), partition.Incarnation{})
+		c.Store = 101
+		join(t, g, 1, 1)
+		if _, err := tryJoin(t, c); err == nil {
+			t.Fatal("a node with the store of another has joined")
+		}
+		waitEvent(t, leader, "node=n2", "Refused: the store belongs to another node")
+		if got := refused(); len(got) != 1 || got[0].Name != "n2" || countCode(eventsAt(t, leader, ""), "wrong-settings") != 2 {
+			t.Errorf("got %+v and events %+v, want only n2 refused now, and two events", got, eventsAt(t, leader, "kind=setting"))
+		}
+	})
+}
+
+// The leader learns the caller from the coordinator that forwards the command.
+func TestEventsNameOperatorButNoPrefix(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := startAccessGroup(t)
+		leader := g.Leader()
+		changeAccess(t, g.Coordinator(others(g, leader.ID())[0]), "/v1/roles/shop", `{"grants":[{"prefix":"secret/","verbs":["read"]}]}`)
+		e := waitEvent(t, leader, "kind=access", "")
+		if want := "Set to capability none and 1 grant, by client/admin"; e.Subject != "role shop" || e.Text != want {
+			t.Errorf("got %+v, want %q about role shop", e, want)
+		}
+	})
+}
+
+func TestEventsQuery(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g, leader := startUnreplicatedGroup(t)
+		get := func(query, etag string) *httptest.ResponseRecorder {
+			r, w := httptest.NewRequestWithContext(t.Context(), http.MethodGet, "/v1/events?"+query, nil), httptest.NewRecorder()
+			r.Header.Set("If-None-Match", etag)
+			leader.Handler().ServeHTTP(w, r)
+			return w
+		}
+		elected := waitEvent(t, leader, "", "Elected")
+		etag := get("", "").Header().Get("ETag")
+		if w := get("", etag); w.Code != http.StatusNotModified {
+			t.Errorf("with the ETag: got %d, want 304", w.Code)
+		}
+		join(t, g, 1, 1)
+		placed := waitEvent(t, leader, "", "placed")
+		if w := get("", etag); w.Code != http.StatusOK {
+			t.Errorf("with an old ETag: got %d, want 200", w.Code)
+		}
+		for query, want := range map[string]int{
+			"": 4, "limit=3": 3, fmt.Sprint("after=", elected.ID): 2, fmt.Sprint("after=", placed.ID): 0, "node=n1": 1, "kind=move": 0, "partition=partition-1": 0,
+		} {
+			if got := eventsAt(t, leader, query); len(got) != want || got == nil {
+				t.Errorf("%q: got %+v, want %d events", query, got, want)
+			}
+		}
+		for _, query := range []string{"limit=0", "after=-1", "kind=fail", "partition=x"} {
+			if w := get(query, ""); w.Code != http.StatusBadRequest || !strings.Contains(w.Body.String(), "want") {
+				t.Errorf("%q: got %d %s, want 400 with what would be right", query, w.Code, w.Body)
+			}
+		}
+	})
+}

@@ -1,0 +1,173 @@
+package loops
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/protocol"
+	"github.com/holdfast-io/holdfast/coordinator/state"
+)
+
+const (
+	// eventsInterval is the time between two looks at the cluster. So events take at most four entries of
+	// Raft's log in a second, whatever the nodes report.
+	eventsInterval = 250 * time.Millisecond
+	// batchTime is how long an event collects partitions.
+	batchTime = time.Second
+	// spreadInterval is the shortest time between two events of a condition that spreads to more partitions.
+	spreadInterval = 10 * time.Second
+	// maxConditionChanges limits the conditions that begin or end in one entry.
+	maxConditionChanges = 256
+	// minOutage is the shortest time without a leader that is a fault, unless elections take longer.
+	minOutage = 2 * time.Second
+	// connectTime is how long a new leader waits before it reports a coordinator that it does not reach.
+	connectTime = 3 * time.Second
+)
+
+// quietTime returns how long a condition must be absent before it ends. A fault that comes and goes faster
+// has one pair of events.
+func quietTime(kind state.ConditionKind) time.Duration {
+	switch kind {
+	case state.NodeDown, state.CoordinatorDown:
+		return time.Second
+	case state.MoveStuck, state.LearnerGivenUp: // a new leader finds stuck moves after 30 s, and a primary pauses a learner
+		return time.Minute
+	case state.ProcessRefused: // the process has exited, and the operator needs time to see why
+		return 10 * time.Minute
+	default:
+		return 10 * time.Second
+	}
+}
+
+// eventsLoop records what the state machine cannot see, as the leader. It commits nothing while nothing
+// changes, and no other loop waits for it.
+func (l *Loops) eventsLoop() {
+	var r *recorder
+	for range l.Scope.Ticks(eventsInterval) {
+		term, now := l.Member.Term(), l.Scope.Now()
+		if !l.Member.Leading() {
+			l.forwardRefusals()
+			continue
+		}
+		if r == nil || r.term != term {
+			r = newRecorder(term, now)
+		}
+		isFrozen := l.FSM.IsFrozen()
+		if !isFrozen && !l.Member.CanChangeMap() {
+			continue // the nodes are still connecting
+		}
+		v := l.survey(now-r.electedAt >= connectTime)
+		if isFrozen { // the map names incarnations that may have ended long ago
+			v.forgetNodes()
+		}
+		recorded := l.FSM.EventState()
+		command, isNeeded := r.command(now, recorded, v)
+		if recorded.Term != term {
+			gap := v.leaderless()
+			command.Election = state.Election{Leader: l.ID, Term: term, Leaderless: gap, IsOutage: gap > max(minOutage, 4*l.LeaderTimeout)}
+		} else if !isNeeded {
+			continue
+		}
+		if _, err := l.Member.CommitInternal(command); err != nil {
+			l.log.Debug("events not recorded; retrying", "err", err)
+		}
+	}
+}
+
+// forwardRefusals passes this coordinator's refusals to the leader. It does not retry: the log has them too.
+func (l *Loops) forwardRefusals() {
+	if reasons := l.Member.Discovery().TakeRefusals(); len(reasons) > 0 {
+		ctx, cancel := context.WithTimeout(l.Scope.Context(), time.Second)
+		defer cancel()
+		l.Member.Forward(ctx, protocol.Encode(protocol.ReportRefusals{Reasons: reasons}), 0)
+	}
+}
+
+// survey returns the conditions that this coordinator sees now.
+func (l *Loops) survey(withCoordinators bool) *survey {
+	m := l.FSM.Map()
+	v := newSurvey(m, l.Detector.Health(m))
+	for i := range m.Nodes {
+		v.addNode(&m.Nodes[i], l.Detector.Report(&m.Nodes[i]))
+	}
+	v.addStuckMoves(l.Outlook().StuckMoves)
+	for name, reason := range l.Member.Discovery().TakeRefusals() {
+		v.add(state.ProcessRefused, name, "Refused: "+reason)
+	}
+	for _, c := range l.Member.Coordinators() {
+		switch {
+		case !withCoordinators:
+			v.unknown[c.ID] = true
+		case c.State == "unreachable":
+			v.add(state.CoordinatorDown, c.ID, "The leader does not reach it")
+		}
+	}
+	return v
+}
+
+// conditionKey identifies a condition.
+type conditionKey struct {
+	kind    state.ConditionKind
+	subject string
+}
+
+// recorder compares what one leader sees with the conditions in the replicated state. Its times are readings of
+// the coordinator's monotonic clock.
+type recorder struct {
+	term      uint64
+	electedAt time.Duration
+	seen      map[conditionKey]sighting // the conditions of the replicated state
+	batchesAt time.Duration             // the last time at which there was no batch, or the batches were ended
+}
+
+// sighting is when a leader last saw a condition, and when it last reported the condition.
+type sighting struct{ seenAt, reportedAt time.Duration }
+
+func newRecorder(term uint64, now time.Duration) *recorder {
+	return &recorder{term: term, electedAt: now, batchesAt: now}
+}
+
+// command returns the command that records the differences. It returns false if there are none.
+func (r *recorder) command(now time.Duration, recorded state.EventState, v *survey) (c state.RecordEvents, isNeeded bool) {
+	fresh, seen := maps.Clone(v.conditions), make(map[conditionKey]sighting, len(recorded.Conditions))
+	for _, open := range recorded.Conditions {
+		if open.Kind > state.LastReportedCondition {
+			continue
+		}
+		key := conditionKey{open.Kind, open.Subject}
+		s, known := r.seen[key]
+		if !known {
+			s = sighting{now, now}
+		}
+		current, goesOn := fresh[key]
+		if goesOn && now-s.reportedAt >= spreadInterval && open.HasSpreadTo(current.Partitions) {
+			s.reportedAt = now
+		} else {
+			delete(fresh, key)
+		}
+		if goesOn || v.unknown[open.Subject] && open.Kind != state.ProcessRefused {
+			s.seenAt = now
+		} else if now-s.seenAt >= quietTime(open.Kind) && len(c.Ended) < maxConditionChanges {
+			c.Ended = append(c.Ended, state.ConditionEnd{Kind: open.Kind, Subject: open.Subject, Ago: now - s.seenAt})
+		}
+		seen[key] = s
+	}
+	r.seen = seen
+	for _, key := range slices.SortedFunc(maps.Keys(fresh), compareConditions) {
+		if recorded.HasRoomFor(key.kind) && len(c.Begun) < maxConditionChanges {
+			c.Begun = append(c.Begun, *fresh[key])
+		}
+	}
+	isNeeded = len(c.Begun)+len(c.Ended) > 0 || recorded.HasBatches && now-r.batchesAt >= batchTime
+	if isNeeded || !recorded.HasBatches {
+		r.batchesAt = now
+	}
+	return c, isNeeded
+}
+
+func compareConditions(a, b conditionKey) int {
+	return cmp.Or(cmp.Compare(a.kind, b.kind), cmp.Compare(a.subject, b.subject))
+}

@@ -1,0 +1,127 @@
+package loops
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/liveness"
+	"github.com/holdfast-io/holdfast/coordinator/state"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// survey is the conditions that the leader sees at one moment.
+type survey struct {
+	m          *partition.Map
+	health     map[partition.NodeID]liveness.Health
+	conditions map[conditionKey]*state.Condition
+	unknown    map[string]bool // these subjects do not report now, so their conditions go on
+	gaps       []time.Duration // the Leaderless of each live node
+}
+
+// maxSurveyedPartitions limits the partitions of a condition. A heartbeat may name millions.
+const maxSurveyedPartitions = 256
+
+func newSurvey(m *partition.Map, health map[partition.NodeID]liveness.Health) *survey {
+	return &survey{m: m, health: health, conditions: map[conditionKey]*state.Condition{}, unknown: map[string]bool{}}
+}
+
+// add adds a condition. If the subject has one of that kind already, add only adds the partitions.
+func (v *survey) add(kind state.ConditionKind, subject, text string, partitions ...partition.ID) {
+	key := conditionKey{kind, subject}
+	c := v.conditions[key]
+	if c == nil {
+		c = &state.Condition{Kind: kind, Subject: subject, Text: text}
+		if n, known := v.m.Node(partition.NodeID(subject)); known {
+			c.IncarnationNumber = n.IncarnationNumber
+		}
+		v.conditions[key] = c
+	}
+	for _, id := range partitions {
+		if _, placed := v.m.Partition(id); placed && len(c.Partitions) < maxSurveyedPartitions && !slices.Contains(c.Partitions, id) {
+			c.Partitions = append(c.Partitions, id)
+		}
+	}
+}
+
+// addNode adds the conditions that follow from a node's health and its last heartbeat.
+func (v *survey) addNode(n *partition.Node, report liveness.Report) {
+	id, h := string(n.ID), v.health[n.ID]
+	if c := h.Suspicion(n); c != nil {
+		if report.Leaving && c.Kind == state.NodeDown {
+			c.Text = "Stopped"
+		}
+		v.add(c.Kind, id, c.Text)
+	}
+	if h.State != liveness.Live {
+		v.unknown[id] = true
+		return
+	}
+	v.gaps = append(v.gaps, report.Leaderless)
+	if h.DiskFull {
+		v.add(state.DiskFull, id, "The disk is full: the node takes no writes")
+	}
+	if len(h.ReportedSlowBy) > 0 {
+		v.add(state.NodeSlow, id, "Delays writes: its disk or its process is slow")
+	}
+	for _, r := range report.CorruptReplicas[:min(len(report.CorruptReplicas), maxSurveyedPartitions)] {
+		v.addNotice(id, liveness.Notice{Kind: state.ReplicaCorrupt, Partition: r.Partition})
+	}
+	for _, notice := range report.Notices {
+		v.addNotice(id, notice)
+	}
+}
+
+// addNotice adds what a node reports. The texts are made here, so that a node cannot choose them.
+func (v *survey) addNotice(node string, n liveness.Notice) {
+	switch n.Kind {
+	case state.ReplicaCorrupt:
+		v.add(n.Kind, node, "Corrupt data found: the replica is copied again when enough others are in sync", n.Partition)
+	case state.LearnerGivenUp:
+		if c, placed := v.m.Partition(n.Partition); placed && string(c.Primary) == node && c.IsLearner(n.Learner) {
+			v.add(n.Kind, string(n.Learner), "Learner given up: writes arrive faster than it stores them. Its primary tries again after a pause", n.Partition)
+		}
+	case state.CertificateExpiring:
+		v.add(n.Kind, node, certificateText(time.Unix(n.Value, 0)))
+	case state.KeyHot:
+		v.add(n.Kind, node, fmt.Sprintf("A key of %v is hot: it gets %d requests per second at this node", n.Partition, n.Value), n.Partition)
+	case state.TooManyConnections:
+		v.add(n.Kind, node, fmt.Sprintf("Refuses connections of clients: its limit is %d", n.Value))
+	default:
+	}
+}
+
+func certificateText(end time.Time) string {
+	return "A certificate expires on " + end.UTC().Format("2006-01-02 at 15:04 UTC")
+}
+
+// addStuckMoves adds one condition for each node that stuck moves lead to.
+func (v *survey) addStuckMoves(reasons map[partition.ID]string) {
+	for _, id := range slices.Sorted(maps.Keys(reasons)) {
+		if move, moving := v.m.Move(id); moving {
+			v.add(state.MoveStuck, string(cmp.Or(move.To, move.Primary, move.From)), fmt.Sprintf("The move of %v is stuck: %s", id, reasons[id]), id)
+		}
+	}
+}
+
+// forgetNodes makes the conditions of all nodes of the map unknown.
+func (v *survey) forgetNodes() {
+	for i := range v.m.Nodes {
+		v.unknown[string(v.m.Nodes[i].ID)] = true
+	}
+	maps.DeleteFunc(v.conditions, func(key conditionKey, _ *state.Condition) bool {
+		return v.unknown[key.subject] && key.kind != state.ProcessRefused
+	})
+}
+
+// leaderless returns for how long the nodes have heard of no leader. It is the median, because one node may
+// have been cut off, or may lie.
+func (v *survey) leaderless() time.Duration {
+	if len(v.gaps) == 0 {
+		return 0
+	}
+	slices.Sort(v.gaps)
+	return v.gaps[len(v.gaps)/2]
+}
