@@ -201,7 +201,7 @@ func (n *DataNode) serveHTTP(context.Context) error {
 		return fmt.Errorf("listen on HTTP address %s: %w", n.cfg.HTTPAddr, err)
 	}
 	n.gateway, err = gateway.New(gateway.Options{
-		Backend: backend{n}, HTTPClient: n.httpClient, StorageAdmin: storageAdmin{n.storage}, Limits: n.cfg.Limits, Logger: n.cfg.Logger,
+		Backend: backend{n}, HTTPClient: n.httpClient, NodeConfig: n.cfg, StorageAdmin: storageAdmin{n.storage}, Limits: n.cfg.Limits, Logger: n.cfg.Logger,
 		Registerer: n.cfg.Registerer, Gatherer: n.cfg.Gatherer, Version: n.cfg.Version,
 		Certificates: n.cfg.Certificates, Insecure: n.cfg.Insecure, Authorization: n.cfg.Authorization,
 		Hosts: slices.Concat(n.cfg.AllowedHosts, []string{n.cfg.HTTPAddr, n.cfg.AdvertiseHTTPAddr}),

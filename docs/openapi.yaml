@@ -1240,6 +1240,20 @@ paths:
             text/plain: { schema: { type: string } }
         default: { $ref: "#/components/responses/AnyRequest" }
 
+  /v1/debug/settings:
+    get:
+      operationId: getSettings
+      x-right: admin
+      summary: Return the settings that the server runs with
+      tags: [nodes, coordinators]
+      responses:
+        "200":
+          description: The settings, with defaults. They are for people; their names may change.
+          headers: *serverHeaders
+          content:
+            application/json: { schema: { type: object } }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
   /v1/debug/pprof/{profile}:
     get:
       operationId: getProfile

@@ -81,8 +81,8 @@ const (
 	coordinatorHeader = "Holdfast-Coordinator"
 )
 
-// ask sends a request without a body, and decodes the response into a value; nil ignores the body. It returns an
-// error response as a *problem. The header is nil if no response came.
+// ask sends a request without a body, and decodes the response into a value; nil ignores the body, and
+// a *[]byte gets it as it is. It returns an error response as a *problem. The header is nil if no response came.
 func ask(ctx context.Context, method, address string, into any) (http.Header, error) {
 	req, err := http.NewRequestWithContext(ctx, method, address, http.NoBody)
 	if err != nil {
@@ -122,7 +122,11 @@ func decodeResponse(resp *http.Response, into any) error {
 		p.Status = resp.StatusCode
 		return p
 	}
-	if into == nil {
+	switch into := into.(type) {
+	case nil:
+		return nil
+	case *[]byte:
+		*into = text
 		return nil
 	}
 	if err := json.Unmarshal(text, into); err != nil {

@@ -33,6 +33,7 @@ type commandLine struct {
 	Status     statusCommand     `cmd:"" group:"state" help:"Show the state of the cluster and its faults."`
 	Nodes      nodesCommand      `cmd:"" group:"state" help:"List the data nodes."`
 	Partitions partitionsCommand `cmd:"" group:"state" help:"List the partitions and their replicas."`
+	Debug      debugCommand      `cmd:"" group:"state" help:"Write an archive for a bug report, without keys, values or credentials."`
 
 	Drain   drainCommand   `cmd:"" group:"nodes" help:"Move all replicas off a node. The node stays in the cluster."`
 	Undrain undrainCommand `cmd:"" group:"nodes" help:"Cancel drain or remove: the node gets replicas again."`

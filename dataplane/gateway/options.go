@@ -77,6 +77,7 @@ type Options struct {
 	StorageAdmin StorageAdmin      // if this is nil, the gateway has no routes for storage commands
 	HTTPClient   *httprelay.Client // relays commands to coordinators; if this is nil, their paths get 404
 	Limits       Limits
+	NodeConfig   any                   // is the struct that /v1/debug/settings shows, or nil
 	Registerer   prometheus.Registerer // gets the gateway's metrics, and may be nil
 	Gatherer     prometheus.Gatherer   // serves /metrics; if this is nil, there is no such route
 	Logger       *slog.Logger          // if this is nil, the gateway does not log

@@ -47,6 +47,7 @@ func (g *Gateway) addRoutes(o Options) {
 	routes.Add("GET /syncz", httpaccess.Public, g.syncz)   // the reason needs the capability view
 	routes.Add("GET /v1/openapi.yaml", httpaccess.Public, getOpenAPI)
 	routes.Add("GET "+httpprofile.Route, httpaccess.CanAdmin, httpprofile.Handler(g.authorizer == nil))
+	routes.Add("GET "+httpprofile.SettingsRoute, httpaccess.CanAdmin, httpprofile.SettingsHandler(o.NodeConfig))
 	if o.Gatherer != nil {
 		routes.Add("GET /metrics", httpaccess.CanView, promhttp.HandlerFor(o.Gatherer, promhttp.HandlerOpts{MaxRequestsInFlight: httpguard.MaxConcurrentScrapes}).ServeHTTP)
 	}

@@ -202,13 +202,13 @@ func TestRightsOfClients(t *testing.T) {
 	}
 }
 
-// checkNodeIsNoClient uses a node's certificate for a request.
+// checkNodeIsNoClient uses a node's certificate, which has only the capability view.
 func checkNodeIsNoClient(t *testing.T, m *processes.Member) {
 	t.Helper()
 	own, err := tls.LoadX509KeyPair(filepath.Join(m.Certs, certs.NodeFile), filepath.Join(m.Certs, certs.NodeKeyFile))
 	must(t, err)
 	asNode := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{Certificates: []tls.Certificate{own}, InsecureSkipVerify: true}}}
-	for path, want := range map[string]int{"/v1/kv/app/k": http.StatusForbidden, "/metrics": http.StatusForbidden, "/v1/partitions": http.StatusOK} {
+	for path, want := range map[string]int{"/v1/kv/app/k": http.StatusForbidden, "/v1/debug/settings": http.StatusForbidden, "/metrics": http.StatusOK, "/v1/partitions": http.StatusOK} {
 		response, err := asNode.Get(m.URL() + path)
 		must(t, err)
 		if response.Body.Close(); response.StatusCode != want {

@@ -164,6 +164,7 @@ func mapExchanges(m *cluster.Member) []exchange {
 		{m, "GET /startupz", "", "", "", 200, nil},
 		{m, "GET /readyz", "", "", "", 200, nil},
 		{m, "GET /metrics", "", "", "", 200, nil},
+		{m, "GET /v1/debug/settings", "", "", "", 200, nil},
 		{m, "GET /v1/openapi.yaml", "", "", "", 200, nil},
 		{m, "GET /v1/debug/pprof/{profile}", "heap", "?gc=1", "", 200, nil},
 		{m, "GET /v1/debug/pprof/{profile}", "goroutine", "?debug=1", "", 200, nil},

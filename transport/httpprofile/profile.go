@@ -1,6 +1,6 @@
 // Package httpprofile serves the profiles of Go's runtime: what a process uses memory and processors for, and
-// where it waits. Data nodes and coordinators add its Handler to their routes, and decide who may call the
-// handler. The package judges no credentials.
+// where it waits. It also serves the settings of a server. Data nodes and coordinators add its handlers to their
+// routes, and decide who may call them. The package judges no credentials.
 package httpprofile
 
 import (

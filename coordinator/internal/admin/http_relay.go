@@ -14,7 +14,7 @@ import (
 // otherPaths returns the handler of the paths without a route: those of the console, and those of data nodes.
 func (s *Server) otherPaths(hasConsole bool) http.HandlerFunc {
 	handler := func(w http.ResponseWriter, r *http.Request) {
-		problem(w, http.StatusNotFound, "no-such-route", "a coordinator has no route "+r.URL.Path+"; send requests for keys to a data node")
+		problem(w, http.StatusNotFound, "no-such-route", "a coordinator has no route "+r.URL.Path+"; /v1/openapi.yaml lists all routes")
 	}
 	if hasConsole {
 		handler = console.Handler(handler)

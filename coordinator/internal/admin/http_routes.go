@@ -29,6 +29,7 @@ func (s *Server) addRoutes(r httpaccess.Routes) {
 	r.Add("GET /v1/recover-map", httpaccess.CanView, s.getRecoverMap)
 	r.Add("GET /v1/openapi.yaml", httpaccess.Public, getOpenAPI)
 	r.Add("GET "+httpprofile.Route, httpaccess.CanAdmin, httpprofile.Handler(s.Authorizer == nil))
+	r.Add("GET "+httpprofile.SettingsRoute, httpaccess.CanAdmin, httpprofile.SettingsHandler(s.CoordinatorConfig))
 
 	r.Add("POST /v1/nodes/{id}/drain", httpaccess.CanOperate, post(s, memberCommand(protocol.ActionDrain)))
 	r.Add("POST /v1/nodes/{id}/undrain", httpaccess.CanOperate, post(s, memberCommand(protocol.ActionUndrain)))

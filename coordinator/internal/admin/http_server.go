@@ -46,6 +46,8 @@ type ServerConfig struct {
 	Gatherer      prometheus.Gatherer
 	ListenHTTP    func(addr string) (net.Listener, error)
 
+	CoordinatorConfig any // CoordinatorConfig is the struct that /v1/debug/settings shows
+
 	Scope      *lifecycle.Scope
 	FSM        *fsm.FSM
 	Authorizer *httpaccess.Authorizer // Authorizer is nil if authorization is off
