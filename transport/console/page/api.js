@@ -148,4 +148,4 @@ export const useEvents = (status) => usePoll('/v1/events', { version: status.las
 export const usePartitions = (status) => usePoll('/v1/partitions', { version: status.cluster.version });
 
 // useLoad returns keys, bytes, requests and traffic of each partition, as usePoll does.
-export const useLoad = () => usePoll('/v1/load', { every: 10 });
+export const useLoad = (wanted = true) => usePoll(wanted ? '/v1/load' : null, { every: 10 });

@@ -80,8 +80,9 @@ function SignIn({ question }) {
 
 function MapAge({ status }) {
   const age = Date.parse(status.time) - Date.parse(status.map_time);
+  const old = status.map_time ? age >= OLD && `${duration(age)} old` : 'not confirmed by a leader';
   return html`<span class="via">via ${status.via}</span>
-    <span>map ${status.cluster.version}${age >= OLD && html`, <span class="old">${duration(age)} old</span>`}</span>`;
+    <span>map ${status.cluster.version}${old && html`, <span class="old">${old}</span>`}</span>`;
 }
 
 function Caller({ caller }) {

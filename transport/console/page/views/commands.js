@@ -1,0 +1,101 @@
+// The operator's commands. Each has a name for its button, the right it needs, what Confirm shows, and its request.
+import { postJSON } from '../api.js';
+import { Action, Confirm, bytes, duration, hasKeys, html, isLive, plural, sum, useEffect, useState } from '../ui.js';
+
+const MIB = 1 << 20;
+
+// TIMEOUT is longer than the 5 s for which the coordinators wait for a command's outcome.
+const TIMEOUT = 15;
+
+// useCommands returns a function that makes the button of a command, and the dialog that the buttons open.
+export function useCommands(caller) {
+  const [asked, ask] = useState(null);
+  const [done, setDone] = useState('');
+  useEffect(() => {
+    const timer = setTimeout(() => setDone(''), 4000);
+    return () => clearTimeout(timer);
+  }, [done]);
+  const send = async (value, id) => {
+    await postJSON(asked.path, asked.body?.(value), { headers: { 'Holdfast-Operation-Id': id }, timeout: TIMEOUT });
+    setDone(typeof asked.command === 'function' ? asked.command(value) : asked.command);
+  };
+  const button = (c) => html`<${Action} caller=${caller} needs=${c.needs ?? 'operate'} kind=${c.needs ? 'dangerous' : ''}
+    onClick=${() => ask(c)}>${c.name}</${Action}>`;
+  return [button, html`${asked && html`<${Confirm} ...${asked} onDone=${send} onClose=${() => ask(null)} />`}
+    <p class="done" role="status">${done && html`<span>Done: <code>${done}</code></span>`}</p>`];
+}
+
+// effort says what it takes to move a node's replicas. Their primaries send them, each within the throttle.
+function effort(status, n, load) {
+  const { paused, throttle, max_concurrent_moves_per_node: perNode } = status.rebalance;
+  if (paused) return 'Moves are paused: nothing moves until you resume them.';
+  const size = (sum(load?.bytes ?? []) * (n.replicas + n.learners)) / status.served.partitions;
+  if (!size) return null;
+  const senders = Math.max(1, Math.min(perNode, status.nodes.filter(isLive).length));
+  const seconds = throttle && size / throttle / senders;
+  return `They hold about ${bytes(size)}.${seconds >= 1 ? ` With the throttle, this takes at least ${duration(seconds * 1000)}.` : ''}`;
+}
+
+// nodeCommands returns what an operator can do with a node. short is the sentence beside the button.
+export function nodeCommands(status, n, load) {
+  const held = plural(n.replicas + n.learners, 'replica');
+  const of = (name, verb = name.toLowerCase()) => ({
+    name, title: `${name} ${n.id}?`, action: `${name} ${n.id}`, command: `holdfast ${verb} ${n.id}`,
+    path: `/v1/nodes/${encodeURIComponent(n.id)}/${verb}`,
+  });
+  const moving = [`Other nodes take over its ${held}. Requests go on.`, effort(status, n, load)].filter(Boolean);
+  const drain = {
+    ...of('Drain'), short: `Move its ${held} to other nodes.`,
+    effects: [...moving, `${n.id} stays in the cluster without replicas. Undrain gives it its share again.`],
+  };
+  const undrain = {
+    ...of('Undrain'), short: 'Give it its share of the replicas again.',
+    effects: [`${n.id} stops ${n.membership === 'removing' ? 'leaving the cluster' : 'draining'}.`, 'Replicas move back to it. Requests go on.'],
+  };
+  const weight = {
+    ...of('Weight'), title: `Change the weight of ${n.id}`, short: 'Change its share of the replicas.',
+    field: { label: 'Weight', value: n.weight, input: { type: 'number', min: 1, max: 2 ** 32 - 1, required: true } },
+    action: 'Set the weight', command: (w) => `holdfast weight ${n.id} ${Number(w)}`, body: (w) => ({ weight: Number(w) }),
+    effects: ['A node with weight 2 gets twice the replicas of a node with weight 1.', 'Replicas move until the shares fit. Requests go on.'],
+  };
+  const remove = {
+    ...of('Remove'), title: `Remove ${n.id} for good?`, short: 'Drain it, then take it out for good.', needs: 'admin', danger: true,
+    effects: [...moving, `Then ${n.id} leaves the cluster${hasKeys(status) ? ', and its process ends with exit code 8' : ''}.`,
+      'It cannot join again with this data directory.'],
+  };
+  return [['draining', 'removing'].includes(n.membership) ? undrain : drain, weight, remove];
+}
+
+export const cancelCommand = (m) => ({
+  name: 'Cancel', title: `Cancel the move of partition-${m.partition}?`, action: 'Cancel the move', danger: true,
+  command: `holdfast moves cancel ${m.partition}`, path: '/v1/moves/cancel', body: () => ({ partitions: [m.partition] }),
+  effects: [
+    m.to && `${m.to} deletes its unfinished replica. For 10 minutes, it gets only replicas that no other node can have.`,
+    'The replicas that are in sync stay where they are.',
+    'Other moves may begin. To stop all moves, pause first.',
+  ].filter(Boolean),
+});
+
+// rebalanceCommands returns Pause or Resume, and Throttle.
+export function rebalanceCommands({ paused, throttle }) {
+  const path = '/v1/rebalance';
+  const pause = {
+    name: 'Pause', title: 'Pause moves?', action: 'Pause', command: 'holdfast pause', path, body: () => ({ paused: true }),
+    effects: ['No new move begins. The moves under way finish.', 'No replica of a node that stays away is rebuilt until you resume.'],
+  };
+  const resume = {
+    name: 'Resume', title: 'Resume moves?', action: 'Resume', command: 'holdfast resume', path, body: () => ({ paused: false }),
+    effects: ['New moves begin when they are needed.'],
+  };
+  const kib = (v) => Math.ceil(v * 1024); // a tiny rate must not become 0, which means no limit
+  const limit = {
+    name: 'Throttle', title: 'Limit the rate of moves', action: 'Set the limit', path, body: (v) => ({ throttle: kib(v) * 1024 }),
+    field: { label: 'Each node sends at most', value: throttle / MIB, unit: 'MiB/s', input: { type: 'number', min: 0, step: 'any', required: true } },
+    command: (v) => `holdfast throttle ${kib(v) % 1024 ? `${kib(v)}KiB` : `${kib(v) / 1024}${kib(v) ? 'MiB' : ''}`}`,
+    effects: (v) => [
+      v > 0 ? `A node sends 1 GiB in ${duration(1024e3 / v)}. 0 means no limit.` : 'Moves have no limit.',
+      'A higher limit ends moves sooner, and may slow requests.',
+    ],
+  };
+  return [paused ? resume : pause, limit];
+}

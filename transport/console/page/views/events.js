@@ -1,0 +1,67 @@
+// Events: what happened, newest first.
+import { useEvents } from '../api.js';
+import { Choice, Failure, LEVELS, Prose, count, duration, go, html, link, nodeLink, partitionLink } from '../ui.js';
+import { plural, sentence, useState, when } from '../ui.js';
+
+const PAGE = 100;
+
+// concerns tells whether an event is about a node or a partition. Other text is looked for in its words.
+export function concerns(e, about, nodes) {
+  const partition = /^(?:partition-)?(\d+)$/.exec(about);
+  if (nodes.some((n) => n.id === about)) return e.subject === about || e.nodes.includes(about);
+  if (partition) return e.partitions.includes(Number(partition[1]));
+  return `${e.subject} ${e.text}`.toLowerCase().includes(about.toLowerCase());
+}
+
+export function Events({ status, params }) {
+  const { kind = '', about = '' } = params;
+  const [limit, setLimit] = useState(PAGE);
+  const events = useEvents(status), all = events.data ?? [];
+  const set = (change) => go('events', { ...params, ...change });
+  const found = about ? all.filter((e) => concerns(e, about.trim(), status.nodes)) : all;
+  const of = (k) => found.filter((e) => !k || e.kind === k);
+  const kinds = [...new Set(['', kind, ...all.map((e) => e.kind)])].sort();
+  const shown = kind || about ? of(kind) : fold(found);
+  return html`<section><h1>Events <span class="muted">${events.data && `${count(all.length)} kept, newest first`}</span></h1>
+    <div class="tools">
+      <label class="find">About <input value=${about} placeholder="a node, a partition, or a word" spellcheck=${false}
+        onInput=${(e) => set({ about: e.target.value })} /></label>
+      <${Choice} label="Kind" value=${kind} onChange=${(k) => set({ kind: k })}
+        options=${kinds.map((k) => [k, html`${k || 'all'} <small>${count(of(k).length)}</small>`])} />
+    </div>
+    <${EventList} status=${status} of=${events} shown=${shown.slice(0, limit)} />
+    ${shown.length > limit && html`<p class="more">
+      <button class="button" onClick=${() => setLimit(limit + 4 * PAGE)}>Show older events</button></p>`}</section>`;
+}
+
+// fold joins neighbours that say the same about different subjects. Twenty moves are one line then.
+export function fold(events) {
+  const groups = [];
+  for (const e of events) {
+    const last = groups.at(-1);
+    if (last?.kind === e.kind && last.text === e.text && last.subject !== e.subject) last.subjects.add(e.subject);
+    else groups.push({ ...e, subjects: new Set([e.subject]) });
+  }
+  return groups;
+}
+
+// EventList shows some of the events that useEvents has returned.
+export function EventList({ status, of, shown, kind = '' }) {
+  if (!shown.length) return html`<div class="empty">${of.data ? 'No events.' : html`<${Failure} of=${of} />`}</div>`;
+  return html`<ul class="events ${kind}">${shown.map((e) => html`<li key=${e.id} class="event ${LEVELS[e.level] ?? ''}">
+    <time datetime=${e.time}>${when(Date.parse(e.time), Date.parse(status.time))}</time><span class="kind">${e.kind}</span>
+    <span class="subject"><${Subject} e=${e} /></span>
+    <span class="what"><${Prose} text=${sentence(e.text)} />
+      ${e.took > 0 && html` <span class="muted">${duration(e.took * 1000)}</span>`}</span></li>`)}</ul>`;
+}
+
+function Subject({ e }) {
+  const partition = /^partition-(\d+)$/.exec(e.subject), node = e.nodes.includes(e.subject);
+  if (e.subjects?.size > 1) {
+    const names = partition || e.subjects.size > 3 ? plural(e.subjects.size, partition ? 'partition' : (node ? 'node' : 'subject'))
+      : [...e.subjects].sort().join(', ');
+    return html`<a href=${link('events', { kind: e.kind })}>${names}</a>`;
+  }
+  if (partition) return partitionLink(partition[1]);
+  return node ? nodeLink(e.subject) : e.subject;
+}

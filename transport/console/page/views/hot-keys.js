@@ -1,0 +1,53 @@
+// Hot keys: the keys and partitions that take most of the cluster's work.
+import { useLoad, usePartitions, usePoll } from '../api.js';
+import { Bar, Choice, Failure, Prose, Table, bytes, duration, go, html, known, link, nodeLink } from '../ui.js';
+import { partitionLink, perSecond, percent } from '../ui.js';
+
+const ROWS = 20;
+
+export function HotKeys({ status, params }) {
+  const by = params.by === 'traffic' ? 'traffic' : 'requests';
+  const hot = usePoll('/v1/hot-keys', { every: 10 }), load = useLoad().data, map = usePartitions(status).data;
+  const most = (rows) => rows.filter((row) => row[by] > 0).sort((a, b) => b[by] - a[by]).slice(0, ROWS);
+  const keys = most(hot.data?.keys ?? []);
+  const partitions = most((load?.[by] ?? []).map((amount, partition) => ({ partition, [by]: amount })));
+  const amount = (rows) => [
+    by === 'requests' ? ['Requests', (row) => perSecond(row.requests), 'number'] : ['Bytes', (row) => `${bytes(row.traffic)}/s`, 'number'],
+    ['-Compared with the first', (row) => html`<${Bar} part=${row[by] / rows[0][by]} />`, 'wide'],
+  ];
+  const primary = ['Primary', (row) => known(map?.partitions[row.partition]?.primary || null, nodeLink)];
+  return html`<section><${Summary} status=${status} hot=${hot} first=${keys[0]} by=${by} />
+      <div class="tools"><${Choice} label="Order by" value=${by} onChange=${(v) => go('hot', { by: v })}
+          options=${[['requests', 'Most requests'], ['traffic', 'Most bytes']]} />
+        ${hot.data?.window > 0 && html`<span class="muted">Estimated from samples of the last ${duration(hot.data.window * 1000)}.</span>`}
+      </div></section>
+    ${keys.length + partitions.length > 0 && html`<div class="columns">
+      <section><h2>Keys</h2><${Table} rows=${keys} id=${(k) => keys.indexOf(k)} columns=${[
+        ['Key', (k) => html`<${KeyName} k=${k} />`, 'name'],
+        ...amount(keys),
+        ['Reads', (k) => percent(k.read_share), 'number wide'],
+        ['Partition', (k) => partitionLink(k.partition), 'wide'],
+        primary,
+      ]} /></section>
+      <section><h2>Partitions</h2><${Table} rows=${partitions} id=${(p) => p.partition} columns=${[
+        ['Partition', (p) => partitionLink(p.partition)], ...amount(partitions), primary,
+      ]} /></section>
+    </div>`}`;
+}
+
+function KeyName({ k }) {
+  if (k.key) return html`<a href=${link('data', { key: k.key })} title=${k.key}><code>${k.key}</code></a>`;
+  if (k.key_base64) return html`<code>${k.key_base64}</code> <span class="muted">base64</span>`;
+  return html`<span class="muted">name hidden: needs list</span>`;
+}
+
+// Summary names the first key. Whether that is a fault, and what to do then, is the server's word.
+function Summary({ status, hot, first, by }) {
+  if (!hot.data) return html`<h1>Hot keys</h1><div class="lead"><${Failure} of=${hot} /></div>`;
+  if (!first) return html`<h1>No key is hot</h1><p class="lead">${hot.data.requests ? 'No key stands out of the samples.' : 'There are no requests.'}</p>`;
+  const fault = status.faults.find((f) => f.code === 'hot-key');
+  const share = Math.min(1, first[by] / hot.data[by]);
+  return html`<h1>The busiest key gets ${share < 0.01 ? 'less than 1 %' : percent(share)} of all ${by === 'requests' ? by : 'bytes'}</h1>
+    <p class="lead">${first.key ? html`<code>${first.key}</code>` : 'It'} is in ${partitionLink(first.partition)}.
+      ${fault && html` <b><${Prose} text=${fault.title} /></b> <${Prose} text=${fault.todo} />`}</p>`;
+}

@@ -1,0 +1,142 @@
+// Partitions: one cell for each, and the path of a request for a key.
+import { useLoad, usePartitions } from '../api.js';
+import { Choice, Facts, Failure, Table, bytes, count, go, hasKeys, html, isLive, known, link, list } from '../ui.js';
+import { nodeLink, perSecond, plural, useMemo, useState } from '../ui.js';
+import { routeOf } from './moves.js';
+import { Grid } from './partition-grid.js';
+import { RequestPath, SLOTS, locate } from './request-path.js';
+
+// The states of a partition, the worst first.
+const STATES = { none: 'no primary', blocked: 'no writes', few: 'fewer replicas', moving: 'moving', sync: 'in sync' };
+const SHADES = [0, 1, 2, 3, 4, 5, 6];
+const MEASURES = { requests: perSecond, bytes };
+const PAGE = 12;
+
+// rowsOf joins the map, the nodes' states, the moves and the load. A replica on a dead node does not count, even if the map
+// still has it: without coordinators, the map cannot change.
+function rowsOf(map, status, live, load) {
+  const { replication_factor: wanted, min_in_sync: needed } = status.cluster.settings;
+  const moves = new Map(status.moves.map((m) => [m.partition, m]));
+  return map.partitions.map((p) => {
+    const inSync = p.replicas.filter((id) => live.has(id)), move = moves.get(p.id);
+    let state = move ? 'moving' : 'sync';
+    if (inSync.length < wanted) state = inSync.length < needed ? 'blocked' : 'few';
+    if (!live.has(p.primary)) state = 'none';
+    return { ...p, inSync, move, state, keys: load?.keys[p.id], bytes: load?.bytes[p.id], requests: load?.requests[p.id] };
+  });
+}
+
+export function Partitions({ status, params }) {
+  const map = usePartitions(status), load = useLoad(hasKeys(status)).data;
+  const live = new Set(status.nodes.filter(isLive).map((n) => n.id));
+  const rows = useMemo(() => (map.data ? rowsOf(map.data, status, live, load) : []),
+    [map.data, load, [...live].join(), status.moves.map((m) => m.partition).join()]);
+  const { partitions, replication_factor: wanted, min_in_sync: needed } = status.cluster.settings;
+  const heading = html`<h1>${plural(partitions, 'partition')}${' '}
+    <span class="muted">with ${plural(wanted, 'replica')} each; a write needs ${needed} in sync</span></h1>`;
+  if (rows.length) return html`<${Placed} status=${status} params=${params} rows=${rows} live=${live} heading=${heading} />`;
+  return html`<section>${heading}<${Failure} of=${map} />
+    ${map.data && html`<p class="muted">No partition has replicas yet. <a href=${link('overview')}>The overview</a> says why.</p>`}</section>`;
+}
+
+function Placed({ status, params, rows, live, heading }) {
+  const { key = '' } = params, by = Object.hasOwn(MEASURES, params.by) ? params.by : 'state';
+  const show = by === 'state' && Object.hasOwn(STATES, params.show) ? params.show : '';
+  const set = (change) => go('partitions', { ...params, ...change });
+  const { ordered, kinds, top } = useMemo(() => arrange(rows, by, show), [rows, by, show]);
+  const [first] = useState((ordered[0] ?? rows[0]).id);
+  const located = key && locate(key, rows.length);
+  const selected = rows[located ? located.partition : Number(params.id ?? first)] ?? rows[0];
+  const select = (id) => set({ id, key: '' });
+  const describe = (id) => [`partition-${id}: ${STATES[rows[id].state]}`, rows[id].primary && `primary ${rows[id].primary}`,
+    by !== 'state' && known(rows[id][by], MEASURES[by])].filter(Boolean).join(', ');
+  return html`<div class="with-panel">
+    <section>${heading}
+      <div class="tools">
+        <label class="find">Find a key <input value=${key} placeholder="any key, stored or not" spellcheck=${false}
+          autocomplete="off" autocapitalize="off" onInput=${(e) => set({ key: e.target.value, id: '' })} /></label>
+        ${hasKeys(status) && html`<${Choice} label="Colour by" value=${by} onChange=${(v) => set({ by: v })}
+          options=${[['state', 'State'], ['requests', 'Requests'], ['bytes', 'Size']]} />`}
+      </div>
+      <${Grid} kinds=${kinds} selected=${selected.id} found=${located} describe=${describe} onSelect=${select} />
+      ${by === 'state' ? html`<${States} rows=${rows} show=${show} onShow=${(v) => set({ show: v })} />`
+        : html`<p class="legend scale"><span>0</span>${SHADES.map((n) => html`<i class="cell shade${n}" />`)}
+          <span>${MEASURES[by](top)}</span></p>`}
+    </section>
+    <aside aria-label="Selected partition"><${Details} status=${status} p=${selected} live=${live} located=${located} name=${key} /></aside>
+    <section><${List} status=${status} rows=${ordered} params=${params} selected=${selected} /></section>
+  </div>`;
+}
+
+// arrange returns the rows for the list, the worst or largest first, and the class of each cell.
+function arrange(rows, by, show) {
+  if (by === 'state') {
+    const ordered = (show ? [show] : Object.keys(STATES)).flatMap((state) => rows.filter((p) => p.state === state));
+    return { ordered, kinds: rows.map((p) => (show && p.state !== show ? 'dim' : p.state)) };
+  }
+  const ordered = rows.toSorted((a, b) => (b[by] ?? 0) - (a[by] ?? 0)), top = ordered[0][by] ?? 0;
+  const shade = (p) => Math.ceil(SHADES.at(-1) * Math.sqrt(p[by] / top || 0)); // the root keeps the small ones apart
+  return { ordered, top, kinds: rows.map((p) => `shade${shade(p)}`) };
+}
+
+// States is the legend of the grid. A click shows only the partitions in one state.
+function States({ rows, show, onShow }) {
+  const counts = Object.keys(STATES).map((id) => [id, rows.filter((p) => p.state === id).length]);
+  return html`<p class="legend">${counts.reverse().filter(([id, n]) => n || id === show).map(([id, n]) => html`
+    <button key=${id} aria-pressed=${show === id} onClick=${() => onShow(show === id ? '' : id)}>
+      <i class="cell ${id}" /> ${STATES[id]} <b>${count(n)}</b></button>`)}</p>`;
+}
+
+const secondariesOf = (p) => p.inSync.filter((id) => id !== p.primary);
+const laggardsOf = (p) => [...p.replicas.filter((id) => id !== p.primary && !p.inSync.includes(id)), ...p.learners];
+
+function List({ status, rows, params, selected }) {
+  const [limit, setLimit] = useState(PAGE);
+  const behind = (p) => laggardsOf(p).length > 0 && html` <span class="muted">${list(laggardsOf(p))} not in sync</span>`;
+  const figures = [
+    ['Keys', (p) => known(p.keys, count), 'number wide steady'],
+    ['Size', (p) => known(p.bytes, bytes), 'number wide steady'],
+    ['Requests', (p) => known(p.requests, perSecond), 'number steady'],
+  ];
+  return html`<${Table} rows=${rows.slice(0, limit)} id=${(p) => p.id} mark=${(p) => (p === selected ? 'selected' : '')} columns=${[
+      ['Partition', (p) => html`<a href=${link('partitions', { ...params, id: p.id, key: '' })}>partition-${p.id}</a>`],
+      ['State', (p) => STATES[p.state]],
+      ['Primary', (p) => p.primary || '–'],
+      ['Secondaries', (p) => html`${secondariesOf(p).join(', ')}${behind(p)}`, 'wide'],
+      ['Epoch', (p) => p.epoch, 'number wide'],
+      ...(hasKeys(status) ? figures : []),
+    ]} />
+    ${rows.length > limit && html`<p class="more"><button class="button" onClick=${() => setLimit(limit + 256)}>Show more</button>
+      ${' '}<span class="muted">${count(limit)} of ${count(rows.length)}</span></p>`}`;
+}
+
+function Details({ status, p, live, located, name }) {
+  const { partitions, replication_factor: wanted } = status.cluster.settings, slots = SLOTS / partitions;
+  const links = (ids) => (ids.length ? ids.map((id, i) => html`${i ? ', ' : ''}${nodeLink(id)}`) : '–');
+  const [level, text] = {
+    none: ['bad', 'No live primary. Reads and writes fail.'],
+    blocked: ['bad', `${p.inSync.length} of ${wanted} replicas in sync. Writes fail.`],
+    few: ['warn', `${p.inSync.length} of ${wanted} replicas in sync.`],
+    moving: ['', `In sync. Moving: ${p.move && routeOf(p.move)}.`],
+    sync: ['', 'All replicas are in sync.'],
+  }[p.state];
+  return html`<h2>partition-${p.id}</h2>
+    <p class="state ${level}">${text}</p>
+    <${Facts} of=${[
+      ['Primary', links(p.primary ? [p.primary] : [])],
+      ['Secondaries', links(secondariesOf(p))],
+      ['Not in sync', links(laggardsOf(p))],
+      ['Epoch', p.epoch],
+      ['Hash slots', slots > 1 ? `${count(p.id * slots)} to ${count((p.id + 1) * slots - 1)}` : count(p.id)],
+      ...(hasKeys(status) ? [['Keys', known(p.keys, count)], ['Size', known(p.bytes, bytes)], ['Requests', known(p.requests, perSecond)]] : []),
+    ]} />
+    <h3>${located ? html`A request for <code>${name}</code>` : 'A request for one of its keys'}</h3>
+    <${RequestPath} entry=${live.has(status.via) ? status.via : 'any node'} p=${p} live=${live} />
+    <ul class="steps" aria-live=${located ? 'polite' : 'off'}>
+      ${located && html`<li>${located.tag ? html`The hash tag <code>${located.tag}</code>` : 'The key'} has slot ${count(located.slot)},
+        ${' '}in partition-${p.id}.</li>`}
+      ${hasKeys(status) && p.state !== 'none' && html`<li>A read ends at ${p.primary}.</li>
+        <li>A write ${p.state === 'blocked' ? 'gets 503' : `is acknowledged when it is on the disk of ${list(p.inSync)}`}.</li>`}
+    </ul>
+    <p class="more"><a href=${link('events', { about: `partition-${p.id}` })}>Events of this partition</a></p>`;
+}

@@ -1,0 +1,60 @@
+// Traffic: the requests of the last hour, with failovers, restarts and moves as marks.
+import { usePoll } from '../api.js';
+import { Chart } from '../chart.js';
+import { clock, count, html, known, millis, perSecond, rate, sentence, some, sum, useMemo, useState } from '../ui.js';
+
+const STEP = 10; // seconds between two values
+const FAILURES = [
+  ['overloaded', '429', 'warn-fill'], ['unavailable', '503', 'bad'], ['unknown', '504', 'text'], ['disk_full', '507', 'muted'],
+];
+const LATENCIES = ['read_p50', 'read_p99', 'write_p50', 'write_p99'];
+
+// seriesOf returns the values from the first step in which a node ran, with latencies in milliseconds.
+function seriesOf(traffic) {
+  const first = traffic?.reads.findIndex((v) => v !== null);
+  const names = ['time', 'reads', 'writes', ...FAILURES.map(([name]) => name), ...LATENCIES];
+  const values = (name) => (traffic?.[name] ?? []).slice(first).map((v) => (LATENCIES.includes(name) ? v * 1000 || null : v));
+  return Object.fromEntries(names.map((name) => [name, values(name)]));
+}
+
+function marksOf(events = []) {
+  return events.filter((e) => ['failover', 'restart', 'move'].includes(e.kind)).reverse().map((e) => {
+    const to = Date.parse(e.time) / 1000;
+    return { kind: e.kind, from: to - (e.took ?? 0), to };
+  });
+}
+
+export function Traffic({ status, events }) {
+  const [at, setAt] = useState(null);
+  const { data: traffic, problem } = usePoll('/v1/traffic', { every: STEP });
+  const s = useMemo(() => seriesOf(traffic), [traffic]);
+  const marks = useMemo(() => marksOf(events), [events]);
+
+  // A young cluster gets a shorter axis, so that its first minute is more than a dot.
+  const now = Date.parse(status.time) / 1000;
+  const minutes = [5, 15, 30].find((m) => !(s.time[0] < now - m * 60)) ?? 60;
+  const shared = { span: [now - minutes * 60, now], time: s.time, marks, onHover: setAt };
+  const hovered = s.time[at] ? at : null;
+
+  const line = (name, data, colour, format) => ({ name, data, colour, reading: known(data.at(hovered ?? -1), format) });
+  const failures = FAILURES.map(([name, code, colour]) => {
+    const total = STEP * sum(s[name]);
+    return { name: code, data: s[name], colour, reading: total > 0 && (hovered === null ? count(total) : perSecond(s[name][hovered])) };
+  });
+  const latency = (kind, title) => html`<${Chart} ...${shared} title=${title} log
+    note=${traffic && !s[`${kind}_p50`].some(Boolean) && `No ${kind}s`}
+    lines=${[line('p50', s[`${kind}_p50`], 'muted', millis), line('p99', s[`${kind}_p99`], 'accent', millis)]} />`;
+
+  let period = minutes === 60 ? 'last hour' : `last ${minutes} minutes`;
+  if (hovered !== null) period = `at ${clock(s.time[hovered] * 1000)}`;
+  if (traffic?.missing_nodes.length) period += `, without ${some(traffic.missing_nodes)}`;
+  if (problem && !traffic) period = sentence(problem.detail);
+  return html`<section><div class="heading"><h2>Requests <span class="muted">${period}</span></h2>
+      <p class="marks"><i class="failover" /> failover <i class="restart" /> restart <i class="move" /> moves</p></div>
+    <div class="charts">
+      <${Chart} ...${shared} title="Served per second" note=${traffic && !sum(s.reads) && !sum(s.writes) && 'No requests'}
+        lines=${[line('writes', s.writes, 'muted', rate), line('reads', s.reads, 'accent', rate)]} />
+      <${Chart} ...${shared} title="Failed" bars lines=${failures} note=${traffic && !failures.some((l) => l.reading) && 'None'} />
+      ${latency('read', 'Read latency')}${latency('write', 'Write latency')}
+    </div></section>`;
+}
