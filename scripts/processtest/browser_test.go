@@ -1,20 +1,19 @@
 package processtest
 
 import (
-	"cmp"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
 	"os"
-	"os/exec"
 	"path"
 	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
-	"time"
+
+	"github.com/chromedp/chromedp"
 
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
@@ -78,7 +77,7 @@ func (s *site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 		s.finished <- struct{}{}
-	case name == "finished": // the browser waits for this image, and then ends
+	case name == "finished": // the page has loaded when this image has
 		for range 2 {
 			select {
 			case <-s.finished:
@@ -96,40 +95,16 @@ func (s *site) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// open opens a page in Chromium, and returns the document after its scripts have run.
-func (s *site) open(program, page string) (document string) {
-	s.t.Helper()
-	dir := s.t.TempDir()
-	browser := &cluster.Process{Name: "chromium", Log: filepath.Join(dir, "log"), Args: []string{
-		program, "--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking",
-		"--disable-component-update", "--disable-sync", "--user-data-dir=" + filepath.Join(dir, "profile"),
-		"--proxy-server=" + s.URL, "--timeout=20000", "--dump-dom", page, // loopback addresses need no proxy
-	}}
-	if os.Geteuid() == 0 {
-		browser.Args = slices.Insert(browser.Args, 1, "--no-sandbox") // as root, it does not start otherwise
-	}
-	must(s.t, browser.Start())
-	defer browser.End(time.Second)
-	select {
-	case <-browser.Exited():
-	case <-time.After(time.Minute):
-		s.t.Error("chromium does not end")
-	}
-	return browser.LogTail(1000)
-}
-
 // A browser that runs beside a cluster without access control neither runs stored values as pages nor
 // lets another site read or change values, or give commands.
 func TestWebPagesCannotReachCluster(t *testing.T) {
 	plainOnly(t)
-	program, err := exec.LookPath(cmp.Or(os.Getenv("HOLDFAST_CHROMIUM"), "chromium"))
-	if err != nil {
-		t.Skip("needs chromium, or its path in HOLDFAST_CHROMIUM")
-	}
 	t.Parallel()
 	c := start(t, cluster.Options{Nodes: 1, Partitions: 16})
 	node := c.Nodes[0]
 	s := newSite(t, node, c.Coordinators[0])
+	b := newBrowser(t, chromedp.ProxyServer(s.URL)) // loopback addresses need no proxy
+	titleOf := func(page string) string { return evaluate[string](b.openForeign(page), "document.title") }
 	put := func(key, value, contentType string) {
 		t.Helper()
 		if r, err := node.Do(t.Context(), http.MethodPut, "/v1/kv/"+key, value, "Content-Type", contentType); err != nil || r.Status != http.StatusOK && r.Status != http.StatusCreated {
@@ -145,14 +120,13 @@ func TestWebPagesCannotReachCluster(t *testing.T) {
 	put("stored.svg", s.page("stored.svg"), "image/svg+xml")
 	put("stored.js", `window.secret = "value"`, "text/javascript")
 
-	const ran = "<title>the script has run</title>"
-	if document := s.open(program, s.URL+"/stored.html"); !strings.Contains(document, ran) {
-		t.Errorf("the script does not even run as a page of the attacker's site:\n%s", document)
+	if title := titleOf(s.URL + "/stored.html"); title != "the script has run" {
+		t.Errorf("got the title %q: the script does not even run as a page of the attacker's site", title)
 	}
-	if document := s.open(program, node.URL()+"/v1/kv/stored.html"); strings.Contains(document, ran) || !strings.Contains(document, "<title>stored</title>") {
-		t.Errorf("the node's page: got this document, want one whose script has not run:\n%s", document)
+	if title := titleOf(node.URL() + "/v1/kv/stored.html"); title != "stored" {
+		t.Errorf("the node's page: got the title %q, want one whose script has not run", title)
 	}
-	s.open(program, s.URL+"/attack.html")
+	b.openForeign(s.URL + "/attack.html")
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
