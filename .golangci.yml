@@ -526,6 +526,19 @@ linters:
             - github.com/holdfast-io/holdfast/transport$
             - github.com/holdfast-io/holdfast/coordinator/protocol$
             - github.com/holdfast-io/holdfast/coordinator/liveness$
+        coordinator-status:
+          list-mode: lax
+          files: ["**/coordinator/status/*.go", "!$test"]
+          deny: *project
+          allow:
+            - github.com/holdfast-io/holdfast/partition$
+            - github.com/holdfast-io/holdfast/partition/mapjson$
+            - github.com/holdfast-io/holdfast/transport$
+            - github.com/holdfast-io/holdfast/transport/certs$
+            - github.com/holdfast-io/holdfast/transport/httpaccess$
+            - github.com/holdfast-io/holdfast/transport/httpguard$
+            - github.com/holdfast-io/holdfast/transport/httprelay$
+            - github.com/holdfast-io/holdfast/coordinator/state$
         coordinator-cluster:
           list-mode: lax
           files: ["**/coordinator/cluster/*.go", "!$test"]
@@ -639,6 +652,7 @@ linters:
             - github.com/holdfast-io/holdfast/transport/httpguard$
             - github.com/holdfast-io/holdfast/transport/httpprofile$
             - github.com/holdfast-io/holdfast/coordinator/state$
+            - github.com/holdfast-io/holdfast/coordinator/status$
             - github.com/holdfast-io/holdfast/coordinator/protocol$
             - github.com/holdfast-io/holdfast/coordinator/liveness$
             - github.com/holdfast-io/holdfast/coordinator/rebalance$

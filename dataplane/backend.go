@@ -5,6 +5,7 @@ import (
 	"runtime"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/status"
 	"github.com/holdfast-io/holdfast/dataplane/entry"
@@ -110,6 +111,9 @@ func (b backend) Coordinators() (leader string, all []mapjson.Coordinator) {
 	}
 	return status.Leader, all
 }
+
+// LeaderAt implements gateway.Backend.
+func (b backend) LeaderAt() time.Time { return b.coordinatorStatus().LeaderAt }
 
 // NodeState implements gateway.Backend.
 func (b backend) NodeState(id partition.NodeID) string {

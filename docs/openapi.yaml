@@ -577,8 +577,8 @@ paths:
       operationId: getEvents
       x-right: view
       summary: List what happened in the cluster
-      description: The coordinators keep 2,000 events. The parameters select some of them.
-      tags: [coordinators]
+      description: The coordinators keep 2,000 events. The parameters select some of them. A node responds from its copy.
+      tags: [nodes, coordinators]
       parameters:
         - { name: after, in: query, description: Only events with a higher ID., schema: { type: integer, format: int64, minimum: 0 } }
         - { name: limit, in: query, description: Only this many of the newest selected events., schema: { type: integer, minimum: 1 } }
@@ -605,6 +605,55 @@ paths:
           content:
             application/problem+json:
               schema: { $ref: "#/components/schemas/Problem" }
+        "503": { $ref: "#/components/responses/Unavailable" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  /v1/status:
+    get:
+      operationId: getStatus
+      x-right: view
+      summary: Say how the cluster is, what is wrong, and what to do
+      description: The server asks the other servers at most once a second, for all callers together.
+      tags: [nodes, coordinators]
+      parameters:
+        - { name: fresh, in: query, description: Wait for answers that were gathered after this request., schema: { type: boolean } }
+        - { name: If-None-Match, in: header, description: The ETag of an earlier response., schema: { type: string } }
+      responses:
+        "200":
+          description: The status.
+          headers: &gatheredHeaders
+            Holdfast-Node: { $ref: "#/components/headers/Node" }
+            Holdfast-Coordinator: { $ref: "#/components/headers/Coordinator" }
+            ETag: { description: Changes with the response., schema: { type: string } }
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Status" }
+        "304":
+          description: The caller has this status.
+          headers: *gatheredHeaders
+        "400": &invalidParameter
+          description: A parameter is invalid.
+          headers: *errorHeaders
+          content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { const: bad-request } } } } }
+        "503": { $ref: "#/components/responses/Unavailable" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  /v1/coordinator-report:
+    get:
+      operationId: getCoordinatorReport
+      x-right: view
+      summary: Report what only a coordinator knows, for the status of another server
+      tags: [coordinators]
+      parameters:
+        - { name: after, in: query, description: Only events with a higher ID., schema: { type: integer, format: int64, minimum: 0 } }
+      responses:
+        "200":
+          description: The report.
+          headers: *gatheredHeaders
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/CoordinatorReport" }
+        "400": *invalidParameter
         default: { $ref: "#/components/responses/AnyRequest" }
 
   /v1/owners:
@@ -2272,6 +2321,96 @@ components:
     RebalanceSettings:
       $ref: "#/components/schemas/RebalanceChange"
       required: [paused, max_concurrent_moves, max_concurrent_moves_per_node, throttle]
+
+    # Status
+
+    Status:
+      type: object
+      required: [time, via, cluster, faults, summary, served, nodes, waiting_starts, rebalance, moves, last_event]
+      properties:
+        time: { type: string, format: date-time }
+        via: { type: string, description: The server that responds. }
+        map_time: { type: string, format: date-time, description: When that server last knew that its map was the leader's. }
+        source: { type: string, description: The coordinator whose report was used; absent if none answered. }
+        cluster: { $ref: "#/components/schemas/Cluster" }
+        faults: { type: array, items: { $ref: "#/components/schemas/Fault" }, description: The worst comes first. }
+        summary: { type: string, description: A sentence; empty if a fault is critical or a warning. }
+        served: { $ref: "#/components/schemas/Served" }
+        nodes: { type: array, items: { $ref: "#/components/schemas/NodeStatus" } }
+        waiting_starts: { type: array, items: { $ref: "#/components/schemas/UnsettledIncarnation" }, description: Starts that wait for `accept-start`. }
+        rebalance: { $ref: "#/components/schemas/RebalanceSettings" }
+        moves: { type: array, items: { $ref: "#/components/schemas/MoveStatus" } }
+        planned_moves: { type: integer, description: Moves that have not begun; absent while that is unknown. }
+        last_event: { type: integer, format: int64, description: ID of the newest event that the server knows. }
+    Fault:
+      description: One cause with its effects. The texts are sentences, with commands in backticks, and may change.
+      type: object
+      required: [code, level, nodes, title, todo]
+      properties:
+        code: { type: string, examples: [node-down] }
+        level: { enum: [critical, warning, info], description: "Requests fail; safety is lost; there is time." }
+        nodes: { $ref: "#/components/schemas/NodeIDs" }
+        title: { type: string }
+        detail: { type: string }
+        todo: { type: string }
+        wait: { type: string, description: What happens if the operator does nothing. }
+        risk: { type: string }
+        runbook: { type: string, description: A heading of docs/runbooks.md. }
+    Served:
+      type: object
+      required: [partitions, readable, writable, replicas, replicas_in_sync]
+      properties:
+        partitions: { type: integer }
+        readable: { type: integer }
+        writable: { type: integer }
+        replicas: { type: integer, description: Replicas that the partitions should have. }
+        replicas_in_sync: { type: integer, description: Without those on nodes that are down. }
+    NodeStatus:
+      allOf:
+        - $ref: "#/components/schemas/Node"
+        - type: object
+          required: [primaries, replicas, learners]
+          properties:
+            since: { type: string, format: date-time, description: Time of the last event about the node's state. }
+            primaries: { type: integer }
+            replicas: { type: integer, description: Replicas in sync. }
+            learners: { type: integer }
+            figures: { $ref: "#/components/schemas/Figures", description: Absent if the node did not answer. }
+    MoveStatus:
+      allOf:
+        - $ref: "#/components/schemas/ActiveMove"
+        - type: object
+          properties:
+            rate: { type: number, description: Bytes per second. }
+            time_left: { type: number, description: Seconds. }
+    CoordinatorReport:
+      type: object
+      required: [id, cluster, nodes, moves, replace_after, unsettled_incarnations, certificates, events]
+      properties:
+        id: { type: string }
+        cluster: { $ref: "#/components/schemas/Cluster" }
+        nodes: { type: array, items: { $ref: "#/components/schemas/Node" } }
+        moves: { $ref: "#/components/schemas/Moves" }
+        planned_moves: { type: integer, description: Only the leader reports them. }
+        replace_after: { type: number, description: "`--replace-after` in seconds." }
+        frozen_map: { $ref: "#/components/schemas/FrozenMap" }
+        unsettled_incarnations: { type: array, items: { $ref: "#/components/schemas/UnsettledIncarnation" } }
+        certificates: { $ref: "#/components/schemas/CertificateEnds" }
+        events: { $ref: "#/components/schemas/Events" }
+    FrozenMap:
+      description: Present while the map waits for `recover-map`. MapRecovery explains the fields.
+      type: object
+      required: [frozen, waiting, missing, unapproved_nodes]
+      properties:
+        frozen: { type: array, items: { $ref: "#/components/schemas/PartitionID" } }
+        waiting: { $ref: "#/components/schemas/NodeIDs" }
+        missing: { $ref: "#/components/schemas/NodeIDs" }
+        unapproved_nodes: { $ref: "#/components/schemas/NodeIDs" }
+    CertificateEnds:
+      type: object
+      properties:
+        own: { type: string, format: date-time }
+        authority: { type: string, format: date-time, description: The earliest end in `ca.crt`. }
 
     # Ownership and recovery
 

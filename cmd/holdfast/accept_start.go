@@ -7,7 +7,6 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/coordinator/state"
-	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -20,12 +19,12 @@ type acceptStartCommand struct {
 }
 
 // Run accepts a data directory that the coordinators refused because they cannot verify it.
-func (c *acceptStartCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
+func (c *acceptStartCommand) Run(ctx context.Context, t *terminal) error {
 	switch {
 	case c.All && c.Node+c.Store != "":
 		return usageError(errors.New("--all takes no node and no --store"))
 	case c.All:
-		return c.acceptAll(ctx, t, server)
+		return c.acceptAll(ctx, t)
 	case c.Node == "":
 		return usageError(errors.New("give a node, or --all"))
 	}
@@ -42,20 +41,20 @@ func (c *acceptStartCommand) Run(ctx context.Context, t *terminal, server *clien
 
 // acceptAll accepts the nodes at new addresses. A node with two histories, or with two directories, needs a
 // decision of its own.
-func (c *acceptStartCommand) acceptAll(ctx context.Context, t *terminal, server *client.Client) error {
-	status, err := getClusterStatus(ctx, server, c.serverFlags)
+func (c *acceptStartCommand) acceptAll(ctx context.Context, t *terminal) error {
+	current, err := c.getStatus(ctx)
 	if err != nil {
 		return err
 	}
-	if status.MapBehind == nil {
+	if current.Source == "" {
 		return exitError{errors.New("no coordinator answers, so nothing was changed; name one with --server"), exitNotApplied}
 	}
 	directories := map[partition.NodeID]int{}
-	for _, start := range status.UnsettledIncarnations {
+	for _, start := range current.WaitingStarts {
 		directories[start.Node]++
 	}
 	var starts []state.UnsettledIncarnation
-	for _, start := range status.UnsettledIncarnations {
+	for _, start := range current.WaitingStarts {
 		if start.Conflicting || directories[start.Node] > 1 {
 			fmt.Fprintf(t.err, "%s with store %v is left out: see holdfast status\n", start.Node, start.Store)
 			continue

@@ -12,15 +12,14 @@ import (
 	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
 
-// All nodes have new addresses, and only a forwarded port leads to a coordinator. status names one command, which
+// All nodes have new addresses, and only a forwarded port leads to a coordinator. The command
 // asks first, and leaves out a node with two histories.
 func TestAcceptAllStartsThroughForwardedPort(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		answers := map[string]string{
-			"/v1/cluster": fmt.Sprintf(clusterJSON, "c1", memhttp.FreeAddr(), "follower"), "/v1/partitions": `{"partitions":[]}`,
-			"/v1/nodes": `{"nodes":[]}`, "/v1/moves": `{"moves":[]}`, "/v1/recover-map": `{"behind":false}`,
-			"/v1/overrides": `{"unsettled_incarnations":[` + waitingStart("n1", 1, "address_changed") + "," + waitingStart("n2", 2, "address_changed") + "," + waitingStart("n3", 3, "conflicting") + `]}`,
+			"/v1/cluster": fmt.Sprintf(clusterJSON, "c1", memhttp.FreeAddr(), "follower"),
+			"/v1/status":  `{"source":"c1","waiting_starts":[` + waitingStart("n1", 1, "address_changed") + "," + waitingStart("n2", 2, "address_changed") + "," + waitingStart("n3", 3, "conflicting") + `]}`,
 		}
 		var accepted []string
 		server := memhttp.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -34,10 +33,6 @@ func TestAcceptAllStartsThroughForwardedPort(t *testing.T) {
 			io.WriteString(w, applied.body)
 		}))
 		defer server.Close()
-		_, out, _ := execute(t, "", "status", "--server", server.URL)
-		if strings.Count(out, "holdfast accept-start --all") != 1 || !strings.Contains(out, "holdfast accept-start n3") || strings.Contains(out, "no coordinator answers") {
-			t.Errorf("status: got %s, want one command for n1 and n2, and one for n3", out)
-		}
 		if code, _, errOut := execute(t, "no\n", "accept-start", "--all", "--server", server.URL); code != exitNotApplied || accepted != nil || !strings.Contains(errOut, "must be stopped") {
 			t.Errorf("not confirmed: got exit code %d, accepted %v: %s", code, accepted, errOut)
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/vbauerster/mpb/v8/decor"
 	"golang.org/x/term"
 
+	"github.com/holdfast-io/holdfast/coordinator/status"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
@@ -25,7 +26,7 @@ type moveDisplay struct {
 
 type displayedMove struct {
 	move mapjson.Move
-	rate rateEstimator
+	rate status.RateEstimator
 	bar  *mpb.Bar
 	text atomic.Pointer[string] // the bar's own goroutine reads the text
 }
@@ -77,11 +78,11 @@ func (m *displayedMove) update(v mapjson.Move) {
 	m.move = v
 	text := v.Step
 	if done := progressText(v); done != "-" {
-		text += " " + done + m.rate.update(time.Now(), v.Progress)
+		text += " " + done + rateText(m.rate.Update(time.Now(), v.Progress))
 	}
 	m.text.Store(&text)
 	if m.bar != nil {
-		done, total := m.rate.progress(v.Progress)
+		done, total := status.Done(v.Progress)
 		m.bar.SetTotal(max(1, total), false)
 		m.bar.SetCurrent(done)
 	}
@@ -121,46 +122,13 @@ func (s *moveDisplay) close() {
 	}
 }
 
-// rateEstimator estimates the speed of a copy and the time left. It works with the bytes of the
-// snapshot while there is one, then with log entries.
-type rateEstimator struct {
-	inBytes bool // the samples are bytes, not entries
-	first   sample
-}
-
-type sample struct {
-	at   time.Time
-	done int64
-	left int64
-}
-
-// progress returns how much is done, and the total, in bytes or in entries.
-func (p *rateEstimator) progress(now mapjson.Progress) (done, total int64) {
-	if now.TotalBytes > 0 {
-		return now.CopiedBytes, now.TotalBytes
-	}
-	return int64(now.DurableSequence), int64(now.CommittedSequence)
-}
-
-// update adds a sample and describes the rate and the time left, as far as they are known. The time
-// left takes into account that clients write more in the meantime.
-func (p *rateEstimator) update(t time.Time, now mapjson.Progress) string {
-	done, total := p.progress(now)
-	seen := sample{at: t, done: done, left: total - done}
-	if inBytes := now.TotalBytes > 0; p.first.at.IsZero() || inBytes != p.inBytes {
-		p.inBytes, p.first = inBytes, seen
-	}
-	elapsed := seen.at.Sub(p.first.at).Seconds()
-	if elapsed <= 0 {
-		return ""
-	}
-	text := ""
-	if rate := float64(seen.done-p.first.done) / elapsed; p.inBytes && rate > 0 {
+// rateText describes the rate of a copy and the time left, as far as they are known.
+func rateText(rate float64, left time.Duration) (text string) {
+	if rate > 0 {
 		text = fmt.Sprintf(", %v/s", byteSize(rate))
 	}
-	if rate := float64(p.first.left-seen.left) / elapsed; rate > 0 && seen.left > 0 {
-		left := time.Duration(float64(seen.left) / rate * float64(time.Second))
-		text += fmt.Sprintf(", %v left", max(left, time.Second).Round(time.Second))
+	if left > 0 {
+		text += fmt.Sprintf(", %v left", left)
 	}
 	return text
 }

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/status"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
@@ -91,42 +92,17 @@ func TestCoordinatorStatesComeFromLeader(t *testing.T) {
 		if code, out, _ := execute(t, "", "coordinators", "list", "--server", node); code != 0 || !strings.Contains(out, "vacant") {
 			t.Errorf("got exit code %d: %s", code, out)
 		}
-		if code, out, _ := execute(t, "", "status", "--server", node); code != exitDegraded || !strings.Contains(out, "holdfast coordinators add c3") {
-			t.Errorf("got exit code %d: %s", code, out)
-		}
-	})
-}
-
-func TestStatusWorksWhileLeaderHangs(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		release := make(chan struct{})
-		leader := memhttp.NewServer(http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
-			select {
-			case <-release:
-			case <-r.Context().Done():
-			}
-		}))
-		defer leader.Close()
-		defer close(release)
-		cluster := fmt.Sprintf(`{"leader":"c1","coordinators":[{"id":"c1","http_addr":%q,"state":"leader"}],"settings":{}}`, strings.TrimPrefix(leader.URL, "http://"))
-		node := newFakeNode(t, map[string]string{
-			"GET /v1/cluster": cluster, "GET /v1/nodes": `{"nodes":[]}`, "GET /v1/partitions": `{"partitions":[]}`,
-		}, http.StatusOK)
-		if code, out, errOut := execute(t, "", "status", "--server", node, "--timeout", "2s"); code != exitDegraded || out == "" {
-			t.Errorf("got exit code %d, want %d and a status: %q %q", code, exitDegraded, out, errOut)
-		}
 	})
 }
 
 func TestRateAndTimeLeft(t *testing.T) {
 	t.Parallel()
-	var p rateEstimator
+	var p status.RateEstimator
 	at := time.Unix(0, 0)
 	after := func(d time.Duration, now mapjson.Progress, want string) {
 		t.Helper()
 		at = at.Add(d)
-		if got := p.update(at, now); got != want {
+		if got := rateText(p.Update(at, now)); got != want {
 			t.Errorf("%+v after %v: got %q, want %q", now, d, got, want)
 		}
 	}

@@ -40,60 +40,9 @@ func newRestoredCoordinator(t *testing.T, missing, mayLose string) (url string, 
 				got = append(got, string(b))
 			}
 			fmt.Fprintf(w, restoredMapJSON, missing, mayLose, strings.Contains(string(b), "confirm"))
-		case "/v1/nodes":
-			io.WriteString(w, `{"version":50,"nodes":[{"id":"n1","state":"live"},{"id":"n2","state":"live"}]}`)
-		case "/v1/partitions":
-			io.WriteString(w, `{"version":50,"partitions":[{"id":3,"epoch":5,"primary":"n1","replicas":["n1","n2"]}]}`)
 		}
 	})
 	return server.URL, func() string { return strings.Join(got, "\n") }
-}
-
-func TestStatusReportsOldMap(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		url, _ := newRestoredCoordinator(t, `"n3"`, "")
-		code, out, errOut := execute(t, "", "status", "--server", url)
-		if code != exitDegraded || strings.Contains(out, "Healthy") {
-			t.Errorf("got exit code %d, want %d: %s%s", code, exitDegraded, out, errOut)
-		}
-		for _, want := range []string{"holdfast recover-map", "partition is frozen", "partition-3", "1 node serves no requests", "n2", "has not reported", "n3"} {
-			if !strings.Contains(out, want) {
-				t.Errorf("got status\n%s\nwant %q in it", out, want)
-			}
-		}
-	})
-}
-
-// status lists a start that waits for the operator, unless another incarnation of the node is live.
-func TestStatusReportsStartThatNeedsApproval(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		for state, want := range map[string]bool{"suspected": true, "live": false} {
-			server := memhttp.NewServer(nil)
-			t.Cleanup(server.Close)
-			server.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-				w.Header().Set("Holdfast-Coordinator", "c1")
-				switch r.URL.Path {
-				case "/v1/cluster":
-					fmt.Fprintf(w, clusterJSON, "c1", strings.TrimPrefix(server.URL, "http://"), "leader")
-				case "/v1/recover-map":
-					io.WriteString(w, `{"behind":false}`)
-				case "/v1/overrides":
-					io.WriteString(w, `{"overrides":[],"unsettled_incarnations":[{"node":"n2","store_id":"00000000000000aa","peer_addr":"h:9","address_changed":true},
-					{"node":"n3","store_id":"00000000000000bb","address_changed":true,"approved":true}]}`)
-				case "/v1/nodes":
-					fmt.Fprintf(w, `{"version":50,"nodes":[{"id":"n1","state":"live"},{"id":"n2","state":"%s"},{"id":"n3","state":"suspected"}]}`, state)
-				case "/v1/partitions":
-					io.WriteString(w, `{"version":50,"partitions":[{"id":3,"epoch":5,"primary":"n1","replicas":["n1","n2"]}]}`)
-				}
-			})
-			_, out, errOut := execute(t, "", "status", "--server", server.URL)
-			if got := strings.Contains(out, "holdfast accept-start n2 --store 00000000000000aa"); got != want || strings.Contains(out, "accept-start n3") {
-				t.Errorf("n2 is %s: got accept-start in the status=%v, want %v:\n%s%s", state, got, want, out, errOut)
-			}
-		}
-	})
 }
 
 func TestRecoverMapAsksForConfirmation(t *testing.T) {

@@ -7,9 +7,7 @@ import (
 	"io"
 	"strings"
 
-	"github.com/holdfast-io/holdfast/coordinator"
-	"github.com/holdfast-io/holdfast/coordinator/state"
-	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/coordinator/status"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
@@ -18,92 +16,65 @@ type statusCommand struct {
 	serverFlags
 }
 
-// clusterStatus is the JSON output of status.
-type clusterStatus struct {
-	Cluster         mapjson.Cluster `json:"cluster"`
-	Nodes           []mapjson.Node  `json:"nodes"`
-	Partitions      int             `json:"partitions"`
-	UnderReplicated []partition.ID  `json:"under_replicated"`  // these have fewer replicas in sync than the replication factor
-	BelowMinInSync  []partition.ID  `json:"below_min_in_sync"` // these have too few replicas in sync for writes
-	WithoutPrimary  []partition.ID  `json:"without_primary"`   // these serve no reads and no writes
-	// MapBehind says whether the coordinators went back to an old partition map, and what
-	// holdfast recover-map would do. It is null if no coordinator answered.
-	MapBehind *coordinator.MapRecovery `json:"map_behind"`
-	// UnsettledIncarnations are starts of nodes that wait for holdfast accept-start.
-	UnsettledIncarnations []state.UnsettledIncarnation `json:"unsettled_incarnations"`
-	StuckMoves            []mapjson.Move               `json:"stuck_moves"`
-	MovesPaused           bool                         `json:"moves_paused"` // a pause is not a fault
-	// InsecureServers run with --insecure, as their addresses in the map show. Cluster.Security is that of the
-	// server that answered.
-	InsecureServers []string `json:"insecure_servers"`
-	Reasons         []string `json:"reasons"` // why the cluster is degraded; empty if it is healthy
-	Remarks         []string `json:"remarks"` // what an operator should know, but is no fault
-
-	noRoom, notReplaced []partition.NodeID       // mapjson.Moves explains both
-	primaries           map[partition.NodeID]int // number of partitions with their primary on a node
-	replicas            map[partition.NodeID]int // number of replicas in sync on a node
-}
-
-// Run prints the state of the cluster. The exit code is 6 if it is degraded.
-func (c *statusCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
-	s, err := getClusterStatus(ctx, server, c.serverFlags)
+// Run prints the state of the cluster, in the words of a server. The exit code is 6 if it is degraded.
+func (c *statusCommand) Run(ctx context.Context, t *terminal) error {
+	s, err := c.getStatus(ctx)
 	if err != nil {
 		return err
 	}
 	if c.JSON {
 		err = printJSON(t.out, s)
 	} else {
-		s.print(t.out)
+		printStatus(t.out, s)
 	}
-	if err == nil && len(s.Reasons) > 0 {
+	if err == nil && s.IsDegraded() {
 		return exitCode(exitDegraded)
 	}
 	return err
 }
 
-// isUnknown reports whether a coordinator answered that has started without a leader. It has applied nothing of its
-// log yet, so its map is empty.
-func (s *clusterStatus) isUnknown() bool { return s.Cluster.ID == "" && s.Cluster.Leader == "" }
+// getStatus returns a status that a server has gathered after the call began.
+func (f serverFlags) getStatus(ctx context.Context) (s *status.Status, err error) {
+	err = f.firstAnswer(ctx, func(ctx context.Context, server string) error {
+		s = &status.Status{}
+		return getJSON(ctx, server+"/v1/status?fresh=true", s)
+	})
+	return s, err
+}
 
-func (s *clusterStatus) print(w io.Writer) {
-	c := s.Cluster
-	if s.isUnknown() {
-		fmt.Fprint(w, "The coordinator that answered does not know the cluster's state, because no coordinator leads.\n\n")
-	} else if c.ID == "" {
-		fmt.Fprint(w, "No cluster has been created yet.\n\n")
-	} else {
+func printStatus(w io.Writer, s *status.Status) {
+	c := &s.Cluster
+	if c.ID != "" {
 		fmt.Fprintf(w, "Cluster %s, application %s, map version %d\n\n", c.ID, c.Application, c.Version)
 	}
-	fmt.Fprintf(w, "Coordinators  %s\n", coordinatorStates(&c))
+	fmt.Fprintf(w, "Coordinators  %s\n", coordinatorStates(c))
+	title := "Nodes"
 	for i := range s.Nodes {
-		title := ""
-		if i == 0 {
-			title = "Nodes"
+		fmt.Fprintf(w, "%-12s  %s\n", title, nodeState(&s.Nodes[i]))
+		title = ""
+	}
+	if c.ID != "" {
+		fmt.Fprintf(w, "Partitions    %d with %s each; a write needs %d in sync\n", s.Served.Partitions,
+			plural(c.Settings.ReplicationFactor, "replica", "replicas"), c.Settings.MinInSync)
+	}
+	if s.Summary != "" {
+		fmt.Fprintf(w, "\n%s\n", s.Summary)
+	}
+	for i := range s.Faults {
+		printFault(w, &s.Faults[i])
+	}
+}
+
+var levelNames = map[status.Level]string{status.Critical: "Critical", status.Warning: "Warning", status.Info: "Note"}
+
+func printFault(w io.Writer, f *status.Fault) {
+	fmt.Fprintf(w, "\n%s: %s\n", levelNames[f.Level], keyText(f.Title))
+	for _, line := range [][2]string{
+		{"", f.Detail}, {"To do: ", f.ToDo}, {"If you wait: ", f.Wait}, {"Risk: ", f.Risk}, {"Runbook: ", f.Runbook},
+	} {
+		if label, text := line[0], line[1]; text != "" {
+			fmt.Fprintf(w, "  %s%s\n", label, keyText(strings.ReplaceAll(text, "\n", "; ")))
 		}
-		fmt.Fprintf(w, "%-12s  %s\n", title, s.nodeState(&s.Nodes[i]))
-	}
-	if c.Security == mapjson.SecurityNone || len(s.InsecureServers) > 0 {
-		servers := cmp.Or(shortList(s.InsecureServers), "the server that answered")
-		fmt.Fprintf(w, "Security      none at %s: started with --insecure, without TLS and authorization\n", servers)
-	}
-	if !s.isUnknown() {
-		writes := fmt.Sprintf("a write needs %d in sync", c.Settings.MinInSync)
-		if c.Settings.MinInSync == c.Settings.ReplicationFactor {
-			writes += ", so writes stop when a node fails"
-		}
-		fmt.Fprintf(w, "Partitions    %d with %s each; %s\n", s.Partitions, plural(c.Settings.ReplicationFactor, "replica", "replicas"), writes)
-	}
-	fmt.Fprintln(w)
-	for _, r := range s.Remarks {
-		fmt.Fprintln(w, r)
-	}
-	if len(s.Reasons) == 0 {
-		fmt.Fprintln(w, "Healthy: every partition has a primary, and all replicas are in sync.")
-		return
-	}
-	fmt.Fprintln(w, "Degraded:")
-	for _, r := range s.Reasons {
-		fmt.Fprintf(w, "  - %s\n", r)
 	}
 }
 
@@ -122,7 +93,7 @@ func coordinatorStates(c *mapjson.Cluster) string {
 	return strings.Join(states, ", ")
 }
 
-func (s *clusterStatus) nodeState(n *mapjson.Node) string {
+func nodeState(n *status.Node) string {
 	text := fmt.Sprintf("%s is %s", n.ID, n.State)
 	if n.Membership != partition.Active {
 		text += ", " + n.Membership.String() + ","
@@ -130,8 +101,8 @@ func (s *clusterStatus) nodeState(n *mapjson.Node) string {
 	if n.Zone != "" {
 		text += " in zone " + n.Zone
 	}
-	text = fmt.Sprintf("%s at %s: primary of %s, %s in sync", text, nodeAddress(n),
-		plural(s.primaries[n.ID], "partition", "partitions"), plural(s.replicas[n.ID], "replica", "replicas"))
+	text = fmt.Sprintf("%s at %s: primary of %s, %s in sync", text, nodeAddress(&n.Node),
+		plural(n.Primaries, "partition", "partitions"), plural(n.Replicas, "replica", "replicas"))
 	if len(n.Metadata) > 0 {
 		text += "; " + pairList(n.Metadata)
 	}

@@ -69,22 +69,17 @@ func keyText(key string) string {
 	return key
 }
 
-// maxListed is how many partitions, moves or servers a sentence lists.
+// maxListed is how many partitions a sentence lists.
 const maxListed = 8
 
 // partitionList returns the first partitions, and the number of the others.
 func partitionList(ids []partition.ID) string {
-	names := make([]string, len(ids))
-	for i, id := range ids {
-		names[i] = id.String()
+	var names []string
+	for _, id := range ids[:min(len(ids), maxListed)] {
+		names = append(names, id.String())
 	}
-	return shortList(names)
-}
-
-// shortList returns the first names, and the number of the others.
-func shortList(names []string) string {
-	text := strings.Join(names[:min(len(names), maxListed)], ", ")
-	if more := len(names) - maxListed; more > 0 {
+	text := strings.Join(names, ", ")
+	if more := len(ids) - maxListed; more > 0 {
 		text += fmt.Sprintf(" and %d more", more)
 	}
 	return text

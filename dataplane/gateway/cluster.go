@@ -44,11 +44,15 @@ func (g *Gateway) getNodes(w http.ResponseWriter, _ *http.Request) {
 
 func (g *Gateway) getCluster(w http.ResponseWriter, _ *http.Request) {
 	if m := g.requireMap(w); m != nil {
-		leader, all := g.backend.Coordinators()
-		cluster := mapjson.ClusterOf(m, leader, all)
-		cluster.Security = mapjson.SecurityOf(g.certificates != nil, g.insecure)
-		writeJSON(w, cluster)
+		writeJSON(w, g.cluster(m))
 	}
+}
+
+func (g *Gateway) cluster(m *partition.Map) mapjson.Cluster {
+	leader, all := g.backend.Coordinators()
+	cluster := mapjson.ClusterOf(m, leader, all)
+	cluster.Security = mapjson.SecurityOf(g.certificates != nil, g.insecure)
+	return cluster
 }
 
 func (g *Gateway) getLocation(w http.ResponseWriter, r *http.Request) {

@@ -18,10 +18,12 @@ import (
 	"net/http"
 	"sync"
 	"sync/atomic"
+	"time"
 	"weak"
 
 	"github.com/go-chi/chi/v5"
 
+	"github.com/holdfast-io/holdfast/coordinator/status"
 	"github.com/holdfast-io/holdfast/dataplane/activity"
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/dataplane/listing"
@@ -85,6 +87,8 @@ type Backend interface {
 	// Coordinators returns the ID of the coordinators' leader, or "" if it is unknown, and all
 	// coordinators.
 	Coordinators() (leader string, all []mapjson.Coordinator)
+	// LeaderAt returns when the node last heard that a coordinator leads.
+	LeaderAt() time.Time
 	// NodeState returns the state of a node as this node sees it: "live" or "unreachable".
 	NodeState(id partition.NodeID) string
 }
@@ -102,6 +106,7 @@ type Gateway struct {
 	authorizer     *httpaccess.Authorizer // is nil if authorization is off
 	metrics        *gatewayMetrics
 	router         *chi.Mux
+	status         *status.Gatherer
 	keyRoutes      map[string]http.HandlerFunc // has a handler for each method; the router has these routes too
 	server         *server
 	requestMemory  memoryBudget // limits request bodies
@@ -159,6 +164,7 @@ func New(o Options) (*Gateway, error) {
 		g.metrics.registry.Close()
 		return nil, fmt.Errorf("gateway: %w", err)
 	}
+	g.status = g.newGatherer(o)
 	g.addRoutes(o)
 	g.server = newServer(g)
 	return g, nil

@@ -75,7 +75,7 @@ func (l Limits) Validate() error {
 type Options struct {
 	Backend      Backend
 	StorageAdmin StorageAdmin      // if this is nil, the gateway has no routes for storage commands
-	HTTPClient   *httprelay.Client // relays commands to coordinators; if this is nil, their paths get 404
+	HTTPClient   *httprelay.Client // calls other servers; if this is nil, the paths of coordinators get 404
 	Limits       Limits
 	NodeConfig   any                   // is the struct that /v1/debug/settings shows, or nil
 	Registerer   prometheus.Registerer // gets the gateway's metrics, and may be nil

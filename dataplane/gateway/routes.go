@@ -51,6 +51,7 @@ func (g *Gateway) addRoutes(o Options) {
 	if o.Gatherer != nil {
 		routes.Add("GET /metrics", httpaccess.CanView, promhttp.HandlerFor(o.Gatherer, promhttp.HandlerOpts{MaxRequestsInFlight: httpguard.MaxConcurrentScrapes}).ServeHTTP)
 	}
+	g.status.AddRoutes(routes)
 	if o.StorageAdmin != nil {
 		addStorageRoutes(routes, o.StorageAdmin)
 	}

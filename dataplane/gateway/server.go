@@ -141,6 +141,7 @@ func (g *Gateway) Close() error {
 	defer g.metrics.registry.Close()
 	g.watches.endAll(endLeaving)
 	defer g.authorizer.Close()
+	g.status.Close()
 	ctx, cancel := context.WithTimeout(context.Background(), shutdownGrace)
 	defer cancel()
 	err := g.server.http.Shutdown(ctx)

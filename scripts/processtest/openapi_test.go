@@ -184,6 +184,9 @@ func nodeExchanges(n *cluster.Member) []exchange {
 		{n, "GET /v1/quarantine", "", "", "", 200, nil},
 		{n, "POST /v1/quarantine/empty", "", "", "", 200, nil},
 		{n, "POST /v1/quarantine/empty", "", "", "", 403, []string{"Sec-Fetch-Site", "cross-site"}},
+		{n, "GET /v1/events", "", "", "", 200, nil},
+		{n, "GET /v1/status", "", "fresh=true", "", 200, nil},
+		{n, "GET /v1/status", "", "fresh=soon", "", 400, nil},
 	}
 }
 
@@ -194,6 +197,9 @@ func coordinatorExchanges(leader *cluster.Member, other string) []exchange {
 		{leader, "GET /v1/owners", "", "", "", 200, nil},
 		{leader, "GET /v1/overrides", "", "", "", 200, nil},
 		{leader, "GET /v1/events", "", "", "", 200, nil},
+		{leader, "GET /v1/status", "", "", "", 200, nil},
+		{leader, "GET /v1/coordinator-report", "", "", "", 200, nil},
+		{leader, "GET /v1/coordinator-report", "", "after=x", "", 400, nil},
 		{leader, "GET /v1/recover-map", "", "", "", 200, nil},
 		{leader, "POST /v1/roles/{id}", "reader", "", `{"capability":"view","grants":[{"prefix":"a/","verbs":["read","list"]}]}`, 200, nil},
 		{leader, "POST /v1/roles/{id}", "reader", "", `{"grants":[{"prefix":"a/","verbs":["reed"]}]}`, 400, nil},

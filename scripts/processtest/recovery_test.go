@@ -219,7 +219,7 @@ func TestRestoredCoordinatorsWaitForAllNodes(t *testing.T) {
 		must(t, m.Start())
 	}
 	must(t, n3.Start())
-	waitForExitCode(t, c.Coordinators, 6, []string{"holdfast recover-map", "2 nodes have not reported", "n1, n2"}, "status")
+	waitForExitCode(t, c.Coordinators, 6, []string{"holdfast recover-map", "2 nodes have not reported", "n1 and n2"}, "status")
 	if code, out := holdfast(t, c.Coordinators, "recover-map", "--yes"); code != 3 || !strings.Contains(out, "n1, n2") {
 		t.Errorf("recover-map without n1 and n2: got exit code %d, want 3: %s", code, out)
 	}

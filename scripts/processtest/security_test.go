@@ -431,7 +431,7 @@ func TestInsecureServerIsNamed(t *testing.T) {
 	if log := n.LogTail(10); !strings.Contains(log, "this server uses no TLS and no authorization") {
 		t.Errorf("got the log %q, want a warning", log)
 	}
-	if _, out := holdfast(t, c.Coordinators, "status"); !strings.Contains(out, "none at n1: started with --insecure") {
+	if _, out := holdfast(t, c.Coordinators, "status"); !strings.Contains(out, "n1 was started with `--insecure`") {
 		t.Errorf("status at a coordinator: got %s, want that n1 is insecure", out)
 	}
 }

@@ -44,15 +44,21 @@ func (s *Server) getPartition(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func (s *Server) getNodes(w http.ResponseWriter, _ *http.Request) {
-	m := s.FSM.Map()
-	health := s.Detector.Health(m)
-	nodes := mapjson.NodesOf(m, func(id partition.NodeID) string {
+func (s *Server) getNodes(w http.ResponseWriter, _ *http.Request) { writeJSON(w, s.nodes(s.FSM.Map())) }
+
+// nodeStates returns a function that gives the state of a node, for mapjson.Node.
+func nodeStates(health map[partition.NodeID]liveness.Health) func(partition.NodeID) string {
+	return func(id partition.NodeID) string {
 		if h := health[id]; h.State != liveness.Live {
 			return h.State.String() + ": " + h.Reason
 		}
 		return liveness.Live.String()
-	})
+	}
+}
+
+func (s *Server) nodes(m *partition.Map) mapjson.Nodes {
+	health := s.Detector.Health(m)
+	nodes := mapjson.NodesOf(m, nodeStates(health))
 	for i := range nodes.Nodes {
 		n := &nodes.Nodes[i]
 		h := health[n.ID]
@@ -60,11 +66,15 @@ func (s *Server) getNodes(w http.ResponseWriter, _ *http.Request) {
 		n.CorruptReplicas, n.DiskFree, n.DiskFull = report.CorruptPartitions(), h.FreeBytes, h.DiskFull
 		n.UnreachableFrom, n.ReportedSlowBy = h.UnreachableFrom, h.ReportedSlowBy
 	}
-	writeJSON(w, nodes)
+	return nodes
 }
 
 func (s *Server) getCluster(w http.ResponseWriter, _ *http.Request) {
-	cluster := mapjson.ClusterOf(s.FSM.Map(), s.Member.Leader(), s.Member.Coordinators())
+	writeJSON(w, s.cluster(s.FSM.Map()))
+}
+
+func (s *Server) cluster(m *partition.Map) mapjson.Cluster {
+	cluster := mapjson.ClusterOf(m, s.Member.Leader(), s.Member.Coordinators())
 	for _, n := range s.Member.Discovery().ForeignCallers() {
 		cluster.ForeignNodes = append(cluster.ForeignNodes, mapjson.ForeignNode(n))
 	}
@@ -73,7 +83,7 @@ func (s *Server) getCluster(w http.ResponseWriter, _ *http.Request) {
 	if err := s.Member.Discovery().BootstrapBlocked(); err != nil {
 		cluster.BootstrapBlocked = err.Error()
 	}
-	writeJSON(w, cluster)
+	return cluster
 }
 
 func (s *Server) getLocation(w http.ResponseWriter, r *http.Request) {
@@ -133,6 +143,7 @@ func (s *Server) getReady(w http.ResponseWriter, r *http.Request) {
 type cachedResponses struct {
 	partitions httpguard.ResponseCache[weak.Pointer[partition.Map]]
 	plan       httpguard.ResponseCache[planKey]
+	planCount  planCount
 }
 
 // planKey identifies a plan's input. The nodes' health changes without the map, so a plan is valid
@@ -152,14 +163,16 @@ func (s *Server) getPlan(w http.ResponseWriter, _ *http.Request) {
 }
 
 // getMoves returns the moves under way, with their progress.
-func (s *Server) getMoves(w http.ResponseWriter, _ *http.Request) {
-	moves := mapjson.MovesOf(s.FSM.Map(), s.learnerProgress)
+func (s *Server) getMoves(w http.ResponseWriter, _ *http.Request) { writeJSON(w, s.moves(s.FSM.Map())) }
+
+func (s *Server) moves(m *partition.Map) mapjson.Moves {
+	moves := mapjson.MovesOf(m, s.learnerProgress)
 	outlook := s.Rebalancer.Outlook()
 	moves.NoRoom, moves.NotReplaced = outlook.NoRoom, outlook.NotReplaced
 	for i := range moves.Moves {
 		moves.Moves[i].StuckReason = outlook.StuckMoves[moves.Moves[i].Partition]
 	}
-	writeJSON(w, moves)
+	return moves
 }
 
 // learnerProgress returns the progress that a learner's node has reported.

@@ -46,6 +46,7 @@ func (s *Server) addRoutes(r httpaccess.Routes) {
 	r.Add("POST /v1/unsafe-recover", httpaccess.CanAdmin, post(s, recoverCommand(true)))
 
 	s.addAccessRoutes(r)
+	s.status.AddRoutes(r)
 
 	r.Add("GET /livez", httpaccess.Public, getStatus("live"))
 	// A started coordinator has opened its data directory, and has waited up to a second for the

@@ -21,6 +21,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
 	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
+	"github.com/holdfast-io/holdfast/coordinator/status"
 	"github.com/holdfast-io/holdfast/transport/certs"
 	"github.com/holdfast-io/holdfast/transport/httpaccess"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
@@ -43,6 +44,7 @@ type ServerConfig struct {
 	IdleTimeout   time.Duration
 	Certificates  *certs.Store
 	Insecure      bool
+	ReplaceAfter  time.Duration
 	Gatherer      prometheus.Gatherer
 	ListenHTTP    func(addr string) (net.Listener, error)
 
@@ -66,6 +68,7 @@ type Server struct {
 	log *slog.Logger
 
 	responses cachedResponses
+	status    *status.Gatherer
 
 	// Listen sets the fields below, if an address is configured.
 	addr     string
@@ -75,7 +78,9 @@ type Server struct {
 
 // NewServer returns a server that does not listen yet.
 func NewServer(c ServerConfig) *Server {
-	return &Server{ServerConfig: c, log: c.Scope.Logger()}
+	s := &Server{ServerConfig: c, log: c.Scope.Logger()}
+	s.status = s.newGatherer()
+	return s
 }
 
 // maxHTTPConns limits the open HTTP connections.
@@ -83,8 +88,8 @@ const maxHTTPConns = 1000
 
 // Listen opens the HTTP address, if one is configured.
 func (s *Server) Listen() error {
-	if s.HTTPAddr == "" {
-		return nil
+	if err := s.Scope.CloseOnStop(func() error { s.status.Close(); return nil }); err != nil || s.HTTPAddr == "" {
+		return err
 	}
 	l, err := s.ListenHTTP(s.HTTPAddr)
 	if err != nil {

@@ -33,6 +33,14 @@ func (mb *Member) Leader() string {
 	return name
 }
 
+// LeaderAt returns when this member last led or heard from a leader. It is zero if the member never did.
+func (mb *Member) LeaderAt() time.Time {
+	if g := mb.running.Load(); g != nil {
+		return g.raft.LastContact()
+	}
+	return time.Time{}
+}
+
 // Leading reports whether this member leads, and has applied everything that was committed before
 // its election.
 func (mb *Member) Leading() bool {

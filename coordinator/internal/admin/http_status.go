@@ -1,0 +1,82 @@
+package admin
+
+import (
+	"cmp"
+	"sync"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/rebalance"
+	"github.com/holdfast-io/holdfast/coordinator/state"
+	"github.com/holdfast-io/holdfast/coordinator/status"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+)
+
+// newGatherer returns the part that answers /v1/status.
+func (s *Server) newGatherer() *status.Gatherer {
+	return status.NewGatherer(status.Config{
+		Self: s.ID, Client: s.HTTPClient, Certificates: s.Certificates, Authorizer: s.Authorizer, Local: s.localStatus, OwnReport: s.report,
+	})
+}
+
+func (s *Server) localStatus() (status.Local, error) {
+	m := s.FSM.Map()
+	return status.Local{
+		Map: m, Cluster: s.cluster(m), NodeState: nodeStates(s.Detector.Health(m)), LeaderAt: s.Member.LeaderAt(),
+		HasDataNodes: m.Application == state.DataNodeApplication,
+	}, nil
+}
+
+// report returns what this coordinator knows of the cluster, with the events after an ID.
+func (s *Server) report(after uint64) *status.CoordinatorReport {
+	m := s.FSM.Map()
+	r := &status.CoordinatorReport{
+		ID: s.ID, Cluster: s.cluster(m), Nodes: s.nodes(m).Nodes, Moves: s.moves(m), ReplaceAfter: mapjson.Seconds(cmp.Or(s.ReplaceAfter, rebalance.DefaultReplaceAfter)),
+		Unsettled: s.FSM.Unsettled(), Certificates: status.EndsOf(s.Certificates),
+		Events: mapjson.Events{LastEvent: s.FSM.LastEvent()},
+	}
+	if r.Events.LastEvent > after {
+		r.Events = Events(s.FSM)
+	}
+	r.Events = r.Events.Filter(mapjson.EventFilter{After: after})
+	if s.Member.Leading() {
+		r.PlannedMoves = s.countPlannedMoves(m)
+	}
+	if s.FSM.IsFrozen() {
+		p := s.Commands.previewMapRecovery(nil)
+		r.FrozenMap = &status.FrozenMap{Frozen: p.Frozen, Waiting: p.Waiting, Missing: p.Missing, UnapprovedNodes: p.UnapprovedNodes}
+	}
+	return r
+}
+
+// planCount is the length of the last plan that was made for a report.
+type planCount struct {
+	sync.Mutex
+	count     *int
+	isRunning bool
+	next      time.Duration // no plan is made before this time
+}
+
+// maxPlanDelay is how long a count is reported after the next one was due.
+const maxPlanDelay = 5 * time.Second
+
+// countPlannedMoves returns the length of the last plan, or nil if that is old. The plan of a large map takes
+// long. So no report waits for it, and plans take at most a tenth of the time.
+func (s *Server) countPlannedMoves(m *partition.Map) *int {
+	p, now := &s.responses.planCount, s.Scope.Now()
+	p.Lock()
+	defer p.Unlock()
+	if p.isRunning || now < p.next {
+		return p.count
+	}
+	if now > p.next+maxPlanDelay {
+		p.count = nil
+	}
+	p.isRunning = s.Scope.Go(func() {
+		count := len(partition.Plan(m, s.Rebalancer.Outlook().Options))
+		p.Lock()
+		defer p.Unlock()
+		p.count, p.isRunning, p.next = &count, false, now+max(time.Second/2, 10*(s.Scope.Now()-now))
+	})
+	return p.count
+}

@@ -1,0 +1,164 @@
+package status
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/holdfast-io/holdfast/coordinator/state"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+)
+
+// coordinatorsIn returns the names of the coordinators that have a state.
+func (d *diagnosis) coordinatorsIn(state string) (names []string) {
+	for _, c := range d.out.Cluster.Coordinators {
+		if c.State == state {
+			names = append(names, cmp.Or(c.ID, c.PeerAddr))
+		}
+	}
+	return names
+}
+
+// checkLeader tells of a group without a leader in one fault, with the coordinators that are missing.
+func (d *diagnosis) checkLeader() {
+	c := &d.out.Cluster
+	if c.BootstrapBlocked != "" {
+		d.add(Fault{
+			Code: "no-leader", Level: Critical, Title: "The coordinators have empty data directories, but nodes of a cluster call them.",
+			Detail: sentence("No cluster was created: " + c.BootstrapBlocked), Runbook: "All coordinators are down",
+			ToDo: "Stop the coordinators, and start them with their old `--data-dir`. Do not restart nodes before that.",
+			Wait: "Nothing changes.",
+		})
+		return
+	}
+	if c.Leader != "" {
+		return
+	}
+	missing, majority := d.coordinatorsIn("unreachable"), len(c.Coordinators)/2+1
+	f := Fault{
+		Code: "no-leader", Level: Warning, Title: "No coordinator leads.", Runbook: "All coordinators are down",
+		Detail: "The partition map cannot change.", Wait: "Reads and writes go on.",
+		ToDo: "Wait a few seconds for the election. If it lasts, read the coordinators' logs, and check the network between them.",
+		Risk: "If a node fails or restarts now, its partitions serve nothing until a coordinator leads.",
+	}
+	if !d.out.MapTime.IsZero() {
+		f.Detail = fmt.Sprintf("The partition map is %s old, and cannot change.", duration(d.now.Sub(d.out.MapTime)))
+	}
+	if len(missing) > 0 {
+		f.Detail += fmt.Sprintf(" %s cannot reach %s.", d.self, list(missing))
+	}
+	if lacking := majority - (len(c.Coordinators) - len(missing)); lacking > 0 {
+		f.ToDo = fmt.Sprintf("Start %s, with the same data %s. A majority is %d of %d. Do not restart nodes before that.",
+			list(missing), choose(len(missing), "directory", "directories"), majority, len(c.Coordinators))
+	}
+	switch served := d.out.Served; {
+	case c.ID == "": // a coordinator that starts without a leader applies nothing of its log
+		f.Level, f.Wait, f.Risk = Critical, "Nodes that run serve on, but a node that starts serves nothing.", ""
+		f.Detail += fmt.Sprintf(" Without a leader, %s does not know the cluster's state. A node that runs knows more.", d.self)
+	case served.Partitions > 0 && served.Writable == served.Partitions:
+		f.Title += " All requests are served."
+	default:
+		f.Wait = "Partitions that refuse requests do not recover."
+	}
+	d.add(f)
+}
+
+// checkCoordinators finds the faults of single coordinators in a group that has a leader.
+func (d *diagnosis) checkCoordinators() {
+	if d.out.Cluster.Leader == "" {
+		return
+	}
+	add := func(code, state, title string, todo func(name string) string) {
+		names := slices.DeleteFunc(d.coordinatorsIn(state), func(name string) bool { // checkRefusals has better advice
+			return state == "unreachable" && slices.ContainsFunc(d.out.Cluster.Refused, func(p mapjson.RefusedProcess) bool { return p.Name == name })
+		})
+		if len(names) > 0 {
+			d.add(Fault{
+				Code: code, Level: Warning, Runbook: "One coordinator lags or fails", ToDo: each(names, todo),
+				Title: fmt.Sprintf(choose(len(names), "Coordinator %s is ", "Coordinators %s are "), list(names)) + title,
+				Wait:  "The other coordinators go on, and no request waits for them.",
+				Risk:  "Without a majority of the coordinators, no node takes over from one that fails.",
+			})
+		}
+	}
+	add("coordinator-down", "unreachable", "unreachable.", func(name string) string {
+		return fmt.Sprintf("Start %s again, with the same data directory.", name)
+	})
+	add("coordinator-lags", "lagging", "seconds behind the leader.", func(name string) string {
+		return fmt.Sprintf("Check the disk and the network of %s.", name)
+	})
+	add("coordinator-removed", "vacant", "removed from the group.", func(name string) string {
+		return fmt.Sprintf("Start %s with an empty data directory, then run `holdfast coordinators add %[1]s`.", name)
+	})
+	if d.report.ID == "" && len(d.coordinators) > 0 {
+		d.add(Fault{
+			Code: "no-report", Level: Warning, Title: "No coordinator answers over HTTP.", Runbook: "Settings do not match",
+			Detail: sentences(d.self+" does not know whether the partition map is frozen, a disk is full, or a move is stuck.",
+				each(slices.Sorted(maps.Keys(d.coordinators)), func(id string) string {
+					if err := d.coordinators[id].err; err != nil {
+						return sentence("It cannot ask " + err.Error())
+					}
+					return id + " has not answered yet."
+				})),
+			ToDo: "Ask a coordinator: `holdfast status --server ADDRESS`. Check the coordinators' `--advertise-http-addr`, and the firewall.",
+		})
+	}
+}
+
+// checkFrozenMap finds coordinators that were restored from an old backup.
+func (d *diagnosis) checkFrozenMap() {
+	frozen := d.report.FrozenMap
+	if frozen == nil {
+		return
+	}
+	f := Fault{
+		Code: "map-frozen", Level: Warning, Nodes: frozen.Waiting, Title: "The partition map is frozen.", Runbook: "Restore coordinators from a backup",
+		Detail: "The coordinators were restored, or started with `--cluster-id`.",
+		ToDo:   "Start all nodes. To see what is missing: `holdfast recover-map --dry-run`. To continue: `holdfast recover-map`.",
+		Wait:   "The map stays frozen.", Risk: "No node takes over from one that fails, and a node that restarts serves nothing.",
+	}
+	if n := len(frozen.Frozen); n > 0 {
+		f.Detail += fmt.Sprintf(" %s frozen, because nodes have a newer configuration than the map: %s.", plural(n, "partition is", "partitions are"), list(frozen.Frozen))
+	}
+	if n := len(frozen.Waiting); n > 0 {
+		f.Level = Critical
+		f.Detail += fmt.Sprintf(" %s no requests before the recovery: %s.", plural(n, "node serves", "nodes serve"), list(frozen.Waiting))
+	}
+	if n := len(frozen.Missing); n > 0 {
+		f.Detail += fmt.Sprintf(" %s: %s.", plural(n, "node has not reported its replicas", "nodes have not reported their replicas"), list(frozen.Missing))
+	}
+	d.addCause(f)
+}
+
+// checkWaitingStarts finds the starts of nodes that wait for the operator.
+func (d *diagnosis) checkWaitingStarts() {
+	f := Fault{
+		Code: "start-waits", Level: Warning, Runbook: "Restored, copied and moved directories", Wait: "A node that waits serves nothing.",
+		Risk: "If you approve a copy while the original runs, acknowledged writes can be lost.",
+	}
+	var moved []partition.NodeID
+	for _, start := range d.out.WaitingStarts {
+		if !start.Conflicting {
+			moved = append(moved, start.Node)
+		}
+	}
+	single := d.out.WaitingStarts
+	if len(moved) > 1 {
+		single = slices.DeleteFunc(slices.Clone(single), func(start state.UnsettledIncarnation) bool { return !start.Conflicting })
+		f.Nodes, f.Title = moved, fmt.Sprintf("%d nodes run at new addresses, and wait for approval.", len(moved))
+		f.Detail = fmt.Sprintf("They are %s. A copy of a cluster looks the same.", list(moved))
+		f.ToDo = "If this is the original, and the earlier processes are stopped: `holdfast accept-start --all`."
+		d.addCause(f)
+	}
+	for _, start := range single {
+		f.Nodes, f.Title = []partition.NodeID{start.Node}, fmt.Sprintf("Node %s waits for approval.", start.Node)
+		f.Detail = fmt.Sprintf("It runs at a new address, %s, and no other live node has an in-sync replica of some of its partitions.", start.PeerAddr)
+		if start.Conflicting {
+			f.Detail = "Its data directory and the partition map have different histories."
+		}
+		f.ToDo = fmt.Sprintf("If the data directory is the right one, and the earlier process is stopped: `holdfast accept-start %s --store %v`.", start.Node, start.Store)
+		d.addCause(f)
+	}
+}

@@ -1,0 +1,257 @@
+package status
+
+import (
+	"cmp"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+)
+
+// nodesAre returns the beginning of a sentence: "Nodes n1 and n2 are".
+func nodesAre(ids []partition.NodeID) string {
+	return fmt.Sprintf(choose(len(ids), "Node %s is", "Nodes %s are"), list(ids))
+}
+
+// withHost returns a text such as "n1 on 10.0.0.1".
+func (n *Node) withHost() string {
+	if host, _, err := net.SplitHostPort(cmp.Or(n.PeerAddr, n.HTTPAddr)); err == nil {
+		return string(n.ID) + " on " + host
+	}
+	return string(n.ID)
+}
+
+// listWithHosts returns the nodes with their hosts, for a sentence.
+func (d *diagnosis) listWithHosts(ids []partition.NodeID) string {
+	names := make([]string, len(ids))
+	for i, id := range ids {
+		names[i] = d.byID[id].withHost()
+	}
+	return list(names)
+}
+
+// checkAbsentNodes tells of all nodes that are not live in one fault, with the partitions that they leave weak.
+func (d *diagnosis) checkAbsentNodes() {
+	absent := d.nodesWhere(func(n *Node) bool { return n.State != live && !d.explained[n.ID] })
+	weak := d.takeWeak(absent)
+	needed := map[partition.NodeID]bool{}
+	for _, p := range weak {
+		for _, r := range slices.Concat(p.Learners, p.Eligible, p.Unavailable) {
+			needed[r.Node] = true
+		}
+	}
+	var down []partition.NodeID
+	var replaced []partition.NodeID
+	for _, id := range absent {
+		if n := d.byID[id]; n.Membership == partition.Replaced && n.Replicas == 0 && !needed[id] {
+			replaced = append(replaced, id)
+		} else {
+			down = append(down, id)
+		}
+	}
+	if len(down) > 0 {
+		d.add(d.withEffects(d.nodesDown(down, weak), weak))
+	}
+	if len(replaced) > 0 {
+		d.add(Fault{
+			Code: "node-replaced", Level: Info, Nodes: replaced, Runbook: "A machine was replaced",
+			Title: nodesAre(replaced) + " away, and other nodes have " + choose(len(replaced), "its", "their") + " replicas.",
+			ToDo: d.eachNode(replaced, func(n *Node) string {
+				return fmt.Sprintf("If %s will not return: `holdfast remove %[1]s --lost`.", n.ID)
+			}),
+			Wait: "A node that returns gets replicas again.",
+		})
+	}
+}
+
+func (d *diagnosis) nodesDown(down []partition.NodeID, weak []weakPartition) Fault {
+	f := Fault{
+		Code: "node-down", Level: Warning, Nodes: down, Title: nodesAre(down) + " down.", Runbook: "A process died",
+		Detail: d.eachNode(down, d.describeAbsence), Wait: d.describeReplacement(down),
+		ToDo: fmt.Sprintf("Start %s again, with the same data directory. If the process runs, check its log and its network.", d.listWithHosts(down)),
+	}
+	switch {
+	case d.out.Cluster.Leader == "":
+		f.ToDo = sentences("Start a majority of the coordinators first.", f.ToDo)
+	case slices.ContainsFunc(weak, func(p weakPartition) bool { return !p.canRead }):
+		f.Runbook = "A partition has no primary"
+	default:
+		f.ToDo += fmt.Sprintf(" If the machine is gone for good: `holdfast remove %s --lost`.", choose(len(down), string(down[0]), "NODE"))
+	}
+	if s := d.local.Map.Settings; s.MinInSync == s.ReplicationFactor && s.MinInSync > 1 {
+		f.Detail += fmt.Sprintf(" `--min-in-sync` is %d, so a write needs every replica.", s.MinInSync)
+	}
+	return f
+}
+
+// describeAbsence says how the absence of a node was noticed, and when.
+func (d *diagnosis) describeAbsence(n *Node) string {
+	if n.State == "unreachable" {
+		return fmt.Sprintf("%s cannot connect to %s.", d.self, n.ID)
+	}
+	text := fmt.Sprintf("%s is %s.", n.ID, n.State)
+	if since, isKnown := d.downSince(n); isKnown {
+		text += fmt.Sprintf(" That began %s.", d.ago(since))
+		for i := range d.events.Events {
+			if e := &d.events.Events[i]; e.Kind == "failover" && e.Level != string(Critical) && e.Subject == string(n.ID) && e.Time.After(since.Add(-time.Second)) {
+				if text = sentences(text, e.Text); e.Took > 0 {
+					text += fmt.Sprintf(" after %.1f s", time.Duration(e.Took).Seconds())
+				}
+				return sentence(text)
+			}
+		}
+	}
+	return text
+}
+
+// downSince returns when the coordinators began to suspect a node, if no event says that it has returned since.
+func (d *diagnosis) downSince(n *Node) (since time.Time, isKnown bool) {
+	for i := range d.events.Events {
+		switch e := &d.events.Events[i]; {
+		case e.Subject != string(n.ID):
+		case e.Code == "node-down" && e.Kind == "node":
+			return e.Time, true
+		case e.Kind == "restart" || e.Kind == "node" && e.Took > 0:
+			return since, false
+		}
+	}
+	return since, false
+}
+
+// describeReplacement says whether other nodes get the replicas of nodes that stay down, and when.
+func (d *diagnosis) describeReplacement(down []partition.NodeID) string {
+	first, m := d.byID[down[0]], d.local.Map
+	others := d.nodesWhere(func(n *Node) bool { return n.Membership == partition.Active && n.State == live })
+	copies := "copies of " + choose(len(down), "its", "their") + " replicas"
+	after := time.Duration(d.report.ReplaceAfter)
+	switch since, isKnown := d.downSince(first); {
+	case d.out.Cluster.Leader == "":
+		return "Nothing changes, because only a leading coordinator lets other nodes take over."
+	case !m.Placed():
+		return ""
+	case len(d.report.Moves.NotReplaced) > 0:
+		return fmt.Sprintf("%s away together, so they are not replaced automatically. If they are lost and the others have room, remove each: `holdfast remove NODE`.",
+			nodesAre(d.report.Moves.NotReplaced))
+	case len(others) < m.Settings.ReplicationFactor:
+		return "No other node is free to take " + copies + "."
+	case first.Membership != partition.Active:
+		return "Other nodes are getting " + copies + "."
+	case after == 0:
+		return "After the coordinators' `--replace-after`, other nodes get " + copies + "."
+	case isKnown:
+		after -= d.now.Sub(since)
+	}
+	return fmt.Sprintf("In %s, other nodes get %s.", duration(after), copies)
+}
+
+// checkSlowNodes finds the nodes that delay writes, and those whose disks have stalled.
+func (d *diagnosis) checkSlowNodes() {
+	isStalled := func(n *Node) bool { return strings.Contains(n.State, "fsync") }
+	slow := d.nodesWhere(func(n *Node) bool { return isStalled(n) || n.State == live && len(n.ReportedSlowBy) > 0 })
+	if len(slow) == 0 {
+		return
+	}
+	d.addCause(Fault{
+		Code: "slow-node", Level: Warning, Nodes: slow, Title: nodesAre(slow) + " slow.", Runbook: "A node is slow",
+		Detail: d.eachNode(slow, func(n *Node) string {
+			if isStalled(n) {
+				return fmt.Sprintf("The disk of %s stalls, so it is %s.", n.ID, n.State)
+			}
+			return fmt.Sprintf("%s delays writes, reported by %s.", n.ID, list(n.ReportedSlowBy))
+		}),
+		ToDo: fmt.Sprintf("Check the disk and the load of %s, for example with `iostat -x 1`. To move the replicas away: `holdfast drain %s`.", d.listWithHosts(slow), slow[0]),
+		Wait: "Writes do not wait for a slow node if enough other replicas are in sync. The node returns by itself when it is fast again.",
+	})
+}
+
+// checkPeerAddresses finds the live nodes that other nodes cannot reach.
+func (d *diagnosis) checkPeerAddresses() {
+	cutOff := d.nodesWhere(func(n *Node) bool { return len(n.UnreachableFrom) > 0 })
+	if len(cutOff) == 0 {
+		return
+	}
+	d.addCause(Fault{
+		Code: "node-unreachable", Level: Warning, Nodes: cutOff, Runbook: "Other nodes cannot reach a node",
+		Title: nodesAre(cutOff) + " live, but other nodes cannot connect.",
+		Detail: d.eachNode(cutOff, func(n *Node) string {
+			return fmt.Sprintf("%s cannot connect to %s at %s.", list(n.UnreachableFrom), n.ID, n.PeerAddr)
+		}),
+		ToDo: fmt.Sprintf("Check the `--advertise-peer-addr` of %s, the firewall and the network.", list(cutOff)),
+		Wait: "The other nodes try again all the time.",
+	})
+}
+
+func (d *diagnosis) checkDisks() {
+	const makeRoom = "Delete keys, free disk space, or add a node."
+	if full := d.nodesWhere(func(n *Node) bool { return n.DiskFull && !isDown(n.State) }); len(full) > 0 {
+		f := Fault{
+			Code: "disk-full", Level: Warning, Nodes: full, Runbook: "Writes fail with 507: the disk is full",
+			Title: fmt.Sprintf(choose(len(full), "The disk of node %s is full.", "The disks of nodes %s are full."), list(full)),
+			Detail: d.eachNode(full, func(n *Node) string {
+				return fmt.Sprintf("%s has %d MiB free, too little for its `--disk-reserve`.", n.ID, n.DiskFree>>20)
+			}),
+			ToDo: fmt.Sprintf("%s `holdfast quarantine empty --server %[2]s` deletes the files of corrupt replicas, and `holdfast compact --server %[2]s` regains the space of deleted values.",
+				makeRoom, d.byID[full[0]].HTTPAddr),
+			Wait: "Reads and deletes go on. A node accepts writes again by itself when it has room.",
+		}
+		if slices.ContainsFunc(full, func(id partition.NodeID) bool { return d.byID[id].Replicas > 0 }) {
+			f.Level, f.Title = Critical, f.Title+" Writes to "+choose(len(full), "its", "their")+" partitions get status 507."
+		}
+		d.addCause(f)
+	}
+	tight := d.nodesWhere(func(n *Node) bool { return !n.DiskFull && slices.Contains(d.report.Moves.NoRoom, n.ID) })
+	if len(tight) > 0 {
+		f := Fault{
+			Code: "no-room", Level: Info, Nodes: tight, Title: "Moves and repairs would wait for room.", ToDo: makeRoom,
+			Detail:  fmt.Sprintf("No further replica fits on %s, because `--disk-headroom` stays free for writes.", list(tight)),
+			Risk:    "When a disk is full, writes get status 507.",
+			Runbook: "Writes fail with 507: the disk is full",
+		}
+		if d.out.Served.ReplicasInSync < d.out.Served.Replicas {
+			f.Level, f.Title = Warning, "Repairs may wait for room."
+		}
+		d.add(f)
+	}
+}
+
+// corruptionMemory is how long a corrupt replica is a fault after it was replaced. Its cause may still be there.
+const corruptionMemory = time.Hour
+
+func (d *diagnosis) checkCorruptReplicas() {
+	const cause = "Check the disk and the memory of %s, for example with `smartctl -a` and `dmesg`."
+	f := Fault{Code: "corrupt-replica", Runbook: "A replica is corrupt", Risk: "A machine that has changed data once may do so again."}
+	if f.Nodes = d.nodesWhere(func(n *Node) bool { return len(n.CorruptReplicas) > 0 }); len(f.Nodes) > 0 {
+		f.Level, f.Title = Warning, fmt.Sprintf(choose(len(f.Nodes), "Node %s has", "Nodes %s have"), list(f.Nodes))+" corrupt data."
+		f.Detail = d.eachNode(f.Nodes, func(n *Node) string {
+			return fmt.Sprintf("%s has %s: %s.", n.ID, plural(len(n.CorruptReplicas), "corrupt replica", "corrupt replicas"), list(n.CorruptReplicas))
+		})
+		f.ToDo = fmt.Sprintf(cause+" Start the nodes that are down. `holdfast partitions --partition %v` shows the other replicas.",
+			d.listWithHosts(f.Nodes), d.byID[f.Nodes[0]].CorruptReplicas[0])
+		f.Wait = "A corrupt replica is replaced as soon as enough other replicas are in sync."
+		d.addCause(f)
+	}
+	var past []*mapjson.Event
+	f.Nodes = nil
+	for _, e := range d.recentEvents(f.Code, corruptionMemory) {
+		for _, id := range e.Nodes[:min(len(e.Nodes), 1)] {
+			if n := d.byID[id]; n != nil && len(n.CorruptReplicas) == 0 {
+				if past = append(past, e); !slices.Contains(f.Nodes, id) {
+					f.Nodes = append(f.Nodes, id)
+				}
+			}
+		}
+	}
+	if len(past) > 0 {
+		f.Level, f.Title = Info, fmt.Sprintf(choose(len(f.Nodes), "Node %s", "Nodes %s"), list(f.Nodes))+" had corrupt data, and gave it up for a new copy."
+		f.Detail = each(past, func(e *mapjson.Event) string {
+			return fmt.Sprintf("%s, %s: %s", e.Nodes[0], d.ago(e.Time), sentence(e.Text))
+		})
+		f.ToDo = fmt.Sprintf(cause+" `holdfast quarantine list --server %s` shows the damaged files.", d.listWithHosts(f.Nodes), d.byID[f.Nodes[0]].HTTPAddr)
+		f.Wait = "This note ends an hour after the damage was found."
+		d.addCause(f)
+	}
+}

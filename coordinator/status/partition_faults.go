@@ -1,0 +1,203 @@
+package status
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// weakPartition is a partition with fewer replicas in sync than it should have, or without a primary.
+type weakPartition struct {
+	*partition.Configuration
+	inSync            int // leaves out replicas on nodes that are down
+	canRead, canWrite bool
+}
+
+// countPartitions counts the replicas of each node and what is served, and finds the weak partitions. It does not
+// wait until the map shows that a node is down: without a leader, the map never does.
+func (d *diagnosis) countPartitions() {
+	m, served := d.local.Map, &d.out.Served
+	served.Partitions, served.Replicas = len(m.Partitions), len(m.Partitions)*m.Settings.ReplicationFactor
+	for i := range m.Partitions {
+		p, hasFullDisk := weakPartition{Configuration: &m.Partitions[i]}, false
+		if n := d.byID[p.Primary]; n != nil {
+			n.Primaries++
+		}
+		for _, r := range p.Learners {
+			if n := d.byID[r.Node]; n != nil {
+				n.Learners++
+			}
+		}
+		for _, r := range p.Replicas {
+			if n := d.byID[r.Node]; n != nil {
+				if n.Replicas++; !isDown(n.State) {
+					p.inSync, hasFullDisk = p.inSync+1, hasFullDisk || n.DiskFull
+				}
+			}
+		}
+		// A primary needs leases from all in-sync replicas, and only a leader can take one out of the set.
+		p.canRead = p.Primary != "" && p.inSync > 0 && (d.out.Cluster.Leader != "" || p.inSync == len(p.Replicas))
+		p.canWrite = p.canRead && p.inSync >= m.Settings.MinInSync
+		served.ReplicasInSync += min(p.inSync, m.Settings.ReplicationFactor)
+		if p.canRead {
+			served.Readable++
+		}
+		if p.canWrite && !hasFullDisk {
+			served.Writable++
+		}
+		if !p.canWrite || p.inSync < m.Settings.ReplicationFactor {
+			d.weak = append(d.weak, p)
+		}
+	}
+}
+
+// takeWeak returns the weak partitions that lack the replica on one of the nodes. No later fault tells of them.
+func (d *diagnosis) takeWeak(nodes []partition.NodeID) (taken []weakPartition) {
+	isCause := map[partition.NodeID]bool{}
+	for _, id := range nodes {
+		isCause[id] = d.byID[id] != nil
+	}
+	isOut := func(r partition.Replica) bool { return isCause[r.Node] }
+	isSilent := func(r partition.Replica) bool { return isCause[r.Node] && isDown(d.byID[r.Node].State) }
+	d.weak = slices.DeleteFunc(d.weak, func(p weakPartition) bool {
+		lacks := slices.ContainsFunc(p.Replicas, isSilent) || slices.ContainsFunc(p.Learners, isOut) ||
+			slices.ContainsFunc(p.Eligible, isOut) || slices.ContainsFunc(p.Unavailable, isOut)
+		if lacks {
+			taken = append(taken, p)
+		}
+		return lacks
+	})
+	return taken
+}
+
+// addCause adds a fault about nodes, together with the partitions that are weak because of them.
+func (d *diagnosis) addCause(f Fault) {
+	for _, id := range f.Nodes {
+		d.explained[id] = true
+	}
+	d.add(d.withEffects(f, d.takeWeak(f.Nodes)))
+}
+
+// withEffects returns a fault that also tells what its weak partitions still serve, and what they risk.
+func (d *diagnosis) withEffects(f Fault, weak []weakPartition) Fault {
+	var unreadable, unwritable, others []partition.ID
+	for _, p := range weak {
+		switch {
+		case !p.canRead:
+			unreadable = append(unreadable, p.ID)
+		case !p.canWrite:
+			unwritable = append(unwritable, p.ID)
+		default:
+			others = append(others, p.ID)
+		}
+	}
+	settings := d.local.Map.Settings
+	describe := func(ids []partition.ID, what string, args ...any) {
+		if len(ids) > 0 {
+			f.Detail = sentences(f.Detail, fmt.Sprintf("%s %s: %s.", plural(len(ids), "partition has", "partitions have"), fmt.Sprintf(what, args...), list(ids)))
+		}
+	}
+	describe(unreadable, "no primary that serves, and cannot be read or written")
+	describe(unwritable, "fewer than %d replicas in sync, and cannot be written", settings.MinInSync)
+	describe(others, "fewer than %d replicas in sync", settings.ReplicationFactor)
+	switch {
+	case len(unreadable) > 0:
+		f.Level, f.Title = Critical, sentences(f.Title, plural(len(unreadable), "partition serves", "partitions serve")+" nothing.")
+		f.Risk = sentences("Acknowledged writes may exist only on the missing replicas. Keep their data directories.", f.Risk)
+	case len(unwritable) > 0:
+		f.Level, f.Title = Critical, sentences(f.Title, plural(len(unwritable), "partition refuses", "partitions refuse")+" writes.")
+		f.Risk = sentences("A partition that also loses its last replica in sync serves nothing.", f.Risk)
+	case len(others) > 0:
+		if f.Level == Info {
+			f.Level = Warning
+		}
+		if d.out.Served.Writable == d.out.Served.Partitions {
+			f.Title = sentences(f.Title, "All requests are served.")
+		}
+		f.Risk = sentences(d.riskOfNextFailure(weak), f.Risk)
+	}
+	return f
+}
+
+// riskOfNextFailure says how many of the partitions the failure of one more node can stop.
+func (d *diagnosis) riskOfNextFailure(weak []weakPartition) string {
+	needed, most := map[partition.NodeID]int{}, 0
+	for _, p := range weak {
+		for _, r := range p.Replicas {
+			if n := d.byID[r.Node]; p.inSync <= d.local.Map.Settings.MinInSync && n != nil && !isDown(n.State) {
+				needed[r.Node]++
+				most = max(most, needed[r.Node])
+			}
+		}
+	}
+	if most == 0 {
+		return "These partitions still take writes if one more node fails."
+	}
+	return fmt.Sprintf("If another node fails, up to %s writes.", plural(most, "partition refuses", "partitions refuse"))
+}
+
+// checkOtherPartitions tells of the weak partitions that no fault of a node explains.
+func (d *diagnosis) checkOtherPartitions() {
+	if len(d.weak) == 0 {
+		return
+	}
+	f := Fault{
+		Code: "under-replicated", Level: Warning, Title: "Replicas are catching up.", Runbook: "A replica does not catch up",
+		ToDo: "Nothing, unless it lasts. `holdfast partitions` names the learners, and `holdfast throttle RATE` lets them copy faster.",
+		Wait: "Each replica is in sync as soon as it has all writes.",
+	}
+	active := d.nodesWhere(func(n *Node) bool { return n.Membership == partition.Active })
+	switch factor := d.local.Map.Settings.ReplicationFactor; {
+	case slices.ContainsFunc(d.weak, func(p weakPartition) bool { return p.Primary == "" }):
+		f.Code, f.Title, f.Runbook = "no-primary", "No replica can become primary.", "A partition has no primary"
+		f.ToDo = "Start the nodes that had these partitions. If their data is lost: `holdfast unsafe-recover --all-lost`, which asks first."
+		f.Wait = "Only a replica that was in sync becomes primary without an operator."
+	case len(active) < factor:
+		f.Title = fmt.Sprintf("The cluster has %s for %d replicas of each partition.", plural(len(active), "active node", "active nodes"), factor)
+		f.ToDo, f.Wait = "Add a node, or end a drain with `holdfast undrain NODE`.", "Nothing changes."
+	}
+	d.add(d.withEffects(f, d.weak))
+}
+
+// checkPlacement finds a cluster that waits for its first nodes.
+func (d *diagnosis) checkPlacement() {
+	if m := d.local.Map; !m.Placed() && m.ClusterID != "" && d.report.FrozenMap == nil {
+		d.add(Fault{
+			Code: "not-placed", Level: Critical, Title: "No partition is placed yet.", Runbook: "A node does not become ready",
+			Detail: "The cluster " + m.PlacementStatus(d.nodesWhere(func(n *Node) bool { return isDown(n.State) })) + ".",
+			ToDo:   fmt.Sprintf("Start nodes until %d run. The coordinators' `--expect-nodes` has set this number.", m.Settings.ExpectNodes),
+			Wait:   "Requests for keys get status 503.",
+		})
+	}
+}
+
+func (d *diagnosis) checkMoves() {
+	stuck := slices.DeleteFunc(slices.Clone(d.out.Moves), func(v Move) bool { return v.StuckReason == "" })
+	if len(stuck) > 0 {
+		f := Fault{
+			Code: "stuck-move", Level: Warning, Title: plural(len(stuck), "move is", "moves are") + " stuck.", Runbook: "A move is stuck",
+			Detail: each(stuck, func(v Move) string { return fmt.Sprintf("%v: %s.", v.Move.Move, v.StuckReason) }),
+			Wait:   "A stuck move is cancelled after 10 minutes, and planned again.",
+			Risk:   "No data is at risk. Other moves and repairs may wait for the same nodes.",
+		}
+		command := "holdfast moves cancel"
+		for _, v := range stuck[:min(len(stuck), maxListed)] {
+			command += " " + v.Partition.String()
+			if n := v.To; n != "" && !slices.Contains(f.Nodes, n) {
+				f.Nodes = append(f.Nodes, n)
+			}
+		}
+		if len(f.Nodes) > 0 {
+			f.ToDo = fmt.Sprintf("Check the disk and the network of %s.", list(f.Nodes))
+		}
+		f.ToDo = sentences(f.ToDo, "`holdfast moves` shows the progress and the throttle. To cancel now: `"+command+"`.")
+		d.add(f)
+	}
+	if d.out.Rebalance.Paused {
+		d.add(Fault{
+			Code: "moves-paused", Level: Info, Title: "Moves are paused.", ToDo: "To end the pause: `holdfast resume`.",
+			Wait: "Moves in progress finish, and no new one begins.",
+		})
+	}
+}

@@ -1,0 +1,127 @@
+package status
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/transport"
+)
+
+const (
+	wrongSettings   = "wrong-settings"
+	settingsRunbook = "Settings do not match"
+)
+
+// checkRefusals finds the processes that the coordinators refuse.
+func (d *diagnosis) checkRefusals() {
+	if d.out.Cluster.BootstrapBlocked != "" {
+		return // the nodes are right, and checkLeader tells of the coordinators
+	}
+	isForeign := map[string]bool{}
+	for _, n := range d.out.Cluster.ForeignNodes {
+		isForeign[n.Node] = true
+		d.addRefusal(n.Node, Fault{
+			Level: Warning, Title: fmt.Sprintf("Node %s belongs to another cluster, and is refused.", cmp.Or(n.Node, "without a name")),
+			Detail: fmt.Sprintf("Its data directory is of cluster %s, and this is cluster %s.", n.ClusterID, d.out.Cluster.ID),
+			ToDo:   "Correct its `--coordinators` or its `--data-dir`, and start it again.",
+		})
+	}
+	for _, p := range d.out.Cluster.Refused {
+		if isForeign[p.Name] || d.explained[partition.NodeID(p.Name)] {
+			continue
+		}
+		f := Fault{
+			Level: Info, Title: fmt.Sprintf("The coordinators refuse %s, because its settings do not match.", p.Name),
+			Detail: fmt.Sprintf("%s That began %s.", sentence(p.Reason), d.ago(p.Since)),
+			ToDo:   fmt.Sprintf("Correct the flags or the data directory of %s, and start it again. Its log has the reason too.", p.Name),
+		}
+		if slices.Contains(d.coordinatorsIn("unreachable"), p.Name) {
+			f.Level = Warning
+		}
+		d.addRefusal(p.Name, f)
+	}
+}
+
+// addRefusal adds the fault of a refused process. If a node of that name is absent, the refusal is the cause. Otherwise
+// the cluster lacks nothing, and the process may have exited long ago.
+func (d *diagnosis) addRefusal(name string, f Fault) {
+	f.Code, f.Runbook, f.Wait = wrongSettings, settingsRunbook, "The process stays outside the cluster, and changes no data. The coordinators forget it ten minutes after its last attempt."
+	if n := d.byID[partition.NodeID(name)]; n != nil && n.State != live {
+		f.Nodes, f.Level = []partition.NodeID{n.ID}, Warning
+	}
+	d.addCause(f)
+}
+
+// silenceLimit is how long a live node may fail to report before that is a fault. A node that has just died
+// fails too, until the coordinators notice.
+const silenceLimit = 5 * time.Second
+
+// checkHTTPAddresses finds the live nodes that do not answer at their advertised addresses.
+func (d *diagnosis) checkHTTPAddresses() {
+	silent := d.nodesWhere(func(n *Node) bool {
+		a := d.nodes[string(n.ID)]
+		return n.State == live && a.err != nil && !isAtLimit(a.err) && a.at.Sub(a.failingSince) >= silenceLimit
+	})
+	if len(silent) > 0 {
+		d.add(Fault{
+			Code: wrongSettings, Level: Info, Nodes: silent, Title: nodesAre(silent) + " live, but silent over HTTP.", Runbook: settingsRunbook,
+			Detail: d.eachNode(silent, func(n *Node) string {
+				return sentence(fmt.Sprintf("%s cannot ask %v", d.self, d.nodes[string(n.ID)].err))
+			}),
+			ToDo: fmt.Sprintf("Check the `--advertise-http-addr` of %s, and the firewall.", list(silent)),
+			Risk: "Clients may not reach that address either. The figures of the cluster leave the node out.",
+		})
+	}
+}
+
+// checkSettings finds the settings that are allowed, but seldom meant.
+func (d *diagnosis) checkSettings() {
+	m := d.local.Map
+	if s := m.Settings; m.ClusterID != "" && s.MinInSync == s.ReplicationFactor {
+		d.add(Fault{
+			Code: "no-spare-replica", Level: Info, Title: "Writes stop when a node fails.", Runbook: settingsRunbook,
+			Detail: fmt.Sprintf("Each partition has %s, and a write needs %d in sync.", plural(s.ReplicationFactor, "replica", "replicas"), s.MinInSync),
+			ToDo:   "Nothing, if that is meant. Otherwise create a cluster with a `--replication-factor` above `--min-in-sync`, and move the data with `holdfast export` and `holdfast import`.",
+		})
+	}
+	if r := m.Rebalance; m.Placed() && (r.MaxConcurrentMoves == 0 || r.MaxConcurrentMovesPerNode == 0) {
+		usual := partition.DefaultRebalance
+		d.add(Fault{
+			Code: "moves-paused", Level: Info, Title: "No move can begin, because a limit of moves is 0.", Runbook: settingsRunbook,
+			ToDo: fmt.Sprintf("To allow moves again: `holdfast throttle %d --max-concurrent-moves %d --max-concurrent-moves-per-node %d`.",
+				r.Throttle, usual.MaxConcurrentMoves, usual.MaxConcurrentMovesPerNode),
+		})
+	}
+	if servers := d.insecureServers(); len(servers) > 0 {
+		d.add(Fault{
+			Code: "insecure", Level: Info, Title: "Servers run without TLS and authorization.",
+			Detail: fmt.Sprintf("%s %s started with `--insecure`.", list(servers), choose(len(servers), "was", "were")),
+			ToDo:   "Create certificates with `holdfast cert`, and start all servers with `--certs-dir`.",
+			Risk:   "Every machine that reaches their ports can read and change all data.",
+		})
+	}
+}
+
+// insecureServers returns the servers without TLS that other machines can reach. Only --insecure allows that. If
+// this server has TLS, all have it: otherwise they could not connect to each other.
+func (d *diagnosis) insecureServers() (names []string) {
+	security := d.out.Cluster.Security
+	add := func(name string, addrs ...string) {
+		isOpen := slices.ContainsFunc(addrs, func(addr string) bool { return addr != "" && !transport.IsLoopback(addr) })
+		if security != mapjson.SecurityTLS && isOpen || security == mapjson.SecurityNone && name == d.self {
+			names = append(names, name)
+		}
+	}
+	for _, c := range d.out.Cluster.Coordinators {
+		add(cmp.Or(c.ID, c.PeerAddr), c.HTTPAddr, c.PeerAddr)
+	}
+	for i := range d.out.Nodes {
+		n := &d.out.Nodes[i]
+		add(string(n.ID), n.HTTPAddr, n.PeerAddr)
+	}
+	return names
+}

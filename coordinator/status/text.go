@@ -1,0 +1,77 @@
+package status
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+)
+
+// maxListed is how many partitions, moves or servers a sentence lists.
+const maxListed = 8
+
+// list returns the first items for a sentence, and the number of the others: "n1, n2 and n3".
+func list[T any](items []T) string {
+	var names []string
+	for _, item := range items[:min(len(items), maxListed)] {
+		names = append(names, fmt.Sprint(item))
+	}
+	if more := len(items) - maxListed; more > 0 {
+		names = append(names, fmt.Sprintf("%d more", more))
+	}
+	if last := len(names) - 1; last > 0 {
+		return strings.Join(names[:last], ", ") + " and " + names[last]
+	}
+	return strings.Join(names, "")
+}
+
+// each returns the sentences about the first items, and says how many are left out.
+func each[T any](items []T, describe func(T) string) string {
+	var texts []string
+	for _, item := range items[:min(len(items), maxListed)] {
+		texts = append(texts, describe(item))
+	}
+	if more := len(items) - maxListed; more > 0 {
+		texts = append(texts, fmt.Sprintf("This list leaves out %d more.", more))
+	}
+	return sentences(texts...)
+}
+
+// sentences joins the texts that are not empty.
+func sentences(texts ...string) string {
+	return strings.Join(slices.DeleteFunc(texts, func(text string) bool { return text == "" }), " ")
+}
+
+// sentence makes a sentence of a text such as an error's.
+func sentence(text string) string {
+	if text == "" {
+		return ""
+	}
+	return strings.TrimSuffix(text, ".") + "."
+}
+
+// choose returns the wording for one or for many.
+func choose(n int, one, many string) string {
+	if n == 1 {
+		return one
+	}
+	return many
+}
+
+// plural returns a number with its wording: "1 partition has".
+func plural(n int, one, many string) string { return strconv.Itoa(n) + " " + choose(n, one, many) }
+
+// duration returns a duration in its largest unit of which it has two.
+func duration(d time.Duration) string {
+	const day = 24 * time.Hour
+	switch {
+	case d < 2*time.Minute:
+		return fmt.Sprintf("%d s", max(0, d/time.Second))
+	case d < 2*time.Hour:
+		return fmt.Sprintf("%d min", d.Round(time.Minute)/time.Minute)
+	case d < 2*day:
+		return fmt.Sprintf("%d hours", d.Round(time.Hour)/time.Hour)
+	}
+	return fmt.Sprintf("%d days", d.Round(day)/day)
+}
