@@ -61,7 +61,7 @@ func TestClientChecksIdentity(t *testing.T) {
 			t.Error("a server of another authority was believed")
 		}
 		c.change(access.RevokeCertificate{Revocation: access.Revocation{Subject: "node/n1"}})
-		time.Sleep(2 * time.Second) // the time is virtual
+		<-time.After(2 * time.Second) // the time is virtual
 		if err := n2.client.GetJSON(t.Context(), n1.Server, "/", nil); err == nil || !strings.Contains(err.Error(), "revoked") {
 			t.Errorf("got %v, want that the certificate is revoked", err)
 		}

@@ -199,7 +199,7 @@ func TestDeadAndStuckServersAreSkipped(t *testing.T) {
 			<-r.Context().Done()
 		})
 		notReady.handle("/", httpaccess.Public, func(w http.ResponseWriter, _ *http.Request) {
-			http.Error(w, `{"code":"not-ready","detail":"its reason"}`, 503)
+			http.Error(w, `{"code":"not-ready","detail":"its reason"}`, http.StatusServiceUnavailable)
 		})
 		ready, requests := c.startNode("n4", respondOK)
 		b := c.newBrowser("anna")
@@ -336,7 +336,7 @@ func TestRelayIsBounded(t *testing.T) {
 			t.Errorf("the relay has taken %d bytes that its caller does not read", written.Load())
 		}
 		endless.Store(false)
-		time.Sleep(clientTimeout + 10*time.Second) // the time is virtual; the caller that does not read loses its slot
+		<-time.After(clientTimeout + 10*time.Second) // the time is virtual; the caller that does not read loses its slot
 		b.want(200, "", c1, "GET", "/v1/watch")
 	})
 }
