@@ -19,6 +19,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/internal/fsm"
 	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
+	"github.com/holdfast-io/holdfast/coordinator/internal/metrics"
 	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/status"
@@ -52,6 +53,7 @@ type ServerConfig struct {
 
 	Scope      *lifecycle.Scope
 	FSM        *fsm.FSM
+	Metrics    *metrics.Set
 	Authorizer *httpaccess.Authorizer // Authorizer is nil if authorization is off
 	HTTPClient *httprelay.Client
 	Router     Router
@@ -95,7 +97,9 @@ func (s *Server) Listen() error {
 	if err != nil {
 		return fmt.Errorf("listen for HTTP: %w", err)
 	}
-	clients := httpguard.Secure(httpguard.NewListener(l, maxHTTPConns, s.Scope.Now, s.log), httpguard.SecureOptions{
+	limited := httpguard.NewListener(l, maxHTTPConns, s.Scope.Now, s.log)
+	limited.OnRefused = s.Metrics.ConnectionsRefused.Inc
+	clients := httpguard.Secure(limited, httpguard.SecureOptions{
 		Certificates: s.Certificates, Timeout: 5 * time.Second, Header: "Holdfast-Coordinator: " + s.ID, Logger: s.log,
 	})
 	s.addr, s.listener = l.Addr().String(), clients

@@ -23,7 +23,8 @@ type Set struct {
 	Refused     *prometheus.CounterVec
 	AuditErrors *prometheus.CounterVec
 
-	CommitSeconds prometheus.Histogram
+	ConnectionsRefused prometheus.Counter
+	CommitSeconds      prometheus.Histogram
 }
 
 // New returns the counters. They are not registered yet.
@@ -37,6 +38,7 @@ func New() *Set {
 	m.Moves = m.counterVec("moves_total", "Moves of replicas and primaries that began and ended while this coordinator led. Cancelled moves count as ended too.", "event", "kind")
 	m.Refused = m.counterVec("requests_refused_total", "HTTP requests refused because of their caller's rights, by error code.", "code")
 	m.AuditErrors = m.counterVec("audit_errors_total", "Lines that could not be written to the audit log.")
+	m.ConnectionsRefused = m.counter("connections_refused_total", "HTTP connections that were beyond the limit.")
 	m.CommitSeconds = prometheus.NewHistogram(prometheus.HistogramOpts{
 		Name: "holdfast_coordinator_commit_seconds", Help: "Time to commit a command.",
 		Buckets: prometheus.ExponentialBuckets(0.0005, 2, 13),
