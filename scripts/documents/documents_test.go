@@ -96,6 +96,25 @@ func TestLinksLeadSomewhere(t *testing.T) {
 	}
 }
 
+// The alerts and the dashboard are read outside the repository, so they link to its documents by their web address.
+func TestLinksOfMonitoringLeadSomewhere(t *testing.T) {
+	t.Parallel()
+	documents := readDocuments(t)
+	address := regexp.MustCompile(`/blob/main/([^\s"#]+)#?([^\s"]*)`)
+	for _, name := range []string{"alerts.yml", "dashboard.json"} {
+		text, err := os.ReadFile(filepath.Join(root, "scripts/deploy/monitoring", name))
+		links := address.FindAllStringSubmatch(string(text), -1)
+		if len(links) == 0 {
+			t.Errorf("%s has no links (%v)", name, err)
+		}
+		for _, m := range links {
+			if document, exists := documents[m[1]]; !exists || m[2] != "" && !anchors(document)[m[2]] {
+				t.Errorf("%s links to %s, which does not exist", name, m[0])
+			}
+		}
+	}
+}
+
 func TestNamedTestsExist(t *testing.T) {
 	t.Parallel()
 	exists := map[string]bool{}

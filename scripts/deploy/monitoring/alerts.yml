@@ -1,0 +1,332 @@
+# Prometheus alerts for Holdfast. Each cluster is one job, with all its nodes and coordinators, and the
+# job's name begins with "holdfast". prometheus.yml shows that.
+#
+# critical: requests fail, or will soon. warning: the cluster has lost some of its safety. info: there is time.
+# A rolling restart fires no alert if each process is back within two minutes.
+groups:
+  - name: holdfast-requests
+    rules:
+      # A batch is served although its operations fail, so these are counted separately.
+      - alert: HoldfastRequestsUnavailable
+        expr: |
+          sum by (job) (rate(holdfast_gateway_requests_total{outcome="unavailable"}[2m]))
+            / sum by (job) (rate(holdfast_gateway_requests_total[2m])) > 0.01
+          or sum by (job) (rate(holdfast_gateway_batch_operations_total{outcome="unavailable"}[2m]))
+            / sum by (job) (rate(holdfast_gateway_batch_operations_total[2m])) > 0.01
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the requests to {{ $labels.job }} fail with 503."
+          description: They were not applied. holdfast status names the missing nodes.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#requests-fail-with-503
+
+      - alert: HoldfastOutcomesUnknown
+        expr: |
+          sum by (job) (rate(holdfast_gateway_requests_total{outcome="outcome-unknown"}[2m]))
+            / sum by (job) (rate(holdfast_gateway_requests_total[2m])) > 0.01
+          or sum by (job) (rate(holdfast_gateway_batch_operations_total{outcome="outcome-unknown"}[2m]))
+            / sum by (job) (rate(holdfast_gateway_batch_operations_total[2m])) > 0.01
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the requests to {{ $labels.job }} fail with 504."
+          description: Clients do not know whether these writes were applied. Look for a slow node.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#requests-fail-with-504
+
+      - alert: HoldfastOverloaded
+        expr: |
+          sum by (job) (rate(holdfast_gateway_requests_total{outcome="overloaded"}[2m]))
+            / sum by (job) (rate(holdfast_gateway_requests_total[2m])) > 0.01
+          or sum by (job) (rate(holdfast_gateway_batch_operations_total{outcome="overloaded"}[2m]))
+            / sum by (job) (rate(holdfast_gateway_batch_operations_total[2m])) > 0.01
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value | humanizePercentage }} of the requests to {{ $labels.job }} fail with 429."
+          description: Nodes have no memory for more requests. The runbook leads from the cause to its setting.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#requests-fail-with-429
+
+      - alert: HoldfastTooManyConnections
+        expr: |
+          increase(holdfast_gateway_connections_refused_total[2m]) > 0
+            or increase(holdfast_coordinator_connections_refused_total[2m]) > 0
+        for: 3m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} refuses new connections."
+          description: Requests on new connections get 429. Make clients reuse their connections, or raise ulimit -n.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#too-many-connections
+
+      - alert: HoldfastHotKey
+        expr: holdfast_hot_key_requests_per_second > 0
+        for: 10m
+        labels: {severity: info}
+        annotations:
+          summary: One key gets {{ $value | humanize }} requests per second at {{ $labels.instance }}.
+          description: More nodes do not make one key faster. The console's view Hot keys names it.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#a-key-is-hot
+
+      - alert: HoldfastCallersRefused
+        expr: |
+          sum by (job, instance) (rate(holdfast_gateway_requests_refused_total[5m])) > 1
+            or sum by (job, instance) (rate(holdfast_coordinator_requests_refused_total[5m])) > 1
+        for: 10m
+        labels: {severity: info}
+        annotations:
+          summary: "{{ $labels.instance }} refuses {{ $value | humanize }} requests per second because of their callers."
+          description: A client has no valid token, or lacks a right. The audit log has its address.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#requests-fail-with-401-or-403
+
+  - name: holdfast-partitions
+    rules:
+      - alert: HoldfastPartitionsWithoutPrimary
+        expr: |
+          max by (job) (holdfast_coordinator_partitions_without_primary
+            and on (job, instance) holdfast_coordinator_leading == 1) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions of {{ $labels.job }} have no primary."
+          description: Their keys cannot be read or written. Start the nodes that are down.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#a-partition-has-no-primary
+
+      - alert: HoldfastPartitionsRefuseWrites
+        expr: |
+          max by (job) (holdfast_coordinator_partitions_below_min_in_sync
+            and on (job, instance) holdfast_coordinator_leading == 1) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} partitions of {{ $labels.job }} have too few replicas in sync for writes."
+          description: Writes to their keys get 503. Start the nodes that are down.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#requests-fail-with-503
+
+      - alert: HoldfastPartitionsNotServed
+        expr: holdfast_partitions_not_serving > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} is primary of {{ $value }} partitions that it does not serve."
+          description: Requests for their keys get 503. The node waits for other replicas, or for the coordinators.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#requests-fail-with-503
+
+      # During a rolling restart, one node after another is behind. HoldfastProcessRestarts covers restarts that do not end.
+      - alert: HoldfastPartitionsUnderReplicated
+        expr: |
+          max by (job) (holdfast_coordinator_partitions_under_replicated
+            and on (job, instance) holdfast_coordinator_leading == 1) > 0
+            unless on (job) changes(process_start_time_seconds{job=~"holdfast.*"}[5m]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} partitions of {{ $labels.job }} lack a replica."
+          description: If another node fails, some of them may refuse writes. holdfast status says what the repair waits for.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#a-replica-does-not-catch-up
+
+      - alert: HoldfastReplicaDoesNotCatchUp
+        expr: increase(holdfast_learners_given_up_total[5m]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: Learners of {{ $labels.instance }} are slower than the writes.
+          description: The primary gives them up again and again. Its log names their node.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#a-replica-does-not-catch-up
+
+      - alert: HoldfastMoveStuck
+        expr: |
+          max by (job) (holdfast_coordinator_moves_stuck
+            and on (job, instance) holdfast_coordinator_leading == 1) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} moves in {{ $labels.job }} make no progress."
+          description: holdfast moves shows the reason. The coordinators cancel a move after 10 minutes.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#a-move-is-stuck
+
+      # A repair takes seconds, so the alert stays for an hour: the machine that changed the data is still there.
+      - alert: HoldfastCorruptReplica
+        expr: |
+          holdfast_corrupt_replicas > 0
+            or increase(holdfast_replicas_quarantined_total[1h]) > 0
+            or increase(holdfast_storage_scrub_faults_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has found corrupt data."
+          description: The node replaces the replica if enough others are in sync. Check the disk and the memory of its machine.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#a-replica-is-corrupt
+
+      - alert: HoldfastReplicasDiffer
+        expr: increase(holdfast_hash_checks_total{result="different"}[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: The replicas of a partition of {{ $labels.instance }} differ.
+          description: Its log names the partition, and says whether a replica is replaced automatically.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#a-replica-is-corrupt
+
+      - alert: HoldfastEntriesRefused
+        expr: increase(holdfast_replication_entries_refused_total[1h]) > 0
+        labels: {severity: info}
+        annotations:
+          summary: "{{ $labels.instance }} has refused entries with a gap or out of order."
+          description: No data is lost, but this is a defect of Holdfast. Report it.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#a-node-refuses-entries
+
+  - name: holdfast-processes
+    rules:
+      - alert: HoldfastProcessDown
+        expr: up{job=~"holdfast.*"} == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Prometheus gets no metrics from {{ $labels.instance }}.
+          description: Start the process. If it runs, Prometheus' page of targets shows the error.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#a-process-died
+
+      - alert: HoldfastProcessRestarts
+        expr: changes(process_start_time_seconds{job=~"holdfast.*"}[30m]) >= 3
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has started {{ $value }} times in 30 minutes."
+          description: Its log and its exit code say why it ends.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#a-process-died
+
+      - alert: HoldfastNodeDown
+        expr: max by (job, node) (holdfast_coordinator_node_fault{fault="suspected"})
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.node }} of {{ $labels.job }} is down.
+          description: Its heartbeats have ended, or report a fault. Start it again with the same data directory.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#a-process-died
+
+      - alert: HoldfastNodeSlow
+        expr: max by (job, node) (holdfast_coordinator_node_fault{fault="slow"})
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: Node {{ $labels.node }} of {{ $labels.job }} is slow.
+          description: It delays writes, so it leaves the in-sync sets. Check its disk and its load.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#a-node-is-slow
+
+      - alert: HoldfastNodeUnreachable
+        expr: max by (job, node) (holdfast_coordinator_node_fault{fault="unreachable"})
+        for: 3m
+        labels: {severity: warning}
+        annotations:
+          summary: Other nodes cannot connect to node {{ $labels.node }} of {{ $labels.job }}.
+          description: Its heartbeats arrive. Check its --advertise-peer-addr and the firewall.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#other-nodes-cannot-reach-a-node
+
+      - alert: HoldfastSettingsDoNotMatch
+        expr: |
+          max by (job) (holdfast_coordinator_refused_processes
+            and on (job, instance) holdfast_coordinator_leading == 1) > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: The coordinators of {{ $labels.job }} refuse {{ $value }} processes, because their settings do not match.
+          description: holdfast status names each process and the setting.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#settings-do-not-match
+
+  - name: holdfast-coordinators
+    rules:
+      # Dead coordinators have no metrics, so the alert begins at the job's targets.
+      - alert: HoldfastNoLeader
+        expr: count by (job) (up{job=~"holdfast.*"}) unless on (job) holdfast_coordinator_leading == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: No coordinator of {{ $labels.job }} leads.
+          description: Requests are served only until a node fails or restarts. Start a majority of the coordinators.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#all-coordinators-are-down
+
+      - alert: HoldfastCoordinatorFails
+        expr: max by (job, member) (holdfast_coordinator_member_fault)
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: Coordinator {{ $labels.member }} of {{ $labels.job }} is unreachable, lags, or was removed.
+          description: If another coordinator fails, the partition map cannot change.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#one-coordinator-lags-or-fails
+
+      - alert: HoldfastMapFrozen
+        expr: max by (job) (holdfast_coordinator_map_behind) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The partition map of {{ $labels.job }} is frozen.
+          description: The coordinators were restored, and replace no failed node. Run holdfast recover-map --dry-run.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#restore-coordinators-from-a-backup
+
+  - name: holdfast-disks
+    rules:
+      - alert: HoldfastDiskFull
+        expr: holdfast_storage_disk_full == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: The disk of {{ $labels.instance }} is full.
+          description: Writes to its partitions get 507. Delete keys, free disk space, or add a node.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#writes-fail-with-507-the-disk-is-full
+
+      - alert: HoldfastDiskFillsUp
+        expr: |
+          predict_linear(holdfast_storage_disk_free_bytes[6h], 24 * 3600) < holdfast_storage_disk_reserve_bytes
+            and holdfast_storage_disk_full == 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: The disk of {{ $labels.instance }} will be full within a day.
+          description: That follows from the last six hours. Delete keys, free disk space, or add a node.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#writes-fail-with-507-the-disk-is-full
+
+      - alert: HoldfastScrubDoesNotFinish
+        expr: |
+          time() - holdfast_storage_scrub_last_pass_timestamp_seconds > 7 * 86400
+            and time() - process_start_time_seconds > 7 * 86400
+        for: 1h
+        labels: {severity: info}
+        annotations:
+          summary: "{{ $labels.instance }} has not checked all its files for a week."
+          description: Damage stays unnoticed for long. Raise --scrub-rate.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#the-scrub-does-not-finish
+
+  - name: holdfast-security
+    rules:
+      # These are the limits of holdfast status. Lower both if another program renews certificates that last only days.
+      - alert: HoldfastCertificateExpiresSoon
+        expr: min by (job, instance, file) (holdfast_certificate_expiry_seconds) < 30 * 86400
+        for: 10m
+        labels: {severity: info}
+        annotations:
+          summary: A certificate in {{ $labels.file }} of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}.
+          description: Replace it. The process reads the new one without a restart.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#a-certificate-expires-soon
+
+      - alert: HoldfastCertificateExpiresNow
+        expr: min by (job, instance, file) (holdfast_certificate_expiry_seconds) < 7 * 86400
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: A certificate in {{ $labels.file }} of {{ $labels.instance }} ends in {{ $value | humanizeDuration }}.
+          description: The connections of the process end with it. Replace it now.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#a-certificate-expires-soon
+
+      - alert: HoldfastCertificateNotValid
+        expr: holdfast_certificate_reload_failed == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The new certificates of {{ $labels.instance }} are not valid.
+          description: The process keeps the old ones, and would not start again. Its log has the reason.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#a-certificate-expires-soon
+
+      - alert: HoldfastAuditLogFails
+        expr: |
+          increase(holdfast_gateway_audit_errors_total[15m]) > 0
+            or increase(holdfast_coordinator_audit_errors_total[15m]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} cannot write its audit log."
+          description: Requests go on, and are not recorded. Check the disk of --audit-log.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#the-audit-log-cannot-be-written
