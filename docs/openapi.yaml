@@ -516,6 +516,60 @@ paths:
               schema: { $ref: "#/components/schemas/Caller" }
         default: { $ref: "#/components/responses/AnyRequest" }
 
+  /v1/traffic:
+    get:
+      operationId: getTraffic
+      x-right: view
+      summary: Describe the requests of the last hour
+      description: A node that has restarted or stopped counts only with the steps that this server has fetched before.
+      tags: [nodes, coordinators]
+      responses:
+        "200":
+          description: The sums over all nodes, at most 10 s old.
+          headers: *serverHeaders
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Traffic" }
+        "304": { description: The caller has this response. }
+        "503": { $ref: "#/components/responses/Unavailable" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  /v1/load:
+    get:
+      operationId: getLoad
+      x-right: view
+      summary: Describe the size and the load of each partition
+      description: The rates are those of the last 60 to 70 s.
+      tags: [nodes, coordinators]
+      responses:
+        "200":
+          description: The sums over all nodes, at most 10 s old.
+          headers: *serverHeaders
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/Load" }
+        "304": { description: The caller has this response. }
+        "503": { $ref: "#/components/responses/Unavailable" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
+  /v1/hot-keys:
+    get:
+      operationId: getHotKeys
+      x-right: view
+      summary: List the keys with the most requests and the most bytes
+      description: The name of a key needs the right list for that key.
+      tags: [nodes, coordinators]
+      responses:
+        "200":
+          description: The sums over all nodes, at most 10 s old.
+          headers: *serverHeaders
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/HotKeys" }
+        "304": { description: The caller has this response. }
+        "503": { $ref: "#/components/responses/Unavailable" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
   /v1/report:
     get:
       operationId: getReport
@@ -2634,12 +2688,12 @@ components:
             share: { type: number, description: "The key's part of this node's operations, from 0 to 1." }
     NodeTraffic:
       type: object
-      required: [run, next, age, bounds, steps]
+      required: [run, from, next, age, steps]
       properties:
         run: { type: string, description: Differs for each start of the node. }
+        from: { type: integer, description: The steps before this number are left out. }
         next: { type: integer, description: "The number of the step in progress. Steps take 10 s, and count from 0." }
         age: { type: number, description: Seconds since that step began. }
-        bounds: { type: array, items: { type: number }, description: "Upper bounds of the latency buckets, in seconds." }
         steps: { type: array, items: { $ref: "#/components/schemas/Step" } }
     Step:
       type: object
@@ -2653,7 +2707,7 @@ components:
         unavailable: { type: integer }
         unknown: { type: integer }
         disk_full: { type: integer }
-        read_latency: { type: array, items: { type: integer }, description: Requests in each bucket. The last bucket has no bound. }
+        read_latency: { type: array, items: { type: integer }, description: Requests in each bucket of holdfast_gateway_request_duration_seconds. }
         write_latency: { type: array, items: { type: integer } }
     NodeLoad:
       type: object
@@ -2678,6 +2732,43 @@ components:
               partition: { $ref: "#/components/schemas/PartitionID" }
               requests: { type: number }
               traffic: { type: number }
+    Series:
+      type: array
+      description: A value for each step. It is null if no known node ran then, and for a percentile without requests.
+      items: { type: [number, "null"] }
+    Traffic:
+      type: object
+      description: Requests per second by outcome, and latencies in seconds.
+      required: [time, reads, writes, overloaded, unavailable, unknown, disk_full, read_p50, read_p99, write_p50, write_p99, missing_nodes]
+      properties:
+        time: { type: array, items: { type: integer, format: int64 }, description: "The end of each of 360 steps in Unix seconds, oldest first." }
+        reads: { $ref: "#/components/schemas/Series" }
+        writes: { $ref: "#/components/schemas/Series" }
+        overloaded: { $ref: "#/components/schemas/Series" }
+        unavailable: { $ref: "#/components/schemas/Series" }
+        unknown: { $ref: "#/components/schemas/Series" }
+        disk_full: { $ref: "#/components/schemas/Series" }
+        read_p50: { $ref: "#/components/schemas/Series" }
+        read_p99: { $ref: "#/components/schemas/Series" }
+        write_p50: { $ref: "#/components/schemas/Series" }
+        write_p99: { $ref: "#/components/schemas/Series" }
+        missing_nodes: { $ref: "#/components/schemas/NodeIDs" }
+    Load:
+      type: object
+      description: The index of each list is the partition.
+      required: [keys, bytes, requests, traffic, missing_nodes]
+      properties:
+        keys:
+          type: array
+          description: Null if no in-sync replica answered. An expired value counts until the primary has deleted it.
+          items: { type: [integer, "null"] }
+        bytes:
+          type: array
+          description: Bytes of keys and values. Overwrites and deletions of flushed values are estimated until the next flush.
+          items: { type: [integer, "null"] }
+        requests: { type: array, items: { type: number }, description: Operations per second. }
+        traffic: { type: array, items: { type: number }, description: Bytes of their keys and values per second. }
+        missing_nodes: { $ref: "#/components/schemas/NodeIDs" }
     HotKeys:
       type: object
       required: [window, requests, traffic, keys]

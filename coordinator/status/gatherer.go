@@ -66,10 +66,9 @@ type Gatherer struct {
 	response httpguard.ResponseCache[statusKey]
 	rates    map[partition.Move]*RateEstimator // the lock of response guards rates
 
-	mu struct {
-		sync.Mutex
-		parts map[string]*poller[Report]
-	}
+	partPollers map[string]*poller[Report] // has a poller for each optional part of a report
+	traffic     trafficSums
+	started     time.Time
 }
 
 // statusKey identifies the answers that a status was made of.
@@ -81,11 +80,14 @@ type statusKey struct {
 
 // NewGatherer returns a gatherer that has asked nothing yet. Call Close at the end.
 func NewGatherer(c Config) *Gatherer {
-	g := &Gatherer{config: c}
+	g := &Gatherer{config: c, partPollers: map[string]*poller[Report]{}, started: time.Now()}
 	g.workers.ctx, g.workers.cancel = context.WithCancel(context.Background())
 	g.coordinators = newPoller[CoordinatorReport](&g.workers, c.Client, statusInterval)
 	g.nodes = newPoller[Report](&g.workers, c.Client, statusInterval)
-	g.mu.parts = map[string]*poller[Report]{}
+	for _, part := range []string{"traffic", "load", "hot-keys"} {
+		g.partPollers[part] = newPoller[Report](&g.workers, c.Client, partsInterval)
+	}
+	g.partPollers["traffic"].query = func(s httprelay.Server) string { return g.traffic.query(partition.NodeID(s.ID)) }
 	return g
 }
 
@@ -191,9 +193,10 @@ func (g *Gatherer) estimateRates(s *Status) {
 
 // gatheredParts are the nodes' reports with one of the optional parts. They must not be modified.
 type gatheredParts struct {
-	Map     *partition.Map
-	Reports []*Report          // are sorted by node
-	Missing []partition.NodeID // these nodes did not answer
+	Map       *partition.Map
+	Reports   []*Report          // are sorted by node
+	ArrivedAt []time.Time        // has the time of each report
+	Missing   []partition.NodeID // these nodes did not answer
 }
 
 // parts asks all nodes for their reports with a part, such as "traffic". All callers share the answers for partsInterval.
@@ -202,18 +205,13 @@ func (g *Gatherer) parts(ctx context.Context, part string) (*gatheredParts, erro
 	if err != nil {
 		return nil, err
 	}
-	g.mu.Lock()
-	if g.mu.parts[part] == nil {
-		g.mu.parts[part] = newPoller[Report](&g.workers, g.config.Client, partsInterval)
-	}
-	p := g.mu.parts[part]
-	g.mu.Unlock()
+	p := g.partPollers[part]
 	p.poll(time.Now(), func() ([]httprelay.Server, string) { return local.liveDataNodes(), "/v1/report?with=" + part }).wait(ctx, fullPatience)
 	out, answers := &gatheredParts{Map: local.Map, Missing: []partition.NodeID{}}, p.answers()
 	for i := range local.Map.Nodes {
 		id := local.Map.Nodes[i].ID
-		if report := answers[string(id)].value; report != nil {
-			out.Reports = append(out.Reports, report)
+		if a := answers[string(id)]; a.value != nil {
+			out.Reports, out.ArrivedAt = append(out.Reports, a.value), append(out.ArrivedAt, a.at)
 		} else {
 			out.Missing = append(out.Missing, id)
 		}

@@ -48,6 +48,22 @@ func (h *HotKeys) HideNames(mayList func(key string) bool) {
 	}
 }
 
+// shownKeys is how many keys /v1/hot-keys has: by requests, and as many by traffic.
+const shownKeys = 20
+
+// mergeHotKeys sums the hot keys of all nodes. The result has all names.
+func mergeHotKeys(parts *gatheredParts) *HotKeys {
+	out := &HotKeys{MissingNodes: parts.Missing}
+	for _, r := range parts.Reports {
+		if h := r.HotKeys; h != nil {
+			out.Window, out.Requests, out.Traffic = max(out.Window, h.Window), Round(out.Requests+h.Requests), Round(out.Traffic+h.Traffic)
+			out.Keys = append(out.Keys, h.Keys...)
+		}
+	}
+	out.Keys = MergeKeys(out.Keys, shownKeys)
+	return out
+}
+
 // MergeKeys sums the rates of equal keys. It returns the limit keys with the most requests and the limit keys with
 // the most traffic, by requests. The result is never nil. Keys without names are not summed.
 func MergeKeys(keys []HotKey, limit int) []HotKey {
@@ -61,7 +77,6 @@ func MergeKeys(keys []HotKey, limit int) []HotKey {
 			m.Requests, m.Traffic = m.Requests+k.Requests, m.Traffic+k.Traffic
 		}
 	}
-	// The order of equal rates must not depend on the names, which a caller may not be allowed to see.
 	slices.SortStableFunc(merged, func(a, b HotKey) int { return cmp.Compare(b.Traffic, a.Traffic) })
 	byRequests := func(a, b HotKey) int { return cmp.Compare(b.Requests, a.Requests) }
 	if len(merged) > limit {
@@ -78,5 +93,11 @@ func MergeKeys(keys []HotKey, limit int) []HotKey {
 	return merged
 }
 
-// Round rounds a rate or a share to three decimal places, which keeps the JSON short.
-func Round(rate float64) float64 { return math.Round(rate*1000) / 1000 }
+// Round rounds a rate or a share to three decimal places, which keeps the JSON short. The result is finite and not
+// negative, whatever another server has reported.
+func Round(rate float64) float64 {
+	if !(rate > 0) {
+		return 0
+	}
+	return math.Round(min(rate, 1e15)*1000) / 1000
+}

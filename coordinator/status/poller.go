@@ -30,6 +30,7 @@ type poller[T any] struct {
 	interval time.Duration // is the least time between two rounds
 	slots    chan struct{}
 	limiter  *rate.Limiter
+	query    func(httprelay.Server) string // if set, it returns the end of the path for a server
 
 	mu struct {
 		sync.Mutex
@@ -106,6 +107,9 @@ func (p *poller[T]) poll(now time.Time, question func() (servers []httprelay.Ser
 // ask sends one request, and stores its result.
 func (p *poller[T]) ask(s httprelay.Server, path string, a *answer[T]) {
 	p.slots <- struct{}{} // at the end of the workers, all requests fail at once, and free their slots
+	if p.query != nil {
+		path += p.query(s)
+	}
 	ctx, cancel := context.WithTimeout(p.workers.ctx, requestTimeout)
 	value := new(T)
 	err := p.client.GetJSON(ctx, s, path, value)

@@ -59,11 +59,11 @@ const (
 // NodeTraffic is the last hour of a node. The node numbers its steps from 0 by its steady clock, and reports no
 // time of day. So the node's wall clock may be wrong, or be set.
 type NodeTraffic struct {
-	Run    string          `json:"run"`    // differs for each start of the node
-	Next   int64           `json:"next"`   // is the number of the step in progress
-	Age    mapjson.Seconds `json:"age"`    // is the time since that step began
-	Bounds []float64       `json:"bounds"` // are the upper bounds of the latency buckets, in seconds
-	Steps  []Step          `json:"steps"`  // has the oldest step first, and no step without requests
+	Run   string          `json:"run"`   // differs for each start of the node
+	From  int64           `json:"from"`  // the steps before this number are left out
+	Next  int64           `json:"next"`  // is the number of the step in progress
+	Age   mapjson.Seconds `json:"age"`   // is the time since that step began
+	Steps []Step          `json:"steps"` // has the oldest step first, and no step without requests
 }
 
 // Step has the requests that a node has finished in one TrafficStep.
@@ -85,8 +85,12 @@ type Counts struct {
 	WriteLatency Buckets `json:"write_latency,omitzero"`
 }
 
-// LatencyBounds is the number of bounds of a histogram of latencies.
-const LatencyBounds = 16
+// A histogram of latencies has LatencyBounds upper bounds, in seconds. Each is LatencyFactor times the one before.
+const (
+	LatencyBounds     = 16
+	FirstLatencyBound = 50e-6
+	LatencyFactor     = 2.5
+)
 
 // Buckets counts the requests in each bucket of a histogram. The last bucket has no upper bound.
 type Buckets [LatencyBounds + 1]int64

@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -15,6 +16,16 @@ import (
 // AddRoutes adds the routes that describe the whole cluster.
 func (g *Gatherer) AddRoutes(r httpaccess.Routes) {
 	r.Add("GET /v1/status", httpaccess.CanView, g.getStatus)
+	r.Add("GET /v1/traffic", httpaccess.CanView, g.merged("traffic", func(parts *gatheredParts, _ *http.Request) any {
+		now := time.Now()
+		return g.traffic.merge(parts, now, now.Sub(g.started))
+	}))
+	r.Add("GET /v1/load", httpaccess.CanView, g.merged("load", func(parts *gatheredParts, _ *http.Request) any { return mergeLoad(parts) }))
+	r.Add("GET /v1/hot-keys", httpaccess.CanView, g.merged("hot-keys", func(parts *gatheredParts, r *http.Request) any {
+		keys := mergeHotKeys(parts)
+		keys.HideNames(g.config.Authorizer.Session(r).MayList)
+		return keys
+	}))
 	if g.config.OwnReport == nil {
 		r.Add("GET /v1/events", httpaccess.CanView, g.getEvents) // a coordinator has the events itself
 	} else {
@@ -38,6 +49,18 @@ func (g *Gatherer) getStatus(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	writeBody(w, r, body)
+}
+
+// merged returns a handler that gathers a part of the nodes' reports, and responds with the result of merge.
+func (g *Gatherer) merged(part string, merge func(*gatheredParts, *http.Request) any) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		parts, err := g.parts(r.Context(), part)
+		if err != nil {
+			writeUnavailable(w, err)
+			return
+		}
+		writeJSON(w, r, merge(parts, r))
+	}
 }
 
 // getEvents responds from the copy, which stays while all coordinators are down.

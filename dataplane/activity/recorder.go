@@ -29,8 +29,6 @@ type Config struct {
 	Now func() time.Duration
 	// Totals reads the node's counters. They never fall, and need not begin at zero.
 	Totals func() Totals
-	// Bounds are the upper bounds of the latency buckets, in seconds.
-	Bounds []float64
 }
 
 // Totals are the values of a node's counters.
@@ -167,9 +165,12 @@ func (r *Recorder) Traffic(run string, from int64) *status.NodeTraffic {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	now := r.advance()
-	out := &status.NodeTraffic{Run: r.run, Next: r.next, Age: mapjson.Seconds(now - r.beginOf(r.next)), Bounds: r.config.Bounds, Steps: []status.Step{}}
+	if run != r.run {
+		from = 0
+	}
+	out := &status.NodeTraffic{Run: r.run, From: from, Next: r.next, Age: mapjson.Seconds(now - r.beginOf(r.next)), Steps: []status.Step{}}
 	for i := range r.hour {
-		if run != r.run || r.hour[i].Number >= from {
+		if r.hour[i].Number >= from {
 			out.Steps = append(out.Steps, r.hour[i])
 		}
 	}

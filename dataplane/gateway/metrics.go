@@ -63,9 +63,6 @@ const (
 
 var routeNames = [routeCount]string{"local", "primary", "forwarded"}
 
-// latencyBounds are the upper bounds of the buckets of latencies, in seconds.
-var latencyBounds = prometheus.ExponentialBuckets(50e-6, 2.5, status.LatencyBounds)
-
 // gatewayMetrics has a counter for each combination of labels. Finding the counter for each request would
 // cost more than counting.
 type gatewayMetrics struct {
@@ -114,7 +111,7 @@ func newMetrics(to prometheus.Registerer) (*gatewayMetrics, error) {
 	}
 	requests := r.CounterVec("gateway_requests_total", "Client requests for keys, by method and outcome.", "method", "outcome")
 	duration := r.HistogramVec("gateway_request_duration_seconds", "Time from a request's header to its response, body included.",
-		latencyBounds, "method")
+		prometheus.ExponentialBuckets(status.FirstLatencyBound, status.LatencyFactor, status.LatencyBounds), "method")
 	served := r.CounterVec("gateway_served_total", "Client requests that got an answer, by the node that served them.", "route")
 	for kind, name := range kindNames {
 		for o, label := range outcomeNames {

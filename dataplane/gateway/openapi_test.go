@@ -20,6 +20,8 @@ func TestOpenAPIDocumentMatchesRoutesAndTypes(t *testing.T) {
 			"NodeTraffic":     status.NodeTraffic{},
 			"Step":            status.Step{},
 			"NodeLoad":        status.NodeLoad{},
+			"Traffic":         status.Traffic{},
+			"Load":            status.Load{},
 			"HotKeys":         status.HotKeys{},
 			"HotKey":          status.HotKey{},
 			"Item":            listItem{},

@@ -19,7 +19,7 @@ import (
 // startActivity creates the recorder of the node's activity, and registers its gauges.
 func (g *Gateway) startActivity() error {
 	g.activity = activity.NewRecorder(activity.Config{
-		Now: func() time.Duration { return time.Duration(g.backend.Now()) }, Totals: g.metrics.totals, Bounds: latencyBounds,
+		Now: func() time.Duration { return time.Duration(g.backend.Now()) }, Totals: g.metrics.totals,
 	})
 	hot := func() *status.HotPartition { return cmp.Or(g.activity.HotPartition(), &status.HotPartition{}) }
 	r := g.metrics.registry

@@ -159,6 +159,9 @@ func mapExchanges(m *cluster.Member) []exchange {
 		{m, "GET /v1/locate/{key}", strings.Repeat("k", 1025), "", "", 400, nil},
 		{m, "GET /v1/nodes", "", "", "", 200, nil},
 		{m, "GET /v1/cluster", "", "", "", 200, nil},
+		{m, "GET /v1/traffic", "", "", "", 200, nil},
+		{m, "GET /v1/load", "", "", "", 200, nil},
+		{m, "GET /v1/hot-keys", "", "", "", 200, nil},
 		{m, "GET /v1/caller", "", "", "", 200, nil},
 		{m, "GET /livez", "", "", "", 200, nil},
 		{m, "GET /startupz", "", "", "", 200, nil},
@@ -185,8 +188,8 @@ func nodeExchanges(n *cluster.Member) []exchange {
 		{n, "POST /v1/quarantine/empty", "", "", "", 200, nil},
 		{n, "POST /v1/quarantine/empty", "", "", "", 403, []string{"Sec-Fetch-Site", "cross-site"}},
 		{n, "GET /v1/events", "", "", "", 200, nil},
-		{n, "GET /v1/status", "", "fresh=true", "", 200, nil},
-		{n, "GET /v1/status", "", "fresh=soon", "", 400, nil},
+		{n, "GET /v1/status", "", "?fresh=true", "", 200, nil},
+		{n, "GET /v1/status", "", "?fresh=soon", "", 400, nil},
 	}
 }
 

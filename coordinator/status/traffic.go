@@ -1,0 +1,165 @@
+package status
+
+import (
+	"fmt"
+	"maps"
+	"math"
+	"net/url"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// Traffic is the response to GET /v1/traffic: the last hour of all nodes, with the oldest step first. Rates are per
+// second, and latencies are seconds. A value is nil if no known node ran then, and so is a latency without requests.
+type Traffic struct {
+	Time        []int64    `json:"time"` // has the end of each step, in Unix seconds
+	Reads       []*float64 `json:"reads"`
+	Writes      []*float64 `json:"writes"`
+	Overloaded  []*float64 `json:"overloaded"`
+	Unavailable []*float64 `json:"unavailable"`
+	Unknown     []*float64 `json:"unknown"`
+	DiskFull    []*float64 `json:"disk_full"`
+	ReadP50     []*float64 `json:"read_p50"`
+	ReadP99     []*float64 `json:"read_p99"`
+	WriteP50    []*float64 `json:"write_p50"`
+	WriteP99    []*float64 `json:"write_p99"`
+	// MissingNodes did not answer, so the newest steps lack the requests of their clients.
+	MissingNodes []partition.NodeID `json:"missing_nodes"`
+}
+
+const (
+	stepSeconds = int64(TrafficStep / time.Second)
+	// maxLateSlots is how many of the newest slots may be held back, because a node has not reported them yet.
+	maxLateSlots = 2
+)
+
+// trafficSums has the last hour of the cluster. It adds each step of a node once, to the slot in which the step lies on
+// this server's wall clock. Slot n begins at the Unix time n*stepSeconds. So the memory does not grow with the nodes'
+// pasts, and the past of a dead node stays. It is safe for concurrent use.
+type trafficSums struct {
+	mu      sync.Mutex
+	boot    time.Time // is the wall clock's time at which the steady clock was 0
+	slots   map[int64]*Counts
+	first   int64 // no known node ran before this slot
+	cursors map[partition.NodeID]trafficCursor
+}
+
+// trafficCursor says which steps of a node the sums have.
+type trafficCursor struct {
+	run   string
+	next  int64     // the sums have the steps before this number
+	shift int64     // a step's slot is its number plus shift
+	at    time.Time // the last added report arrived at this time
+}
+
+// query returns the parameter that makes a node leave out the steps that the sums have.
+func (s *trafficSums) query(node partition.NodeID) string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c := s.cursors[node]
+	return fmt.Sprintf("&from=%s.%d", url.QueryEscape(c.run), c.next)
+}
+
+// merge adds the steps that the sums lack, and returns the last hour. steady is the time of a clock that is never set.
+func (s *trafficSums) merge(parts *gatheredParts, now time.Time, steady time.Duration) *Traffic {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	// If the wall clock was set, or the machine slept, the slots are in the wrong places. The nodes send their pasts again.
+	if boot := now.Round(0).Add(-steady); s.slots == nil || boot.Sub(s.boot).Abs() > TrafficStep/2 {
+		s.boot, s.slots, s.first, s.cursors = boot, map[int64]*Counts{}, math.MaxInt64, map[partition.NodeID]trafficCursor{}
+	}
+	current := now.Unix() / stepSeconds
+	end, missing := current, slices.Clone(parts.Missing)
+	for i, r := range parts.Reports {
+		if r.Traffic == nil || !s.add(r.Node, r.Traffic, parts.ArrivedAt[i], now) {
+			missing = append(missing, r.Node)
+			continue
+		}
+		c := s.cursors[r.Node]
+		end = max(current-maxLateSlots, min(end, c.next+c.shift)) // a slot that lacks a node would look like a drop
+	}
+	slices.Sort(missing)
+	maps.DeleteFunc(s.slots, func(slot int64, _ *Counts) bool { return slot < current-maxLateSlots-TrafficSteps })
+	maps.DeleteFunc(s.cursors, func(_ partition.NodeID, c trafficCursor) bool { return now.Sub(c.at) > 2*TrafficSteps*TrafficStep })
+
+	out := &Traffic{MissingNodes: missing}
+	for slot := end - TrafficSteps; slot < end; slot++ {
+		out.append(slot, s.slots[slot], slot >= s.first)
+	}
+	return out
+}
+
+// add adds the new steps of a report. It returns false if steps are missing between the sums and the report. The caller
+// holds mu.
+func (s *trafficSums) add(node partition.NodeID, t *NodeTraffic, arrivedAt, now time.Time) bool {
+	c, isKnown := s.cursors[node]
+	if isKnown && !arrivedAt.After(c.at) { // callers share the reports
+		return true
+	}
+	began := now.Add(-now.Sub(arrivedAt) - time.Duration(t.Age)) // the wall clock may have been set since the arrival
+	slot := float64(began.UnixMilli()) / float64(TrafficStep.Milliseconds())
+	if c.run != t.Run {
+		c, isKnown = trafficCursor{run: t.Run}, false
+	}
+	if t.From > c.next {
+		return false
+	}
+	// A node whose steps end in the middle of a slot must not change between two slots with each report.
+	if !isKnown || math.Abs(slot-float64(t.Next+c.shift)) > 0.75 {
+		c.shift = int64(math.Round(slot)) - t.Next
+	}
+	for i := range t.Steps {
+		if step := &t.Steps[i]; step.Number >= max(c.next, t.Next-TrafficSteps) && step.Number < t.Next {
+			if s.slots[step.Number+c.shift] == nil {
+				s.slots[step.Number+c.shift] = &Counts{}
+			}
+			s.slots[step.Number+c.shift].Add(&step.Counts, 1)
+		}
+	}
+	c.next, c.at = max(c.next, t.Next), arrivedAt
+	s.cursors[node], s.first = c, min(s.first, c.shift)
+	return true
+}
+
+// append appends a slot. c is nil if the slot has no requests.
+func (t *Traffic) append(slot int64, c *Counts, isKnown bool) {
+	if c == nil {
+		c = &Counts{}
+	}
+	rate := func(count int64) *float64 {
+		if !isKnown {
+			return nil
+		}
+		return new(float64(count) / float64(stepSeconds))
+	}
+	t.Time = append(t.Time, (slot+1)*stepSeconds)
+	t.Reads, t.Writes = append(t.Reads, rate(c.Reads)), append(t.Writes, rate(c.Writes))
+	t.Overloaded, t.Unavailable = append(t.Overloaded, rate(c.Overloaded)), append(t.Unavailable, rate(c.Unavailable))
+	t.Unknown, t.DiskFull = append(t.Unknown, rate(c.Unknown)), append(t.DiskFull, rate(c.DiskFull))
+	t.ReadP50, t.ReadP99 = append(t.ReadP50, c.ReadLatency.quantile(0.5)), append(t.ReadP99, c.ReadLatency.quantile(0.99))
+	t.WriteP50, t.WriteP99 = append(t.WriteP50, c.WriteLatency.quantile(0.5)), append(t.WriteP99, c.WriteLatency.quantile(0.99))
+}
+
+// quantile returns a quantile in seconds, or nil without requests. Like histogram_quantile of Prometheus, it interpolates
+// linearly in a bucket, and returns the highest bound for the last bucket. The result is at least a microsecond.
+func (b *Buckets) quantile(q float64) *float64 {
+	total := 0.0
+	for _, count := range b {
+		total += float64(count)
+	}
+	if total <= 0 {
+		return nil
+	}
+	rank, lower, upper := q*total, 0.0, FirstLatencyBound
+	for _, count := range b[:LatencyBounds] {
+		if rank <= float64(count) {
+			lower += (upper - lower) * rank / float64(count)
+			break
+		}
+		rank, lower, upper = rank-float64(count), upper, upper*LatencyFactor
+	}
+	return new(max(1, math.Round(lower*1e6)) / 1e6)
+}

@@ -1,0 +1,106 @@
+package clustertest
+
+import (
+	"encoding/json"
+	"reflect"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
+	"github.com/holdfast-io/holdfast/coordinator/status"
+	"github.com/holdfast-io/holdfast/dataplane"
+	"github.com/holdfast-io/holdfast/dataplane/replica"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+	"github.com/holdfast-io/holdfast/transport/waittest"
+)
+
+func getJSON[T any](t *testing.T, addr, path string) (value T) {
+	t.Helper()
+	response, text := send(t, "GET", addr, path, "")
+	if err := json.Unmarshal([]byte(text), &value); err != nil || response.StatusCode != 200 {
+		t.Fatalf("%s%s: got %d %s, %v", addr, path, response.StatusCode, text, err)
+	}
+	return value
+}
+
+// requestsIn returns the number of requests in a series of rates.
+func requestsIn(rates []*float64) (count int) {
+	for _, rate := range rates {
+		if rate != nil {
+			count += int(*rate*status.TrafficStep.Seconds() + 0.5)
+		}
+	}
+	return count
+}
+
+// Both nodes get requests for one key, so one of them forwards its writes.
+func TestActivityOfAllNodesIsSummed(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g, began := coordinatortest.New(t, 1), time.Now()
+		g.Settings = partition.Settings{Partitions: 2, ReplicationFactor: 2, ExpectNodes: 2}
+		g.Start()
+		var nodes []*dataplane.DataNode
+		t.Cleanup(func() { <-time.After(time.Second) }) // the ticks of the listeners end
+		for _, id := range []string{"n1", "n2"} {
+			n, err := dataplane.Start(t.Context(), dataplane.Config{
+				NodeID: partition.NodeID(id), DataDir: t.TempDir(), HTTPAddr: "127.0.0.1:0", PeerAddr: id + ":7071", Coordinators: g.PeerAddrs(), Network: g.Host(id),
+				ListenHTTP: memhttp.Listen, DialHTTP: memhttp.Dial, Clock: func() replica.Time { return replica.Time(time.Hour + time.Since(began)) },
+				ScrubRate: -1, Logger: coordinatortest.Logger(t),
+			})
+			if err != nil {
+				t.Fatal(err)
+			}
+			t.Cleanup(func() { _ = n.Close() })
+			nodes = append(nodes, n)
+		}
+		for _, n := range nodes {
+			waittest.Eventually(t, "the partitions are placed", func() bool {
+				located, _ := send(t, "GET", n.HTTPAddr(), "/v1/locate/a", "")
+				return located.StatusCode == 200
+			})
+		}
+		request := func(n *dataplane.DataNode, method, body string) {
+			t.Helper()
+			if response, text := send(t, method, n.HTTPAddr(), "/v1/kv/a", body); response.StatusCode/100 != 2 {
+				t.Fatalf("%s: got %d %s", method, response.StatusCode, text)
+			}
+		}
+		for i := range 10 {
+			request(nodes[i%2], "PUT", "123")
+			request(nodes[i%2], "GET", "")
+		}
+		servers, home := []string{nodes[0].HTTPAddr(), g.Leader().HTTPAddr()}, partition.OfString("a", 2)
+		wantTraffic := func(reads, writes int, missing ...partition.NodeID) {
+			t.Helper()
+			<-time.After(status.TrafficStep)
+			for _, addr := range servers {
+				got := getJSON[status.Traffic](t, addr, "/v1/traffic")
+				if requestsIn(got.Reads) != reads || requestsIn(got.Writes) != writes || !slices.Equal(got.MissingNodes, missing) {
+					t.Errorf("%s: got %d reads and %d writes without %v, want %d and %d without %v", addr, requestsIn(got.Reads), requestsIn(got.Writes), got.MissingNodes, reads, writes, missing)
+				}
+			}
+		}
+		wantTraffic(10, 10)
+		for _, addr := range servers {
+			load, hot := getJSON[status.Load](t, addr, "/v1/load"), getJSON[status.HotKeys](t, addr, "/v1/hot-keys")
+			if *load.Keys[home] != 1 || *load.Bytes[home] != 4 || *load.Keys[1-home] != 0 || load.Requests[1-home] != 0 {
+				t.Errorf("%s: got %+v, want one key of 4 bytes in %v", addr, load, home)
+			}
+			want := []status.HotKey{{Key: "a", Partition: home, Requests: load.Requests[home], Traffic: load.Traffic[home], ReadShare: 0.5}}
+			if count := hot.Requests * time.Duration(hot.Window).Seconds(); !reflect.DeepEqual(hot.Keys, want) || count < 19.5 || count > 20.5 {
+				t.Errorf("%s: got %+v, want %+v from 20 requests", addr, hot, want)
+			}
+		}
+		if f := getJSON[status.Report](t, servers[0], "/v1/report").Figures; f.DiskUsed <= 0 || f.DiskUsed > f.DiskTotal {
+			t.Errorf("got %+v, want the figures of the disk", f)
+		}
+
+		request(nodes[0], "GET", "")
+		_ = nodes[1].Close()
+		wantTraffic(11, 10, "n2")
+	})
+}
