@@ -341,11 +341,11 @@ func TestRelayIsBounded(t *testing.T) {
 	})
 }
 
-// Each operation of one kind of server is relayed by the other kind, unless it is about a single node.
+// Each operation of one kind of server is relayed by the other kind, unless it is about a single server.
 func TestPathsMatchOpenAPIDocument(t *testing.T) {
 	t.Parallel()
-	ofOneNode := []string{"/v1/compact", "/v1/quarantine", "/v1/report", "/syncz"}
-	paths := map[string][]string{"nodes": slices.Concat(NodePaths, ofOneNode), "coordinators": CoordinatorPaths}
+	ofOneServer := []string{"/v1/coordinator-report", "/v1/compact", "/v1/quarantine", "/v1/report", "/syncz"}
+	paths := map[string][]string{"nodes": slices.Concat(NodePaths, ofOneServer), "coordinators": slices.Concat(CoordinatorPaths, ofOneServer)}
 	for path, item := range openapitest.Load(t).Paths.Map() {
 		for _, operation := range item.Operations() {
 			if len(operation.Tags) == 1 && !slices.ContainsFunc(paths[operation.Tags[0]], func(p string) bool { return strings.HasPrefix(path+"/", p+"/") }) {
