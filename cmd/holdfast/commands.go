@@ -31,6 +31,7 @@ type commandLine struct {
 	Role  roleCommand  `cmd:"" group:"security" help:"Define what users and tokens may do."`
 
 	Status     statusCommand     `cmd:"" group:"state" help:"Show the state of the cluster and its faults."`
+	Events     eventsCommand     `cmd:"" group:"state" help:"Show what happened in the cluster."`
 	Nodes      nodesCommand      `cmd:"" group:"state" help:"List the data nodes."`
 	Partitions partitionsCommand `cmd:"" group:"state" help:"List the partitions and their replicas."`
 	Debug      debugCommand      `cmd:"" group:"state" help:"Write an archive for a bug report, without keys, values or credentials."`

@@ -1,0 +1,124 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+)
+
+type eventsCommand struct {
+	serverFlags
+	Follow    bool   `short:"f" env:"-" help:"Go on to print new events as they happen."`
+	Node      string `env:"-" placeholder:"ID" computed:"all" help:"Show only events of this node or coordinator."`
+	Partition string `env:"-" placeholder:"PARTITION" computed:"all" help:"Show only events of this partition."`
+	Kind      string `env:"-" placeholder:"KIND" computed:"all" help:"Show only events of this kind: failover, node, restart, move, replica, disk, setting, access, coordinator, recovery, certificate or load."`
+	Limit     uint   `env:"-" default:"50" help:"Show this many of the newest events; 0 shows all."`
+}
+
+// followInterval is the time between two requests for new events.
+const followInterval = 500 * time.Millisecond
+
+// eventRow has columns of a fixed width, so that later lines fit under the first ones.
+const eventRow = "%-19s  %-8s  %-11s  %-14s  %7s  %s\n"
+
+// Run prints the events, oldest first.
+func (c *eventsCommand) Run(ctx context.Context, t *terminal) error {
+	query := url.Values{}
+	for name, value := range map[string]string{"node": c.Node, "partition": c.Partition, "kind": c.Kind} {
+		if value != "" {
+			query.Set(name, value)
+		}
+	}
+	if c.Limit > 0 {
+		query.Set("limit", fmt.Sprint(c.Limit))
+	}
+	if _, err := mapjson.ParseEventFilter(query); err != nil {
+		return usageError(err)
+	}
+	events, err := c.getEvents(ctx, query)
+	switch {
+	case err != nil:
+		return err
+	case c.JSON && !c.Follow:
+		return printJSON(t.out, events)
+	case !c.JSON:
+		fmt.Fprintf(t.out, eventRow, "TIME", "LEVEL", "KIND", "SUBJECT", "TOOK", "EVENT")
+	}
+	if err := c.print(t, events.Events); err != nil || !c.Follow {
+		return err
+	}
+	query.Del("limit")
+	return c.follow(ctx, t, query, events.LastEvent)
+}
+
+// follow prints new events until the user stops it. It asks the named servers and the coordinators in turn,
+// because one that is cut off answers without news. IDs rise over changes of the leader and over restores.
+func (c *eventsCommand) follow(ctx context.Context, t *terminal, query url.Values, last uint64) error {
+	servers := c.serverFlags
+	if coordinators, err := c.coordinators(ctx); err == nil { // otherwise the named servers must do
+		servers.Server = slices.Concat(c.Server, coordinators.Server)
+	}
+	isWaiting := false
+	for sleep(ctx, followInterval) == nil {
+		query.Set("after", strconv.FormatUint(last, 10))
+		events, err := servers.getEvents(ctx, query)
+		servers.Server = slices.Concat(servers.Server[1:], servers.Server[:1])
+		refusal, isAnswer := errors.AsType[*problem](err)
+		switch {
+		case ctx.Err() != nil:
+		case isAnswer && refusesRequest(refusal.Status):
+			return err
+		case err != nil && !isWaiting:
+			fmt.Fprintf(t.err, "No server answers; retrying: %v\n", err)
+		case err == nil:
+			last = max(last, events.LastEvent)
+			if err := c.print(t, events.Events); err != nil {
+				return err
+			}
+		}
+		isWaiting = err != nil
+	}
+	return nil
+}
+
+// getEvents returns the response of the first server that answers.
+func (f serverFlags) getEvents(ctx context.Context, query url.Values) (events mapjson.Events, err error) {
+	err = f.firstAnswer(ctx, func(ctx context.Context, server string) error {
+		return getJSON(ctx, server+"/v1/events?"+query.Encode(), &events)
+	})
+	return events, err
+}
+
+// print prints a response's events, oldest first.
+func (c *eventsCommand) print(t *terminal, events []mapjson.Event) (err error) {
+	for _, e := range slices.Backward(events) {
+		if c.JSON {
+			err = printJSONLine(t.out, e)
+		} else {
+			_, err = fmt.Fprintf(t.out, eventRow, e.Time.Local().Format(time.DateTime), e.Level, e.Kind, e.Subject, tookText(time.Duration(e.Took)), e.Text)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// tookText rounds a duration for a cell of a table.
+func tookText(d time.Duration) string {
+	switch {
+	case d == 0:
+		return "-"
+	case d >= time.Minute:
+		d = d.Round(time.Second)
+	case d >= time.Second:
+		d = d.Round(100 * time.Millisecond)
+	}
+	return d.String()
+}

@@ -1,0 +1,118 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
+)
+
+// fakeEvents is a coordinator whose events a test sets. It does not serve while it has none.
+type fakeEvents struct {
+	events atomic.Pointer[mapjson.Events]
+	other  string // the address of the coordinator that /v1/cluster names
+}
+
+// set sets the events, from their IDs, newest first. An even ID is a failover of n1.
+func (f *fakeEvents) set(ids ...uint64) {
+	events := &mapjson.Events{LastEvent: ids[0]}
+	for _, id := range ids {
+		e := mapjson.Event{ID: id, Time: time.Now(), Kind: "node", Level: "info", Subject: "n2", Text: fmt.Sprint("event ", id)}
+		if id%2 == 0 {
+			e.Kind, e.Subject, e.Partitions, e.Took = "failover", "n1", []partition.ID{5}, mapjson.Seconds(1432*time.Millisecond)
+		}
+		events.Events = append(events.Events, e)
+	}
+	f.events.Store(events)
+}
+
+func (f *fakeEvents) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("Holdfast-Coordinator", "c1")
+	filter, _ := mapjson.ParseEventFilter(r.URL.Query())
+	switch events := f.events.Load(); {
+	case r.URL.Path == "/v1/cluster":
+		_ = json.NewEncoder(w).Encode(mapjson.Cluster{Coordinators: []mapjson.Coordinator{{ID: "c2", HTTPAddr: f.other}}})
+	case events == nil:
+		w.WriteHeader(http.StatusServiceUnavailable)
+	default:
+		_ = json.NewEncoder(w).Encode(events.Filter(filter))
+	}
+}
+
+func TestEventsCommand(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := &fakeEvents{}
+		f.set(4, 3, 2, 1)
+		server := memhttp.NewServer(f)
+		defer server.Close()
+		now := time.Now().Format(time.DateTime)
+		want := "TIME                 LEVEL     KIND         SUBJECT            TOOK  EVENT\n" +
+			now + "  info      node         n2                    -  event 3\n" +
+			now + "  info      failover     n1                 1.4s  event 4\n"
+		if code, out, errOut := execute(t, "", "events", "--server", server.URL, "--limit", "2"); code != exitOK || out != want {
+			t.Errorf("got exit code %d and\n%s%s, want\n%s", code, out, errOut, want)
+		}
+		for _, flag := range []string{"--node=n1", "--partition=partition-5", "--kind=failover"} {
+			var got mapjson.Events
+			_, out, _ := execute(t, "", "events", "--server", server.URL, "--json", flag)
+			if err := json.Unmarshal([]byte(out), &got); err != nil || len(got.Events) != 2 || got.Events[0].ID != 4 {
+				t.Errorf("%s: got %s, %v, want events 4 and 2", flag, out, err)
+			}
+		}
+		if code, _, errOut := execute(t, "", "events", "--kind", "fail"); code != exitUsage || !strings.Contains(errOut, "failover") {
+			t.Errorf("unknown kind: got exit code %d and %q, want the kinds", code, errOut)
+		}
+	})
+}
+
+// The named coordinator is cut off, then none answers, and then they are restored from an old backup.
+func TestFollowPrintsEachEventOnce(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		named, other := &fakeEvents{}, &fakeEvents{}
+		named.set(2, 1)
+		other.set(1)
+		first, second := memhttp.NewServer(named), memhttp.NewServer(other)
+		defer first.Close()
+		defer second.Close()
+		named.other = strings.TrimPrefix(second.URL, "http://")
+		ctx, cancel := context.WithCancel(t.Context())
+		go func() {
+			defer cancel()
+			for _, step := range []func(){
+				func() { other.set(4, 3, 2, 1) },
+				func() { named.events.Store(nil); other.events.Store(nil) },
+				func() { named.set(1); other.set(1) },
+				func() { named.set(90, 1); other.set(90, 1) },
+				func() {},
+			} {
+				<-time.After(3 * time.Second)
+				step()
+			}
+		}()
+		var out, errOut bytes.Buffer
+		code := runInMemory(ctx, []string{"events", "--follow", "--json", "--server", first.URL}, strings.NewReader(""), &out, &errOut)
+		var ids []uint64
+		for line := range strings.Lines(out.String()) {
+			var e mapjson.Event
+			if err := json.Unmarshal([]byte(line), &e); err != nil {
+				t.Fatal(err)
+			}
+			ids = append(ids, e.ID)
+		}
+		if got := fmt.Sprint(ids); code != exitOK || got != "[1 2 3 4 90]" || strings.Count(errOut.String(), "retrying") != 1 {
+			t.Errorf("got exit code %d, events %s and %q, want [1 2 3 4 90] and one warning", code, got, &errOut)
+		}
+	})
+}
