@@ -59,6 +59,8 @@ type DataNode struct {
 	leaving leaving
 	fence   fence
 
+	findings findings
+
 	failOnce  sync.Once
 	failed    context.Context // fail ends the context, with the reason as its cause
 	setFailed context.CancelCauseFunc

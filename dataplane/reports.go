@@ -33,6 +33,7 @@ func (n *DataNode) heartbeat() mapclient.Report {
 	r.MapVersion, r.MapHistory = stamp.Version, stamp.History
 	r.CorruptReplicas, r.UnreachableNodes, r.SlowNodes = n.corruptReplicas(), n.links.Unreachable(unreachableAfter), n.executors.SlowNodes()
 	now := n.cfg.Clock()
+	r.Notices = n.notices(now)
 	for _, e := range n.executors {
 		r.Load.Operations += e.Answered()
 		n.reportStatus(&r, e.Status(), now)
@@ -108,9 +109,11 @@ func (n replicaHost) Report(f replica.Finding) {
 		n.cfg.Logger.Error("replicas differ; replacing the one that differs from the majority", append(attrs, slog.String("node", string(f.CorruptNode)))...)
 	case replica.CorruptReplica:
 		n.cfg.Logger.Error("corrupt replica; replacing it if enough others are in sync", append(attrs, slog.String("reason", f.Reason))...)
+		n.findings.add(n.cfg.Clock(), mapclient.Notice{Kind: mapclient.ReplicaCorrupt, Partition: f.Partition})
 		n.workers.Go(func() { n.quarantine(f.Partition) })
 	case replica.LearnerPaused:
 		n.metrics.LearnersGivenUp.Inc()
+		n.findings.add(n.cfg.Clock(), mapclient.Notice{Kind: mapclient.LearnerGivenUp, Partition: f.Partition, Learner: f.Learner})
 		n.cfg.Logger.Warn("learner given up; retrying after a pause",
 			append(attrs, slog.String("node", string(f.Learner)), slog.String("reason", f.Reason), slog.Duration("pause", f.Pause))...)
 	case replica.SlowNode:
