@@ -19,6 +19,8 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/liveness"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/certs/authority"
 )
 
 // eventsAt returns a coordinator's events for a query.
@@ -243,6 +245,37 @@ func TestEventsQuery(t *testing.T) {
 			if w := get(query, ""); w.Code != http.StatusBadRequest || !strings.Contains(w.Body.String(), "want") {
 				t.Errorf("%q: got %d %s, want 400 with what would be right", query, w.Code, w.Body)
 			}
+		}
+	})
+}
+
+// The coordinators that do not lead report their certificates to the leader.
+func TestEventsOfCoordinatorsCertificates(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		a, err := authority.New("shop", 365*24*time.Hour)
+		if err != nil {
+			t.Fatal(err)
+		}
+		g := coordinatortest.New(t, 3)
+		g.Configure = func(c *coordinator.Config) {
+			dir, life := t.TempDir(), map[string]time.Duration{"c1": time.Hour, "c2": 2 * time.Hour, "c3": 100 * 24 * time.Hour}[c.ID]
+			_, err := a.Write(dir, certs.Identity{Cluster: "shop", Role: certs.Coordinator, Name: c.ID}, nil, life, false)
+			if err == nil {
+				c.Certificates, err = certs.Open(certs.Config{Dir: dir, Cluster: "shop", Role: certs.Coordinator, Name: c.ID})
+			}
+			if err != nil {
+				t.Error(err)
+				return
+			}
+			t.Cleanup(c.Certificates.Close)
+		}
+		g.Start()
+		leader := g.Leader()
+		waitEvent(t, leader, "node=c1", "A certificate expires on 2000-01-01 at 01:00 UTC")
+		waitEvent(t, leader, "node=c2", "A certificate expires on 2000-01-01 at 02:00 UTC")
+		if n := countCode(eventsAt(t, leader, ""), "certificate-expiring"); n != 2 {
+			t.Errorf("got %d events of certificates, want 2", n)
 		}
 	})
 }

@@ -1,6 +1,8 @@
 package coordinator
 
 import (
+	"time"
+
 	"github.com/holdfast-io/holdfast/coordinator/internal/admin"
 	"github.com/holdfast-io/holdfast/coordinator/internal/fsm"
 	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
@@ -9,6 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
 	"github.com/holdfast-io/holdfast/coordinator/internal/registration"
 	"github.com/holdfast-io/holdfast/coordinator/internal/streams"
+	"github.com/holdfast-io/holdfast/coordinator/status"
 	"github.com/holdfast-io/holdfast/transport/httpaccess"
 	"github.com/holdfast-io/holdfast/transport/httprelay"
 )
@@ -27,7 +30,7 @@ func newCoordinator(config Config) (*Coordinator, error) {
 	detector, leases := loops.NewDetector(c.scope, c.fsm, t.TickInterval), loops.NewLeases(c.scope)
 	c.member = c.newMember(detector, leases)
 	c.loops = loops.New(loops.Config{
-		ID: config.ID, TickInterval: t.TickInterval, ReplaceAfter: t.ReplaceAfter, LeaderTimeout: t.LeaderTimeout,
+		ID: config.ID, TickInterval: t.TickInterval, ReplaceAfter: t.ReplaceAfter, LeaderTimeout: t.LeaderTimeout, ExpiringCertificate: c.expiringCertificate,
 		Scope: c.scope, FSM: c.fsm, Metrics: c.metrics, Member: c.member, Detector: detector, Leases: leases,
 	})
 	c.streams = streams.New(streams.Config{
@@ -47,6 +50,14 @@ func newCoordinator(config Config) (*Coordinator, error) {
 	}
 	err = c.scope.CloseOnStop(func() error { authorizer.Close(); return nil })
 	return c, err
+}
+
+// expiringCertificate returns the earliest end of this coordinator's certificates if it is a fault, or else zero.
+func (c *Coordinator) expiringCertificate() time.Time {
+	if s := c.config.Certificates; s != nil && time.Until(s.Expires()) < status.CertificateWarning {
+		return s.Expires()
+	}
+	return time.Time{}
 }
 
 func (c *Coordinator) newMember(detector *loops.Detector, leases *loops.Leases) *raftgroup.Member {

@@ -120,11 +120,8 @@ func (rt *router) handleAsLeader(ctx context.Context, m protocol.Message) protoc
 		return rt.loops.Propose(ctx, m)
 	case protocol.ReportRestoreRequest:
 		return rt.member.RecordRestore(ctx, m)
-	case protocol.ReportRefusals:
-		for name, reason := range m.Reasons {
-			rt.member.Discovery().NoteRefusal(name, reason)
-		}
-		return protocol.Reply{Code: protocol.OK}
+	case protocol.CoordinatorReport:
+		return rt.loops.HandleReport(m)
 	case protocol.RenewOwnership:
 		return rt.loops.RenewOwnership(ctx, &m.Renewal)
 	}

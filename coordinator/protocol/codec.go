@@ -45,7 +45,7 @@ var messages = pack.Kinds[Message]{
 	22: AccessVersion{},
 	23: AccessTable{},
 	24: ChangeAccessRequest{},
-	25: ReportRefusals{},
+	25: CoordinatorReport{},
 }
 
 func (Heartbeat) isMessage()               {}
@@ -72,7 +72,7 @@ func (ConfirmTerm) isMessage()             {}
 func (AccessVersion) isMessage()           {}
 func (AccessTable) isMessage()             {}
 func (ChangeAccessRequest) isMessage()     {}
-func (ReportRefusals) isMessage()          {}
+func (CoordinatorReport) isMessage()       {}
 
 // Encode returns the encoded message. Two equal messages have equal encodings within
 // one release of holdfast.

@@ -83,7 +83,7 @@ func sampleMessages() []Message {
 		AdminRequest{Action: ActionCancelMoves, Moves: []partition.ID{5, 300}},
 		RecoverPartitionRequest{Partition: 3, Node: "n2", AllowDataLoss: true, Confirmed: true, Epoch: 1 << 40, Operation: "op"},
 		RecoverMapRequest{ReportsRevision: 7, LostNodes: []partition.NodeID{"n1"}, Confirmed: true, Operation: "op"},
-		ReportRefusals{Reasons: map[string]string{"n1": "it belongs to another cluster"}},
+		CoordinatorReport{Coordinator: "c2", CertificateExpires: 1 << 31, Refusals: map[string]string{"n1": "it belongs to another cluster"}},
 		ReportRestoreRequest{Term: 7, Index: 300},
 		TimedRequest{Timeout: -1, Request: []byte{1}},
 		ForwardedRequest{Timeout: time.Minute, Request: []byte{1, 2, 3}, AccessVersion: 9},

@@ -72,10 +72,13 @@ type ProposeChanges struct{ Changes []partition.Change }
 // backup. The last entry in the backup's Raft log has this term and index.
 type ReportRestoreRequest struct{ Term, Index uint64 }
 
-// ReportRefusals tells the leader which processes another coordinator has refused. A process with wrong
-// settings may know only that coordinator.
-type ReportRefusals struct {
-	Reasons map[string]string // the key is the name of the process
+// CoordinatorReport tells the leader of faults that only another coordinator knows, for the events.
+type CoordinatorReport struct {
+	Coordinator string
+	// Refusals has the reason for each refused process, by name. A process with wrong settings may call only
+	// one coordinator.
+	Refusals           map[string]string
+	CertificateExpires int64 // in Unix seconds; 0 unless a certificate expires soon
 }
 
 // TimedRequest is a request with the time that its sender waits for the reply, counted

@@ -25,7 +25,7 @@ type Condition struct {
 	Kind    ConditionKind
 	Subject string // a node or a coordinator
 	// IncarnationNumber is that of the node when the leader looked, or 0 if the map has no such node. If the
-	// node has registered since, the condition does not begin.
+	// node has registered or was removed since, the condition does not begin.
 	IncarnationNumber uint64
 	Text              string
 	Partitions        []partition.ID
@@ -131,7 +131,7 @@ func (l *eventLog) record(m *partition.Map, c RecordEvents) {
 		l.end(m, e)
 	}
 	for _, b := range c.Begun {
-		if n, known := m.Node(partition.NodeID(b.Subject)); !known || n.IncarnationNumber == b.IncarnationNumber {
+		if n, known := m.Node(partition.NodeID(b.Subject)); known && n.IncarnationNumber == b.IncarnationNumber || !known && b.IncarnationNumber == 0 {
 			l.begin(m, b)
 		}
 	}

@@ -14,7 +14,13 @@ import (
 
 // drawCommand draws a command. It is often valid for the map, and often not.
 func drawCommand(t *rapid.T, m *partition.Map) Command {
-	switch rapid.IntRange(0, 22).Draw(t, "command") {
+	switch rapid.IntRange(0, 23).Draw(t, "command") {
+	case 23:
+		kind := func() ConditionKind { return ConditionKind(rapid.IntRange(0, int(draining)+1).Draw(t, "condition")) }
+		return RecordEvents{
+			Begun: []Condition{{Kind: kind(), Subject: string(drawNode(t)), IncarnationNumber: 1, Text: "fault", Partitions: []partition.ID{drawID(t)}}},
+			Ended: []ConditionEnd{{Kind: kind(), Subject: string(drawNode(t))}},
+		}
 	case 0, 1, 2:
 		return drawRegister(t, m)
 	case 3:

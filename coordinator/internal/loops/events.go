@@ -21,6 +21,8 @@ const (
 	spreadInterval = 10 * time.Second
 	// maxConditionChanges limits the conditions that begin or end in one entry.
 	maxConditionChanges = 256
+	// maxReports limits the reports of other coordinators that wait for a survey.
+	maxReports = 16
 	// minOutage is the shortest time without a leader that is a fault, unless elections take longer.
 	minOutage = 2 * time.Second
 	// connectTime is how long a new leader waits before it reports a coordinator that it does not reach.
@@ -49,7 +51,7 @@ func (l *Loops) eventsLoop() {
 	for range l.Scope.Ticks(eventsInterval) {
 		term, now := l.Member.Term(), l.Scope.Now()
 		if !l.Member.Leading() {
-			l.forwardRefusals()
+			l.sendReport()
 			continue
 		}
 		if r == nil || r.term != term {
@@ -77,12 +79,32 @@ func (l *Loops) eventsLoop() {
 	}
 }
 
-// forwardRefusals passes this coordinator's refusals to the leader. It does not retry: the log has them too.
-func (l *Loops) forwardRefusals() {
-	if reasons := l.Member.Discovery().TakeRefusals(); len(reasons) > 0 {
+// ownReport returns the faults that this coordinator knows of itself, and its refusals since the last call.
+func (l *Loops) ownReport() protocol.CoordinatorReport {
+	report := protocol.CoordinatorReport{Coordinator: l.ID, Refusals: l.Member.Discovery().TakeRefusals()}
+	if end := l.ExpiringCertificate(); !end.IsZero() {
+		report.CertificateExpires = end.Unix()
+	}
+	return report
+}
+
+// sendReport tells the leader of this coordinator's faults, if there are any. It does not retry: a fault that
+// goes on is in the next report.
+func (l *Loops) sendReport() {
+	if report := l.ownReport(); len(report.Refusals) > 0 || report.CertificateExpires != 0 {
 		ctx, cancel := context.WithTimeout(l.Scope.Context(), time.Second)
 		defer cancel()
-		l.Member.Forward(ctx, protocol.Encode(protocol.ReportRefusals{Reasons: reasons}), 0)
+		l.Member.Forward(ctx, protocol.Encode(report), 0)
+	}
+}
+
+// HandleReport keeps another coordinator's report for the next survey, as the leader.
+func (l *Loops) HandleReport(report protocol.CoordinatorReport) protocol.Reply {
+	select {
+	case l.reports <- report:
+		return protocol.Reply{Code: protocol.OK}
+	default:
+		return protocol.Reply{Code: protocol.Retry, Text: "too many reports wait"}
 	}
 }
 
@@ -94,14 +116,16 @@ func (l *Loops) survey(withCoordinators bool) *survey {
 		v.addNode(&m.Nodes[i], l.Detector.Report(&m.Nodes[i]))
 	}
 	v.addStuckMoves(l.Outlook().StuckMoves)
-	for name, reason := range l.Member.Discovery().TakeRefusals() {
-		v.add(state.ProcessRefused, name, "Refused: "+reason)
+	v.addCoordinator(l.ownReport())
+	for range len(l.reports) {
+		v.addCoordinator(<-l.reports)
 	}
 	for _, c := range l.Member.Coordinators() {
 		switch {
 		case !withCoordinators:
 			v.unknown[c.ID] = true
 		case c.State == "unreachable":
+			v.unknown[c.ID] = true
 			v.add(state.CoordinatorDown, c.ID, "The leader does not reach it")
 		}
 	}

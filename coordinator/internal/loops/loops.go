@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
 	"github.com/holdfast-io/holdfast/coordinator/internal/metrics"
 	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
+	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/rebalance"
 	"github.com/holdfast-io/holdfast/coordinator/state"
 )
@@ -24,6 +25,8 @@ type Config struct {
 	TickInterval  time.Duration
 	ReplaceAfter  time.Duration
 	LeaderTimeout time.Duration
+	// ExpiringCertificate returns the end of this coordinator's certificates if it is near, or else zero.
+	ExpiringCertificate func() time.Time
 
 	Scope    *lifecycle.Scope
 	FSM      *fsm.FSM
@@ -42,11 +45,13 @@ type Loops struct {
 	detectorCommands chan []state.Command // livenessLoop sends, detectorCommitLoop receives
 	proposals        *proposals
 	rebalancing      rebalancing
+	reports          chan protocol.CoordinatorReport // HandleReport sends, eventsLoop receives
 }
 
 // New returns loops that do not run yet.
 func New(c Config) *Loops {
 	l := &Loops{Config: c, log: c.Scope.Logger(), detectorCommands: make(chan []state.Command)}
+	l.reports = make(chan protocol.CoordinatorReport, maxReports)
 	l.proposals = newProposals(l.commitChanges)
 	l.rebalancing.rebalancer = rebalance.New(c.ReplaceAfter)
 	l.rebalancing.outlook.Store(&rebalance.Outlook{})

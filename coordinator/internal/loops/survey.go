@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/liveness"
+	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/state"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -84,7 +85,7 @@ func (v *survey) addNotice(node string, n liveness.Notice) {
 			v.add(n.Kind, string(n.Learner), "Learner given up: writes arrive faster than it stores them. Its primary tries again after a pause", n.Partition)
 		}
 	case state.CertificateExpiring:
-		v.add(n.Kind, node, certificateText(time.Unix(n.Value, 0)))
+		v.add(n.Kind, node, "A certificate expires on "+time.Unix(n.Value, 0).UTC().Format("2006-01-02 at 15:04 UTC"))
 	case state.KeyHot:
 		v.add(n.Kind, node, fmt.Sprintf("A key of %v is hot: it gets %d requests per second at this node", n.Partition, n.Value), n.Partition)
 	case state.TooManyConnections:
@@ -93,8 +94,14 @@ func (v *survey) addNotice(node string, n liveness.Notice) {
 	}
 }
 
-func certificateText(end time.Time) string {
-	return "A certificate expires on " + end.UTC().Format("2006-01-02 at 15:04 UTC")
+// addCoordinator adds what a coordinator reports.
+func (v *survey) addCoordinator(r protocol.CoordinatorReport) {
+	for name, reason := range r.Refusals {
+		v.add(state.ProcessRefused, name, "Refused: "+reason)
+	}
+	if r.CertificateExpires != 0 {
+		v.addNotice(r.Coordinator, liveness.Notice{Kind: state.CertificateExpiring, Value: r.CertificateExpires})
+	}
 }
 
 // addStuckMoves adds one condition for each node that stuck moves lead to.

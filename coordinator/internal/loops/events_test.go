@@ -1,0 +1,68 @@
+package loops
+
+import (
+	"testing"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/liveness"
+	"github.com/holdfast-io/holdfast/coordinator/state"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// surveyOf returns the survey of a cluster in which n1, the primary of two partitions, has sent a report. A move
+// brings partition 1 to n2.
+func surveyOf(report liveness.Report, stuck map[partition.ID]string) *survey {
+	m := &partition.Map{
+		Nodes:      []partition.Node{{ID: "n1"}, {ID: "n2"}},
+		Partitions: []partition.Configuration{{ID: 0, Primary: "n1"}, {ID: 1, Primary: "n1", Learners: []partition.Replica{{Node: "n2"}}}},
+		Moves:      []partition.Move{{Partition: 1, To: "n2"}},
+	}
+	v := newSurvey(m, map[partition.NodeID]liveness.Health{"n1": {State: liveness.Live}})
+	v.addNode(&m.Nodes[0], report)
+	v.addStuckMoves(stuck)
+	return v
+}
+
+func TestSurveyBelievesOnlyPrimaryAboutLearner(t *testing.T) {
+	t.Parallel()
+	v := surveyOf(liveness.Report{Notices: []liveness.Notice{
+		{Kind: state.LearnerGivenUp, Partition: 1, Learner: "n2"}, {Kind: state.LearnerGivenUp, Partition: 1, Learner: "n7"},
+		{Kind: state.LearnerGivenUp, Partition: 9, Learner: "n2"}, {Kind: state.NodeDown}, {Kind: state.ProcessRefused},
+	}}, nil)
+	if c := v.conditions[conditionKey{state.LearnerGivenUp, "n2"}]; len(v.conditions) != 1 || c == nil || len(c.Partitions) != 1 {
+		t.Errorf("got %+v, want only the learner on n2", v.conditions)
+	}
+}
+
+// A new leader needs 30 s to find that a move is still stuck.
+func TestNewLeaderDoesNotRepeatStuckMove(t *testing.T) {
+	t.Parallel()
+	stuck, free := surveyOf(liveness.Report{}, map[partition.ID]string{1: "no progress"}), surveyOf(liveness.Report{}, nil)
+	first, _ := newRecorder(1, 0).command(0, state.EventState{}, stuck)
+	if len(first.Begun) != 1 || first.Begun[0].Kind != state.MoveStuck || first.Begun[0].Subject != "n2" {
+		t.Fatalf("got %+v, want a stuck move to n2", first)
+	}
+	r, recorded := newRecorder(2, 0), state.EventState{Conditions: first.Begun}
+	for i, v := range []*survey{free, free, stuck, stuck, free} {
+		if c, isNeeded := r.command(time.Duration(i)*31*time.Second, recorded, v); isNeeded {
+			t.Errorf("step %d: got %+v, want nothing", i, c)
+		}
+	}
+	if c, _ := r.command(5*31*time.Second, recorded, free); len(c.Ended) != 1 || c.Ended[0].Ago != 62*time.Second {
+		t.Errorf("got %+v, want the end, 62 s ago", c)
+	}
+}
+
+func TestSpreadingConditionIsReportedSeldom(t *testing.T) {
+	t.Parallel()
+	r := newRecorder(1, 0)
+	recorded := state.EventState{Conditions: []state.Condition{{Kind: state.ReplicaCorrupt, Subject: "n1", Partitions: []partition.ID{0}}}}
+	v, reports := surveyOf(liveness.Report{CorruptReplicas: []liveness.CorruptReplica{{Partition: 1}}}, nil), 0
+	for now := time.Duration(0); now < 3*spreadInterval; now += eventsInterval {
+		c, _ := r.command(now, recorded, v)
+		reports += len(c.Begun)
+	}
+	if reports != 2 {
+		t.Errorf("got %d reports, want 2", reports)
+	}
+}
