@@ -271,7 +271,7 @@ func (r *raftGroup) advanceBeyond(b *backup, version uint64) {
 			r.w.fail("the restored coordinators refuse a weight for %s: %v", id, result.Err)
 			return
 		}
-		e.mapStamp = m.Map().Stamp()
+		e.mapStamp, e.lastEvent = m.Map().Stamp(), m.LastEvent()
 	}
 	for i := range b.members {
 		b.members[i].term, b.members[i].log = term, slices.Clip(r.log)
