@@ -2,6 +2,8 @@ package status
 
 import (
 	"cmp"
+	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
@@ -36,7 +38,13 @@ func (d *diagnosis) checkLeader() {
 	if c.Leader != "" {
 		return
 	}
-	missing, majority := d.coordinatorsIn("unreachable"), len(c.Coordinators)/2+1
+	var missing []string
+	for _, one := range c.Coordinators {
+		if err := d.coordinators[one.ID].err; one.State == "unreachable" || errors.Is(err, context.DeadlineExceeded) {
+			missing = append(missing, cmp.Or(one.ID, one.PeerAddr))
+		}
+	}
+	majority := len(c.Coordinators)/2 + 1
 	f := Fault{
 		Code: "no-leader", Level: Warning, Title: "No coordinator leads.", Runbook: "All coordinators are down",
 		Detail: "The partition map cannot change.", Wait: "Reads and writes go on.",
@@ -53,11 +61,15 @@ func (d *diagnosis) checkLeader() {
 		f.ToDo = fmt.Sprintf("Start %s, with the same data %s. A majority is %d of %d. Do not restart nodes before that.",
 			list(missing), choose(len(missing), "directory", "directories"), majority, len(c.Coordinators))
 	}
-	switch served := d.out.Served; {
+	switch {
+	case d.report.ID != "" && d.report.isOfLeader():
+		f.Title = fmt.Sprintf("%s does not hear the leading coordinator, %s.", d.self, d.report.ID)
+		f.Detail, f.Wait = "The leader answers over HTTP, so this status may have an old partition map.", d.self+" tries again all the time."
+		f.ToDo, f.Risk = fmt.Sprintf("If it lasts, check the network from %s to the coordinators' peer addresses.", d.self), ""
 	case c.ID == "": // a coordinator that starts without a leader applies nothing of its log
 		f.Level, f.Wait, f.Risk = Critical, "Nodes that run serve on, but a node that starts serves nothing.", ""
 		f.Detail += fmt.Sprintf(" Without a leader, %s does not know the cluster's state. A node that runs knows more.", d.self)
-	case served.Partitions > 0 && served.Writable == served.Partitions:
+	case d.isAllServed():
 		f.Title += " All requests are served."
 	default:
 		f.Wait = "Partitions that refuse requests do not recover."
@@ -89,22 +101,31 @@ func (d *diagnosis) checkCoordinators() {
 	add("coordinator-lags", "lagging", "seconds behind the leader.", func(name string) string {
 		return fmt.Sprintf("Check the disk and the network of %s.", name)
 	})
-	add("coordinator-removed", "vacant", "removed from the group.", func(name string) string {
+	add("coordinator-removed", "vacant", "no longer in the group.", func(name string) string {
 		return fmt.Sprintf("Start %s with an empty data directory, then run `holdfast coordinators add %[1]s`.", name)
 	})
-	if d.report.ID == "" && len(d.coordinators) > 0 {
-		d.add(Fault{
-			Code: "no-report", Level: Warning, Title: "No coordinator answers over HTTP.", Runbook: "Settings do not match",
-			Detail: sentences(d.self+" does not know whether the partition map is frozen, a disk is full, or a move is stuck.",
-				each(slices.Sorted(maps.Keys(d.coordinators)), func(id string) string {
-					if err := d.coordinators[id].err; err != nil {
-						return sentence("It cannot ask " + err.Error())
-					}
-					return id + " has not answered yet."
-				})),
-			ToDo: "Ask a coordinator: `holdfast status --server ADDRESS`. Check the coordinators' `--advertise-http-addr`, and the firewall.",
-		})
+}
+
+// checkReports finds that the status lacks all that only coordinators know.
+func (d *diagnosis) checkReports() {
+	if d.out.Cluster.Leader == "" || d.report.ID != "" || len(d.coordinators) == 0 {
+		return
 	}
+	var errs []string
+	for _, id := range slices.Sorted(maps.Keys(d.coordinators)) {
+		if err := d.coordinators[id].err; err != nil {
+			errs = append(errs, "It cannot ask "+err.Error())
+		}
+	}
+	f := Fault{
+		Code: "no-report", Level: Warning, Title: "No coordinator answers over HTTP.", Runbook: settingsRunbook,
+		Detail: sentences(d.self+" does not know whether the partition map is frozen, a disk is full, or a move is stuck.", each(errs, sentence)),
+		ToDo:   "Ask a coordinator: `holdfast status --server ADDRESS`. Check the coordinators' `--advertise-http-addr`, and the firewall.",
+	}
+	if d.isHasty && len(errs) < len(d.coordinators) {
+		f.Level, f.Title, f.ToDo, f.Runbook = Info, "No coordinator has answered yet.", "Wait a second.", ""
+	}
+	d.add(f)
 }
 
 // checkFrozenMap finds coordinators that were restored from an old backup.

@@ -21,6 +21,7 @@ type facts struct {
 	nodes        map[string]answer[Report]
 	events       mapjson.Events
 	certificates CertificateEnds // are those of this server
+	isHasty      bool            // the caller has not waited long for answers, and asks again soon
 }
 
 // diagnosis is a Status under construction.
@@ -49,7 +50,7 @@ func diagnose(f *facts) *Status {
 	// Causes come before their effects: the first fault that explains an absent node or a weak partition tells of it.
 	for _, check := range []func(){
 		d.checkFrozenMap, d.checkWaitingStarts, d.checkRefusals, d.checkCertificates, d.checkSlowNodes, d.checkAbsentNodes,
-		d.checkLeader, d.checkCoordinators, d.checkPlacement, d.checkPeerAddresses, d.checkDisks, d.checkCorruptReplicas,
+		d.checkLeader, d.checkCoordinators, d.checkReports, d.checkPlacement, d.checkPeerAddresses, d.checkDisks, d.checkCorruptReplicas,
 		d.checkConnections, d.checkOtherPartitions, d.checkMoves, d.checkHotKeys, d.checkHTTPAddresses, d.checkSettings,
 	} {
 		check()

@@ -110,15 +110,14 @@ func (g *Gatherer) status(ctx context.Context, maxAge, patience time.Duration) (
 		return nil, err
 	}
 	nodes := g.nodes.poll(r.began, func() ([]httprelay.Server, string) { return local.liveDataNodes(), "/v1/report" })
-	key := statusKey{round: r, coordinators: r.wait(ctx, patience), nodes: nodes.wait(ctx, patience)}
-	if !key.coordinators || !key.nodes {
-		key.patience = patience
-	}
+	key := statusKey{round: r, coordinators: r.wait(ctx, patience), nodes: nodes.wait(ctx, patience), patience: patience}
 	if local, err = g.config.Local(); cmp.Or(err, context.Cause(ctx)) != nil {
 		return nil, cmp.Or(err, context.Cause(ctx))
 	}
 	return g.response.Get(key, func() []byte {
-		s := diagnose(g.collectFacts(local))
+		f := g.collectFacts(local)
+		f.isHasty = patience < fullPatience
+		s := diagnose(f)
 		g.estimateRates(s)
 		return httpguard.MarshalJSON(s)
 	}), nil

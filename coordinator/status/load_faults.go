@@ -37,7 +37,11 @@ func (d *diagnosis) checkConnections() {
 		case isAtLimit(d.nodes[string(n.ID)].err):
 			add(string(n.ID), n.HTTPAddr, Critical, fmt.Sprintf("%s has refused a connection of %s.", n.ID, d.self))
 		case own != nil && own.RefusedConnections > 0:
-			add(string(n.ID), n.HTTPAddr, Critical, fmt.Sprintf("%s has %d of %d connections, and has refused %d in the last minute.",
+			level := Critical
+			if 4*own.Connections < own.MaxConnections { // one address may have half of them, so they have been closed
+				level = Info
+			}
+			add(string(n.ID), n.HTTPAddr, level, fmt.Sprintf("%s has %d of %d connections, and has refused %d in the last minute.",
 				n.ID, own.Connections, own.MaxConnections, own.RefusedConnections))
 		case own != nil && own.MaxConnections > 0 && 10*own.Connections >= 9*own.MaxConnections:
 			add(string(n.ID), n.HTTPAddr, Info, fmt.Sprintf("%s has %d of %d connections.", n.ID, own.Connections, own.MaxConnections))
@@ -56,12 +60,12 @@ func (d *diagnosis) checkConnections() {
 	}
 	f.Title = fmt.Sprintf("%s %s too many connections, and new clients get status 429.", list(names), choose(len(names), "has", "have"))
 	if f.Level == Info {
-		f.Title = fmt.Sprintf("%s will soon have too many connections.", list(names))
+		f.Title = fmt.Sprintf("%s %s come close to the limit of connections.", list(names), choose(len(names), "has", "have"))
 	}
 	_, port, _ := net.SplitHostPort(addrs[0])
-	f.Detail = each(details, func(text string) string { return text })
-	f.ToDo = fmt.Sprintf("Find the client on the machine of %s: `ss -tn 'sport = :%s'`. Make it reuse its connections, or spread the clients over more nodes. "+
-		"A node takes more connections with a higher `--max-watches` and a higher `ulimit -n`.", names[0], port)
+	f.Detail = each(details, sentence) + " The clients at one address get at most half of the limit."
+	f.ToDo = fmt.Sprintf("Find the client on the machine of %s: `ss -tn state established 'sport = :%s'`. Make it reuse its connections, or spread the clients over more nodes. "+
+		"If the limit of a node is below 10,000, raise its `ulimit -n` to 32768.", names[0], port)
 	d.add(f)
 }
 

@@ -44,8 +44,7 @@ func (d *diagnosis) checkAbsentNodes() {
 			needed[r.Node] = true
 		}
 	}
-	var down []partition.NodeID
-	var replaced []partition.NodeID
+	var down, replaced []partition.NodeID
 	for _, id := range absent {
 		if n := d.byID[id]; n.Membership == partition.Replaced && n.Replicas == 0 && !needed[id] {
 			replaced = append(replaced, id)
@@ -79,7 +78,7 @@ func (d *diagnosis) nodesDown(down []partition.NodeID, weak []weakPartition) Fau
 		f.ToDo = sentences("Start a majority of the coordinators first.", f.ToDo)
 	case slices.ContainsFunc(weak, func(p weakPartition) bool { return !p.canRead }):
 		f.Runbook = "A partition has no primary"
-	default:
+	case d.isAllServed():
 		f.ToDo += fmt.Sprintf(" If the machine is gone for good: `holdfast remove %s --lost`.", choose(len(down), string(down[0]), "NODE"))
 	}
 	if s := d.local.Map.Settings; s.MinInSync == s.ReplicationFactor && s.MinInSync > 1 {
@@ -97,11 +96,8 @@ func (d *diagnosis) describeAbsence(n *Node) string {
 	if since, isKnown := d.downSince(n); isKnown {
 		text += fmt.Sprintf(" That began %s.", d.ago(since))
 		for i := range d.events.Events {
-			if e := &d.events.Events[i]; e.Kind == "failover" && e.Level != string(Critical) && e.Subject == string(n.ID) && e.Time.After(since.Add(-time.Second)) {
-				if text = sentences(text, e.Text); e.Took > 0 {
-					text += fmt.Sprintf(" after %.1f s", time.Duration(e.Took).Seconds())
-				}
-				return sentence(text)
+			if e := &d.events.Events[i]; e.Kind == "failover" && e.Subject == string(n.ID) && e.Took > 0 && e.Time.After(since.Add(-time.Second)) {
+				return fmt.Sprintf("%s Other nodes took over its primaries in %.1f s.", text, time.Duration(e.Took).Seconds())
 			}
 		}
 	}
@@ -129,8 +125,8 @@ func (d *diagnosis) describeReplacement(down []partition.NodeID) string {
 	copies := "copies of " + choose(len(down), "its", "their") + " replicas"
 	after := time.Duration(d.report.ReplaceAfter)
 	switch since, isKnown := d.downSince(first); {
-	case d.out.Cluster.Leader == "":
-		return "Nothing changes, because only a leading coordinator lets other nodes take over."
+	case !d.canChangeMap():
+		return "No other node takes over while the partition map cannot change."
 	case !m.Placed():
 		return ""
 	case len(d.report.Moves.NotReplaced) > 0:
@@ -150,7 +146,7 @@ func (d *diagnosis) describeReplacement(down []partition.NodeID) string {
 
 // checkSlowNodes finds the nodes that delay writes, and those whose disks have stalled.
 func (d *diagnosis) checkSlowNodes() {
-	isStalled := func(n *Node) bool { return strings.Contains(n.State, "fsync") }
+	isStalled := func(n *Node) bool { return strings.Contains(n.State, "fsync") } // see liveness.Health.Reason
 	slow := d.nodesWhere(func(n *Node) bool { return isStalled(n) || n.State == live && len(n.ReportedSlowBy) > 0 })
 	if len(slow) == 0 {
 		return
@@ -229,7 +225,7 @@ func (d *diagnosis) checkCorruptReplicas() {
 		f.Detail = d.eachNode(f.Nodes, func(n *Node) string {
 			return fmt.Sprintf("%s has %s: %s.", n.ID, plural(len(n.CorruptReplicas), "corrupt replica", "corrupt replicas"), list(n.CorruptReplicas))
 		})
-		f.ToDo = fmt.Sprintf(cause+" Start the nodes that are down. `holdfast partitions --partition %v` shows the other replicas.",
+		f.ToDo = fmt.Sprintf(cause+" If other nodes are down, start them. `holdfast partitions --partition %v` shows the other replicas.",
 			d.listWithHosts(f.Nodes), d.byID[f.Nodes[0]].CorruptReplicas[0])
 		f.Wait = "A corrupt replica is replaced as soon as enough other replicas are in sync."
 		d.addCause(f)
@@ -237,21 +233,19 @@ func (d *diagnosis) checkCorruptReplicas() {
 	var past []*mapjson.Event
 	f.Nodes = nil
 	for _, e := range d.recentEvents(f.Code, corruptionMemory) {
-		for _, id := range e.Nodes[:min(len(e.Nodes), 1)] {
-			if n := d.byID[id]; n != nil && len(n.CorruptReplicas) == 0 {
-				if past = append(past, e); !slices.Contains(f.Nodes, id) {
-					f.Nodes = append(f.Nodes, id)
-				}
+		if n := d.byID[partition.NodeID(e.Subject)]; n != nil && len(n.CorruptReplicas) == 0 {
+			if past = append(past, e); !slices.Contains(f.Nodes, n.ID) {
+				f.Nodes = append(f.Nodes, n.ID)
 			}
 		}
 	}
 	if len(past) > 0 {
-		f.Level, f.Title = Info, fmt.Sprintf(choose(len(f.Nodes), "Node %s", "Nodes %s"), list(f.Nodes))+" had corrupt data, and gave it up for a new copy."
+		f.Level, f.Title = Info, fmt.Sprintf(choose(len(f.Nodes), "Node %s", "Nodes %s"), list(f.Nodes))+" had corrupt data in the last hour."
 		f.Detail = each(past, func(e *mapjson.Event) string {
-			return fmt.Sprintf("%s, %s: %s", e.Nodes[0], d.ago(e.Time), sentence(e.Text))
+			return fmt.Sprintf("%s found it %s, in %s.", e.Subject, d.ago(e.Time), list(e.Partitions))
 		})
 		f.ToDo = fmt.Sprintf(cause+" `holdfast quarantine list --server %s` shows the damaged files.", d.listWithHosts(f.Nodes), d.byID[f.Nodes[0]].HTTPAddr)
-		f.Wait = "This note ends an hour after the damage was found."
+		f.Wait = "The damaged replicas are no longer in use, and new copies replace them. This note ends after an hour."
 		d.addCause(f)
 	}
 }

@@ -36,8 +36,8 @@ func (d *diagnosis) countPartitions() {
 				}
 			}
 		}
-		// A primary needs leases from all in-sync replicas, and only a leader can take one out of the set.
-		p.canRead = p.Primary != "" && p.inSync > 0 && (d.out.Cluster.Leader != "" || p.inSync == len(p.Replicas))
+		// A primary needs leases from all in-sync replicas, and only a new map takes one out of the set.
+		p.canRead = p.Primary != "" && p.inSync > 0 && (d.canChangeMap() || p.inSync == len(p.Replicas))
 		p.canWrite = p.canRead && p.inSync >= m.Settings.MinInSync
 		served.ReplicasInSync += min(p.inSync, m.Settings.ReplicationFactor)
 		if p.canRead {
@@ -50,6 +50,17 @@ func (d *diagnosis) countPartitions() {
 			d.weak = append(d.weak, p)
 		}
 	}
+}
+
+// canChangeMap reports whether other nodes can take over from one that fails.
+func (d *diagnosis) canChangeMap() bool {
+	return d.out.Cluster.Leader != "" && d.report.FrozenMap == nil
+}
+
+// isAllServed reports whether all partitions are known to take reads and writes. A frozen map may be out of date.
+func (d *diagnosis) isAllServed() bool {
+	served := d.out.Served
+	return served.Partitions > 0 && served.Writable == served.Partitions && d.report.FrozenMap == nil
 }
 
 // takeWeak returns the weak partitions that lack the replica on one of the nodes. No later fault tells of them.
@@ -112,7 +123,7 @@ func (d *diagnosis) withEffects(f Fault, weak []weakPartition) Fault {
 		if f.Level == Info {
 			f.Level = Warning
 		}
-		if d.out.Served.Writable == d.out.Served.Partitions {
+		if d.isAllServed() {
 			f.Title = sentences(f.Title, "All requests are served.")
 		}
 		f.Risk = sentences(d.riskOfNextFailure(weak), f.Risk)
@@ -134,7 +145,7 @@ func (d *diagnosis) riskOfNextFailure(weak []weakPartition) string {
 	if most == 0 {
 		return "These partitions still take writes if one more node fails."
 	}
-	return fmt.Sprintf("If another node fails, up to %s writes.", plural(most, "partition refuses", "partitions refuse"))
+	return fmt.Sprintf("If another node fails, up to %d of these partitions will refuse writes.", most)
 }
 
 // checkOtherPartitions tells of the weak partitions that no fault of a node explains.

@@ -127,7 +127,7 @@ func (p *poller[T]) ask(s httprelay.Server, path string, a *answer[T]) {
 }
 
 // forgetAfter drops the answers if no round follows this one in time. So no caller gets an answer from
-// before a pause, and the answers take no memory while nobody looks. The caller holds mu.
+// before a pause, and the answers take no memory between callers. The caller holds mu.
 func (p *poller[T]) forgetAfter(r *round) {
 	if p.mu.forget != nil {
 		p.mu.forget.Stop()
@@ -135,8 +135,11 @@ func (p *poller[T]) forgetAfter(r *round) {
 	p.mu.forget = time.AfterFunc(p.interval+requestTimeout, func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		if p.mu.round == r {
-			p.mu.servers = nil
+		if p.mu.round != r {
+			return
+		}
+		for s, a := range p.mu.servers {
+			p.mu.servers[s] = &answer[T]{askedAt: a.askedAt} // a request under way writes to the old one
 		}
 	})
 }

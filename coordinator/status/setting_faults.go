@@ -51,7 +51,7 @@ func (d *diagnosis) checkRefusals() {
 func (d *diagnosis) addRefusal(name string, f Fault) {
 	f.Code, f.Runbook, f.Wait = wrongSettings, settingsRunbook, "The process stays outside the cluster, and changes no data. The coordinators forget it ten minutes after its last attempt."
 	if n := d.byID[partition.NodeID(name)]; n != nil && n.State != live {
-		f.Nodes, f.Level = []partition.NodeID{n.ID}, Warning
+		f.Nodes, f.Level, f.Detail = []partition.NodeID{n.ID}, Warning, sentences(f.Detail, d.describeAbsence(n))
 	}
 	d.addCause(f)
 }

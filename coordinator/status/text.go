@@ -62,7 +62,7 @@ func choose(n int, one, many string) string {
 // plural returns a number with its wording: "1 partition has".
 func plural(n int, one, many string) string { return strconv.Itoa(n) + " " + choose(n, one, many) }
 
-// duration returns a duration in its largest unit of which it has two.
+// duration returns a duration in the largest unit that fits into it twice.
 func duration(d time.Duration) string {
 	const day = 24 * time.Hour
 	switch {

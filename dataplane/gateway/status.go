@@ -7,7 +7,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/status"
 )
 
-// leaderSilence is how long a node believes in a leader of which it hears nothing. Keepalives come four times a second.
+// leaderSilence is how long a node believes in a leader without a keepalive. Keepalives come four times a second.
 const leaderSilence = 2 * time.Second
 
 // newGatherer returns the part that answers /v1/status.

@@ -202,7 +202,7 @@ func coordinatorExchanges(leader *cluster.Member, other string) []exchange {
 		{leader, "GET /v1/events", "", "", "", 200, nil},
 		{leader, "GET /v1/status", "", "", "", 200, nil},
 		{leader, "GET /v1/coordinator-report", "", "", "", 200, nil},
-		{leader, "GET /v1/coordinator-report", "", "after=x", "", 400, nil},
+		{leader, "GET /v1/coordinator-report", "", "?after=x", "", 400, nil},
 		{leader, "GET /v1/recover-map", "", "", "", 200, nil},
 		{leader, "POST /v1/roles/{id}", "reader", "", `{"capability":"view","grants":[{"prefix":"a/","verbs":["read","list"]}]}`, 200, nil},
 		{leader, "POST /v1/roles/{id}", "reader", "", `{"grants":[{"prefix":"a/","verbs":["reed"]}]}`, 400, nil},
