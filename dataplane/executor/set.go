@@ -215,7 +215,7 @@ func (s *Status) add(r *replica.Status) {
 		s.Secondaries++
 	case r.Role == replica.Learner:
 		s.Learners++
-		s.CatchingUp = append(s.CatchingUp, mapclient.Learner{Partition: r.Partition, Epoch: r.Epoch, DurableSequence: r.Durable, CommittedSequence: r.Committed})
+		s.CatchingUp = append(s.CatchingUp, mapclient.Learner{Partition: r.Partition, Epoch: r.Epoch, DurableSequence: r.Durable, CommittedSequence: r.KnownCommitted})
 	}
 	if r.Role >= replica.Committing && r.Last > r.Committed {
 		s.Uncommitted = max(s.Uncommitted, r.Last-r.Committed)

@@ -22,6 +22,7 @@ type Status struct {
 	Last              uint64 // the end of the log
 	Durable           uint64 // entries up to this one are on disk
 	Committed         uint64
+	KnownCommitted    uint64 // the primary has committed so far; a learner may lack these entries
 	Applied           uint64
 	CommitWait        CommitWait // what a primary waits for before it commits more; NoWait in other roles
 	LogBytes          int        // the size of the log in memory
@@ -75,7 +76,7 @@ func (r *replica) status() Status {
 		Partition: r.id, Epoch: r.conf.Epoch, Lineage: r.lineage, Role: r.role,
 		Serving: r.role == Serving, Invalid: r.invalid, CorruptReason: r.corruptReason,
 		FirstSequence: r.log.base.Sequence, Last: r.log.last().Sequence, Durable: r.durable,
-		Committed: r.committed, Applied: r.applied,
+		Committed: r.committed, KnownCommitted: max(r.committed, r.leaderCommit), Applied: r.applied,
 		LogBytes:         r.log.bytes(r.log.base.Sequence, r.log.last().Sequence),
 		QueuedOperations: len(r.queue), PendingOperations: len(r.waiters) + len(r.leaseWaiters),
 	}
