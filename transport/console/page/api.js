@@ -20,7 +20,7 @@ async function problemOf(response) {
 // The token lives in this variable alone, so it ends with the tab.
 let token = '';
 
-// question is set while the page asks for a token: { problem, answered, answer }.
+// question is set while the page asks for a token: { problem, refused, answered, answer }. refused means that it had one.
 let question = null;
 const session = new EventTarget();
 const announce = () => session.dispatchEvent(new Event('change'));
@@ -36,7 +36,7 @@ export function askForToken(problem) {
     resolve(Boolean(text));
     announce();
   };
-  question = { problem, answered: promise, answer };
+  question = { problem, refused: Boolean(token), answered: promise, answer };
   announce();
   return promise;
 }
@@ -70,6 +70,7 @@ export async function request(method, path, { body, headers, signal, timeout } =
     });
     if (response.status < 400) return response;
     const problem = await problemOf(response);
+    signal?.throwIfAborted();
     if (problem.status !== 401 || (sent === token && !(await askForToken(problem)))) throw problem;
   }
 }

@@ -1,6 +1,6 @@
 // The shell: navigation, the token, the state of the connection, and the view that the address names.
 import { askForToken, useHash, usePoll, useQuestion } from './api.js';
-import { Dialog, LEVELS, can, duration, hasKeys, html, isLive, link, sentence, useEffect, useRef } from './ui.js';
+import { Dialog, LEVELS, Prose, can, duration, hasKeys, html, isLive, link, sentence, useEffect, useRef } from './ui.js';
 import { render } from './vendor/preact-htm.js';
 import { Data } from './views/data.js';
 import { Events } from './views/events.js';
@@ -49,8 +49,10 @@ function App() {
     </header>
     <main tabindex="-1" class="${view?.id ?? ''} ${connection.problem ? 'stale' : ''}">
       ${ready && html`<${view.View} status=${status} caller=${caller} params=${Object.fromEntries(new URLSearchParams(query))} />`}
+      ${!ready && connection.problem && html`<section class="waiting" role="alert"><h1>This server cannot show the cluster yet</h1>
+        <p><${Prose} text=${sentence(connection.problem.detail)} /> The page keeps asking.</p></section>`}
     </main>
-    ${connection.problem && html`<${Lost} connection=${connection} status=${status} />`}
+    ${ready && connection.problem && html`<${Lost} connection=${connection} status=${status} />`}
     ${question && html`<${Dialog} onClose=${isOptional(question) ? () => question.answer('') : null}>
       <${SignIn} question=${question} /></${Dialog}>`}`;
 }
@@ -59,15 +61,18 @@ function App() {
 const isOptional = ({ problem }) => !problem || problem.code === 'token-required';
 
 function SignIn({ question }) {
+  const { problem } = question, refused = question.refused || problem?.code === 'certificate-refused';
   const field = useRef();
-  useEffect(() => field.current.focus(), [question]);
+  useEffect(() => { field.current.focus(); field.current.select(); }, [question]);
   const submit = (e) => {
     e.preventDefault();
     question.answer(field.current.value.trim());
   };
   return html`<form class="token" onSubmit=${submit}>
     <h1 id="dialog-title">Enter a token</h1>
-    ${question.problem && html`<p role="alert">${sentence(question.problem.detail)}</p>`}
+    ${refused ? html`<p class="refusal" role="alert">${sentence(problem.detail)}</p>`
+      : html`<p>${problem?.code === 'token-required' ? 'Another server must do this, and your certificate cannot be passed on to it.'
+        : 'The console of this Holdfast cluster shows what the role of your token may see.'}</p>`}
     <p class="buttons">
       <input ref=${field} name="token" aria-label="Token" type="password" autocomplete="off" required pattern="\\s*[!-~]+\\s*" />
       <button class="button primary">Continue</button>
@@ -98,7 +103,7 @@ function Lost({ connection: { problem, received }, status }) {
   const address = (n) => `${location.protocol}//${n.http_addr}/${location.hash}`;
   return html`<footer class="lost">
     <b role="alert">${problem.status ? sentence(problem.detail) : `${status?.via ?? 'The server'} does not answer.`}</b>
-    ${received && html`<span>What you see is ${duration(Math.max(1000, Date.now() - received))} old. The page keeps asking.</span>`}
+    <span>What you see is ${duration(Math.ceil((Date.now() - received) / 1000) * 1000)} old. The page keeps asking.</span>
     ${others.length > 0 && hasKeys(status) && html`<span>Open the console at${others.map((n) => html` <a href=${address(n)}>${n.id}</a>`)}</span>`}
   </footer>`;
 }

@@ -60,7 +60,7 @@ function NodeTable({ status, rows, selected, zones }) {
   const columns = [
     ['Node', (n) => html`<a href=${link('nodes', { node: n.id })} aria-current=${n === selected ? 'true' : null}><b>${n.id}</b></a>`],
     ['State', (n) => html`<span class="state">${stateOf(n)}</span>
-      ${n.since && stateOf(n) === n.state.split(':')[0] && html` <span class="muted wide">${since(status, n.since)}</span>`}`, 'gauge'],
+      ${n.since && stateOf(n) === n.state.split(':')[0] && html` <span class="muted wide">for ${since(status, n.since)}</span>`}`, 'gauge'],
     ...(zones ? [['Zone', (n) => n.zone, 'wide']] : []),
     ['Weight', (n) => n.weight, 'number wide'],
     ['Primaries', (n) => count(n.primaries), 'number'],

@@ -48,7 +48,7 @@ function Verdict({ status }) {
     </section>
     ${others.length > 0 && html`<ul class="faults">${others.map((f) => html`<li key=${f.code + f.nodes} class=${LEVELS[f.level]}>
       <details><summary><span class="state">${LEVELS[f.level] ? 'Also' : 'Note'}</span>
-          <span><b><${Prose} text=${f.title} /></b> <${Prose} text=${f.todo ?? ''} /></span></summary>
+          <span><b><${Prose} text=${f.title} /></b> <span class="muted">To do:</span> <${Prose} text=${f.todo} /></span></summary>
         <p><${Prose} text=${f.detail ?? ''} /><${Runbook} fault=${f} /></p><${Advice} fault=${{ ...f, todo: '' }} /></details></li>`)}
     </ul>`}`;
 }

@@ -101,13 +101,13 @@ function List({ status, rows, params, selected }) {
   return html`<${Table} rows=${rows.slice(0, limit)} id=${(p) => p.id} mark=${(p) => (p === selected ? 'selected' : '')} columns=${[
       ['Partition', (p) => html`<a href=${link('partitions', { ...params, id: p.id, key: '' })}>partition-${p.id}</a>`],
       ['State', (p) => STATES[p.state]],
-      ['Primary', (p) => p.primary || '–'],
+      ['Primary', (p) => (p.primary ? html`${p.primary}${p.state === 'none' && html` <span class="muted">down</span>`}` : '–')],
       ['Secondaries', (p) => html`${secondariesOf(p).join(', ')}${behind(p)}`, 'wide'],
       ['Epoch', (p) => p.epoch, 'number wide'],
       ...(hasKeys(status) ? figures : []),
     ]} />
     ${rows.length > limit && html`<p class="more"><button class="button" onClick=${() => setLimit(limit + 256)}>Show more</button>
-      ${' '}<span class="muted">${count(limit)} of ${count(rows.length)}</span></p>`}`;
+      <span class="muted">${count(limit)} of ${count(rows.length)}</span></p>`}`;
 }
 
 function Details({ status, p, live, located, name }) {

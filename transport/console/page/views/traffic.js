@@ -36,7 +36,9 @@ export function Traffic({ status, events }) {
   const shared = { span: [now - minutes * 60, now], time: s.time, marks, onHover: setAt };
   const hovered = s.time[at] ? at : null;
 
-  const line = (name, data, colour, format) => ({ name, data, colour, reading: known(data.at(hovered ?? -1), format) });
+  const line = (name, data, colour, format) => ({
+    name, data, colour, reading: data.some(Boolean) && known(data.at(hovered ?? -1), format),
+  });
   const failures = FAILURES.map(([name, code, colour]) => {
     const total = STEP * sum(s[name]);
     return { name: code, data: s[name], colour, reading: total > 0 && (hovered === null ? count(total) : perSecond(s[name][hovered])) };
@@ -52,7 +54,7 @@ export function Traffic({ status, events }) {
   return html`<section><div class="heading"><h2>Requests <span class="muted">${period}</span></h2>
       <p class="marks"><i class="failover" /> failover <i class="restart" /> restart <i class="move" /> moves</p></div>
     <div class="charts">
-      <${Chart} ...${shared} title="Served per second" note=${traffic && !sum(s.reads) && !sum(s.writes) && 'No requests'}
+      <${Chart} ...${shared} title="Served per second" note=${traffic && !sum(s.reads) && !sum(s.writes) && 'No requests yet'}
         lines=${[line('writes', s.writes, 'muted', rate), line('reads', s.reads, 'accent', rate)]} />
       <${Chart} ...${shared} title="Failed" bars lines=${failures} note=${traffic && !failures.some((l) => l.reading) && 'None'} />
       ${latency('read', 'Read latency')}${latency('write', 'Write latency')}
