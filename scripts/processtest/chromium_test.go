@@ -171,8 +171,9 @@ func (p *tab) waitFor(expression string) {
 }
 
 // element returns the JavaScript for the first element that matches a CSS selector and shows a text.
+// A space in the text matches any white space.
 func element(selector, text string) string {
-	return fmt.Sprintf(`[...document.querySelectorAll(%q)].find((e) => (e.innerText ?? e.textContent).includes(%q))`, selector, text)
+	return fmt.Sprintf(`[...document.querySelectorAll(%q)].find((e) => (e.innerText ?? e.textContent).replace(/\s+/g, ' ').includes(%q))`, selector, text)
 }
 
 // waitForText waits until an element that matches a CSS selector shows a text.

@@ -1,0 +1,185 @@
+package processtest
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/chromedp/chromedp"
+
+	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+)
+
+// verdict is the first heading of the overview.
+const verdict = ".verdict h1"
+
+// The console loads within a second, shows a killed node within 3 s, and outlives all coordinators and its own
+// server. The test measures times, so it runs alone.
+func TestConsoleShowsFailures(t *testing.T) {
+	plainOnly(t)
+	b := newBrowser(t)
+	c := start(t, cluster.Options{})
+	server, victim := c.Nodes[0], c.Nodes[2]
+	waitForExitCode(t, c.Nodes[:1], 0, []string{"Healthy"}, "status")
+
+	p := b.open(server.URL(), "")
+	p.waitForText(verdict, "Healthy")
+	if took := evaluate[float64](p, "performance.now()"); took > 1000 {
+		t.Errorf("the page has taken %.0f ms to show the cluster, want at most 1 s", took)
+	}
+
+	// A browser has six connections to a host. No tab may keep one for itself.
+	tabs := []*tab{p}
+	for len(tabs) < 8 {
+		tabs = append(tabs, b.open(server.URL(), "#/nodes"))
+	}
+	for _, other := range tabs[1:] {
+		other.waitForText(".node-table", victim.Name)
+	}
+	killed := time.Now()
+	must(t, victim.Kill())
+	p.waitForText(verdict, victim.Name)
+	for _, other := range tabs[1:] {
+		other.waitForText(".node-table tr:is(.warn, .bad)", victim.Name)
+	}
+	if took := time.Since(killed); took > 3*time.Second {
+		t.Errorf("eight tabs have shown the killed node after %v, want at most 3 s", took)
+	}
+	p.waitForText(".advice", victim.Name)
+	p.waitForText(".event", "failover")
+
+	// From here on, only the first tab is visible.
+	var asked []int
+	for _, other := range tabs[1:] {
+		other.setHidden(true)
+		asked = append(asked, len(other.asked("/v1/")))
+	}
+	polls, began := len(p.asked("/v1/status")), time.Now()
+	killAll(t, c.Coordinators...)
+	p.waitForText(".connection .old", "s old")
+	p.waitForText("main", "No coordinator leads")
+	if got, most := len(p.asked("/v1/status"))-polls, int(time.Since(began).Seconds())+2; got < 2 || got > most {
+		t.Errorf("the visible page has asked %d times in %v, want once a second", got, time.Since(began))
+	}
+	for i, other := range tabs[1:] {
+		if later := other.asked("/v1/")[asked[i]:]; len(later) > 0 {
+			t.Errorf("a hidden page has asked %q", later)
+		}
+	}
+	tabs[1].setHidden(false)
+	tabs[1].waitForText(".connection .old", "s old")
+	tabs[1].setHidden(true)
+	p.do(chromedp.Reload())
+	p.waitForText(".connection .old", "s old")
+	p.waitForText(".event", "failover")
+
+	must(t, server.Kill())
+	p.waitForText(".lost", server.Name+" does not answer")
+	p.waitForText(".lost", "s old")
+	p.waitForText(".card", server.Name)
+	p.inspect("failures")
+	must(t, server.Start())
+	p.waitFor("!document.querySelector('.lost')")
+}
+
+// Another site cannot show the console in a frame, and so cannot make a visitor click its buttons.
+func TestConsoleRefusesFrames(t *testing.T) {
+	plainOnly(t)
+	t.Parallel()
+	b := newBrowser(t)
+	c := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 1})
+	site := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		fmt.Fprintf(w, `<iframe src="%s/"></iframe><iframe src="%s/"></iframe>`, c.Nodes[0].URL(), c.Coordinators[0].URL())
+	}))
+	t.Cleanup(site.Close)
+	p := b.openForeign(site.URL)
+	waitUntil(t, browserTimeout, "the browser refuses both frames", func() error {
+		if errors := strings.Join(p.logged(), "\n"); strings.Count(errors, "frame-ancestors") != 2 {
+			return fmt.Errorf("it has logged: %s", errors)
+		}
+		return nil
+	})
+	if files := p.asked("/console/"); len(files) > 0 {
+		t.Errorf("a frame has loaded %q", files)
+	}
+
+	// The smallest cluster, without requests, at a coordinator's address.
+	p = b.open(c.Coordinators[0].URL(), "")
+	p.waitForText(".card", c.Nodes[0].Name)
+	p.waitForText(".chart .note", "No requests")
+	p.inspect("idle")
+	p.show("#/partitions")
+	p.waitForText("h1", "1 partition ")
+	p.waitForText(".legend", "in sync 1")
+	p.show("#/hot")
+	p.waitForText("h1", "No key is hot")
+}
+
+// proxyOf returns a handler that passes requests on to a member, with the admin's certificate if it needs one.
+func proxyOf(t *testing.T, m *cluster.Member) *httputil.ReverseProxy {
+	t.Helper()
+	target, err := url.Parse(m.URL())
+	must(t, err)
+	return &httputil.ReverseProxy{
+		Transport: m.HTTPClient().Transport,
+		Rewrite: func(r *httputil.ProxyRequest) {
+			r.SetURL(target)
+			r.Out.Host = r.In.Host
+		},
+		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, _ error) { w.WriteHeader(http.StatusBadGateway) },
+	}
+}
+
+// The console asks for a token, shows what the role may see, and names the right that a button lacks.
+func TestConsoleFollowsRights(t *testing.T) {
+	t.Parallel()
+	b := newBrowser(t)
+	c := &accessCluster{Cluster: start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4, Secure: true}), t: t}
+	server := c.Nodes[0]
+	c.run("role", "set", "app", "--grant", "read,list:app/")
+	tokenOf := func(role string) string { return tokenText.FindString(c.run("token", "create", "--role", role)) }
+	viewer, operator, app := tokenOf("viewer"), tokenOf("operator"), tokenOf("app")
+
+	p := b.open(server.URL(), "#/nodes")
+	p.waitForText("h1", "Enter a token")
+	p.inspect("token")
+	p.signIn("hf_wrong_token")
+	p.waitForText(".refusal", "token")
+	p.signIn(viewer)
+	p.waitForText("button", "Remove needs admin")
+	p.click("button", "Pause needs operate")
+	if evaluate[bool](p, "document.querySelector('dialog') !== null") {
+		t.Error("a button without its right opens a dialog")
+	}
+	if kept := evaluate[string](p, "JSON.stringify([localStorage, sessionStorage, document.cookie, location.href])"); strings.Contains(kept, idOf(viewer)) {
+		t.Errorf("the token is outside the tab's memory: %s", kept)
+	}
+	c.run("token", "revoke", idOf(viewer))
+	p.waitForText("dialog", "Enter a token")
+	p.signIn(operator)
+	p.waitForText(".caller", "operator")
+	p.click("button", "Sign out")
+	p.waitForText("main.sign-in", "Enter a token")
+
+	// A role without view gets only its keys.
+	before := len(p.asked("/v1/status"))
+	p.signIn(app)
+	p.waitForText("main.data", "app")
+	if views, asked := p.text("header nav"), len(p.asked("/v1/status"))-before; views != "Data" || asked > 0 {
+		t.Errorf("a role without view has the views %q, and has asked for the status %d times", views, asked)
+	}
+
+	// The proxy shows a client certificate for the browser. A node cannot pass that on to a coordinator.
+	proxy := httptest.NewTLSServer(proxyOf(t, server))
+	t.Cleanup(proxy.Close)
+	p = b.open(proxy.URL, "#/nodes")
+	p.waitForText(".caller", "client/admin")
+	p.command("Pause", "holdfast pause")
+	p.signIn(operator)
+	p.waitForText("h2", "paused")
+}

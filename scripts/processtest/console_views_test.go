@@ -1,0 +1,210 @@
+package processtest
+
+import (
+	"crypto/rand"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"net/url"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+
+	"github.com/chromedp/chromedp"
+	"github.com/chromedp/chromedp/kb"
+	"golang.org/x/time/rate"
+
+	"github.com/holdfast-io/holdfast/coordinator/status"
+	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+)
+
+// command clicks the button of a command, and confirms it when the dialog shows its form for the command line.
+// A value goes into the dialog's field.
+func (p *tab) command(button, commandLine string, value ...string) {
+	p.t.Helper()
+	p.click("main button", button)
+	for _, text := range value {
+		p.fill("dialog input", text)
+	}
+	p.waitForText("dialog .command", commandLine)
+	p.click("dialog button[value=yes]", "")
+}
+
+// readOften reads a key 50 times a second until the test ends.
+func readOften(t *testing.T, c *client.Client, key string) {
+	var reader sync.WaitGroup
+	t.Cleanup(reader.Wait)
+	reader.Go(func() {
+		for pace := rate.NewLimiter(50, 1); pace.Wait(t.Context()) == nil; {
+			_, _ = c.Get(t.Context(), key) // the test looks at what the console has counted
+		}
+	})
+}
+
+// Each command of the console reaches the coordinators, from a node's page and from a coordinator's. Meanwhile
+// the views show the moves, the requests and the events.
+func TestConsoleCommandsAndViews(t *testing.T) {
+	plainOnly(t)
+	t.Parallel()
+	b := newBrowser(t)
+	c := start(t, cluster.Options{Coordinators: 1, Nodes: 4, Partitions: 4})
+	keys := newClient(t, client.Config{}, c.Nodes[0])
+	value := make([]byte, 256<<10)
+	for i := range 128 {
+		_, _ = rand.Read(value) // it never fails
+		_, err := keys.Put(t.Context(), fmt.Sprintf("photos/%d", i), value)
+		must(t, err)
+	}
+	_, err := keys.Put(t.Context(), "{sale}:stock", []byte("7"))
+	must(t, err)
+	readOften(t, keys, "{sale}:stock")
+	done := func(p *tab, button, commandLine string, value ...string) {
+		t.Helper()
+		p.command(button, commandLine, value...)
+		p.waitForText(".done", commandLine)
+	}
+
+	p := b.open(c.Nodes[0].URL(), "#/nodes?node=n4")
+	p.command("Throttle", "holdfast throttle 2KiB", "0.001")
+	p.waitForText("dialog .refusal", "Not done.")
+	p.inspect("refusal")
+	p.do(chromedp.KeyEvent(kb.Escape))
+	p.waitFor("document.activeElement.innerText === 'Throttle'")
+	done(p, "Throttle", "holdfast throttle 512KiB", "0.5")
+	done(p, "Pause", "holdfast pause")
+	done(p, "Drain", "holdfast drain n4")
+	p.waitForText("aside h2", "draining")
+	p.waitForText("h2", "planned, paused")
+	var moves mapjson.Moves
+	must(t, c.Coordinators[0].Get(t.Context(), "/v1/moves", &moves))
+	if !moves.Rebalance.Paused || moves.Rebalance.Throttle != 512<<10 || len(moves.Moves) > 0 {
+		t.Errorf("got %+v, want a pause, a throttle of 512 KiB/s, and no move", moves)
+	}
+	done(p, "Resume", "holdfast resume")
+
+	// The same move shows two figures between 0 and 100 %.
+	p.waitFor(`[...document.querySelectorAll('.move-table tbody tr')].some((row) => {
+		const percent = parseInt(row.querySelector('.progress').innerText);
+		return percent > (row.firstSeen ||= percent) && percent < 99;
+	})`)
+	done(p, "Throttle", "holdfast throttle 64KiB", "0.0625") // so the moves last until the test ends
+	p.inspect("nodes")
+
+	p.show("#/partitions")
+	p.waitForText(".legend", "moving")
+	var want mapjson.Location
+	must(t, c.Get(t.Context(), "/v1/locate/"+url.PathEscape("{sale}:stock"), &want))
+	p.fill(".find input", "{sale}:stock")
+	p.waitForText(".steps", "in "+want.Partition.String())
+	p.waitForText(".path .primary", string(want.Primary))
+	p.inspect("partitions")
+	p.show("#/events?kind=setting")
+	p.waitForText(".event .kind", "setting")
+	p.show("#/events")
+	p.waitForText(".event .kind", "node")
+	p.inspect("events")
+	p.show("#/hot")
+	p.waitForText("tbody tr:first-child", "{sale}:stock")
+	p.inspect("hot-keys")
+	p.show("#/overview")
+	p.waitFor(`parseFloat(` + element(".reading", "reads") + `?.querySelector('b').innerText) > 0`)
+	p.inspect("overview")
+	p.setHidden(true)
+
+	p = b.open(c.Coordinators[0].URL(), "#/nodes?node=n4")
+	done(p, "Weight", "holdfast weight n4 2", "2")
+	done(p, "Remove", "holdfast remove n4")
+	p.waitForText("aside h2", "removing")
+	done(p, "Pause", "holdfast pause")
+	p.click(".move-table button", "Cancel")
+	cancel := p.text("dialog .command code")
+	p.click("dialog button[value=yes]", "")
+	p.waitForText(".done", cancel)
+	p.waitFor("!" + element(".move-table a", "partition-"+strings.TrimPrefix(cancel, "holdfast moves cancel ")))
+	done(p, "Undrain", "holdfast undrain n4")
+	p.waitForText("aside h2", "live")
+	var nodes mapjson.Nodes
+	must(t, c.Coordinators[0].Get(t.Context(), "/v1/nodes", &nodes))
+	if n := nodes.Nodes[3]; n.Weight != 2 || n.Membership != partition.Active {
+		t.Errorf("got %+v, want an active node with weight 2", n)
+	}
+}
+
+// enlarged serves the console of a real node, with the status and the map of a cluster of the library that has
+// 100 servers and the most partitions. The server n7 is down.
+func enlarged(t *testing.T, m *cluster.Member) http.Handler {
+	t.Helper()
+	var s status.Status
+	must(t, m.Get(t.Context(), "/v1/status", &s))
+	s.Cluster.Application, s.Nodes = "sessions", make([]status.Node, 100)
+	s.Cluster.Settings = partition.Settings{Partitions: partition.MaxPartitions, ReplicationFactor: 3, MinInSync: 2}
+	name := func(i int) partition.NodeID { return partition.NodeID("n" + strconv.Itoa(i%len(s.Nodes)+1)) }
+	for i := range s.Nodes {
+		s.Nodes[i].Node = mapjson.Node{ID: name(i), State: "live", Weight: 1}
+	}
+	s.Nodes[6].State = "suspected: no heartbeat"
+	all := mapjson.Partitions{Partitions: make([]mapjson.Partition, partition.MaxPartitions)}
+	for i := range all.Partitions {
+		all.Partitions[i] = mapjson.Partition{
+			ID: partition.ID(i), Epoch: 1, Primary: name(i), Replicas: []partition.NodeID{name(i), name(i + 1), name(i + 2)}, Learners: []partition.NodeID{},
+		}
+	}
+	mux := http.NewServeMux()
+	mux.Handle("/", proxyOf(t, m))
+	for path, body := range map[string]any{"/v1/status": s, "/v1/partitions": all} {
+		mux.HandleFunc(path, func(w http.ResponseWriter, _ *http.Request) { _ = json.NewEncoder(w).Encode(body) })
+	}
+	return mux
+}
+
+// The views fit the largest map and 100 nodes, and leave out what a cluster of the library does not have.
+func TestConsoleOfLargeLibraryCluster(t *testing.T) {
+	plainOnly(t)
+	t.Parallel()
+	b := newBrowser(t)
+	c := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 1})
+	server := httptest.NewServer(enlarged(t, c.Nodes[0]))
+	t.Cleanup(server.Close)
+
+	p := b.open(server.URL, "")
+	p.waitForText(".tiles .warn", "n7")
+	if views := strings.Fields(p.text("header nav")); strings.Join(views, " ") != "Overview Partitions Nodes Events" {
+		t.Errorf("got the views %q, want none with keys", views)
+	}
+	p.inspect("large-overview")
+	p.show("#/nodes")
+	p.waitForText(".node-table tbody tr:first-child", "n7")
+	p.inspect("large-nodes")
+
+	p.show("#/partitions")
+	p.waitForText(".legend", "no primary 164")
+	p.waitForText(".legend", "fewer replicas 328")
+	evaluate[bool](p, "document.querySelector('.grid').focus() ?? true")
+	for _, step := range []struct{ key, want string }{
+		{kb.End, "partition-16383: in sync, primary n84"},
+		{kb.ArrowUp, "partition-16127: in sync, primary n28"},
+		{kb.Home, "partition-0: in sync, primary n1"},
+		{kb.ArrowRight, "partition-1: in sync, primary n2"},
+	} {
+		p.do(chromedp.KeyEvent(step.key))
+		p.waitFor(fmt.Sprintf("document.activeElement.ariaValueText === %q", step.want))
+	}
+	for _, key := range []string{"carts/4821", "{}{a}", "a{ü}{b}", "}{x", "{{a}}"} {
+		p.fill(".find input", key)
+		p.waitForText("aside h3", key)
+		if got, want := p.text("aside h2"), partition.OfString(key, partition.MaxPartitions); got != want.String() {
+			t.Errorf("%s: the page has found %s, and the servers find %v", key, got, want)
+		}
+	}
+	p.inspect("large-partitions")
+	for _, path := range []string{"/v1/traffic", "/v1/load", "/v1/hot-keys"} {
+		if len(p.asked(path)) > 0 {
+			t.Errorf("the page has asked a cluster of the library for %s", path)
+		}
+	}
+}
