@@ -81,6 +81,7 @@ func (c *Coordinator) newRouter(detector *loops.Detector, leases *loops.Leases) 
 	registrar := registration.New(registration.Config{
 		Network: config.Network, Certificates: config.Certificates, Logger: c.scope.Logger(),
 		State: c.fsm, Member: c.member, Detector: detector, Leases: leases, Connections: c.streams,
+		NoteRefusal: c.member.Discovery().NoteRefusal,
 	})
 	commands := admin.NewCommands(admin.CommandsConfig{
 		ID: config.ID, InitialCluster: config.InitialCluster, IsAuthorizing: config.Authorization.Enabled, Certificates: config.Certificates,

@@ -59,6 +59,8 @@ type Config struct {
 	Detector    Detector
 	Leases      Leases
 	Connections Connections
+	// NoteRefusal is called for each node that is refused because of its settings, cluster or address.
+	NoteRefusal func(node, reason string)
 }
 
 // Registrar answers registrations on the leader. Its methods are safe for concurrent use.
@@ -77,7 +79,7 @@ func (r *Registrar) Register(ctx context.Context, m protocol.Register) protocol.
 	// A frozen map makes every node wait, and an ephemeral cluster refuses each program whose lease has run out.
 	isRefused := reply.Code == protocol.Refused || reply.Code == protocol.Invalid || reply.Code == protocol.Wait && !r.State.IsFrozen()
 	if isRefused && !(r.State.Map().Settings.Ephemeral && strings.Contains(reply.Text, state.ErrOldIncarnation.Error())) {
-		r.Member.Discovery().NoteRefusal(string(m.Node.ID), strings.TrimPrefix(reply.Text, fmt.Sprintf("register node %s: ", m.Node.ID)))
+		r.NoteRefusal(string(m.Node.ID), strings.TrimPrefix(reply.Text, fmt.Sprintf("register node %s: ", m.Node.ID)))
 	}
 	return reply
 }

@@ -49,9 +49,10 @@ func TestSupersededIncarnationIsRefused(t *testing.T) {
 		if !test.want {
 			continue
 		}
-		r := New(Config{State: fixedMap{m: m}}) // the registrar refuses without Raft
-		if reply := r.Register(t.Context(), request); reply.Code != protocol.Refused {
-			t.Errorf("%s: got reply %+v, want Refused", name, reply)
+		noted := ""
+		r := New(Config{State: fixedMap{m: m}, NoteRefusal: func(_, reason string) { noted = reason }}) // the registrar refuses without Raft
+		if reply := r.Register(t.Context(), request); reply.Code != protocol.Refused || noted == "" {
+			t.Errorf("%s: got reply %+v and the note %q, want Refused, and a note", name, reply, noted)
 		}
 	}
 }
@@ -101,7 +102,7 @@ func TestImpossibleReportsAreRefused(t *testing.T) {
 func TestOversizedRegistrationIsRefused(t *testing.T) {
 	t.Parallel()
 	text := func(size int) string { return strings.Repeat("x", size) }
-	r := New(Config{State: fixedMap{m: &partition.Map{}}}) // the registrar refuses without Raft
+	r := New(Config{State: fixedMap{m: &partition.Map{}}, NoteRefusal: func(_, _ string) {}}) // the registrar refuses without Raft
 	for name, request := range map[string]protocol.Register{
 		"a service": {Node: partition.Node{Services: map[string]string{"api": text(maxNodeSize)}}},
 		"a replica": {Replicas: []partition.StoredReplica{{Configuration: &partition.Configuration{Primary: partition.NodeID(text(maxRegistrationSize))}}}},
