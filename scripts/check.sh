@@ -101,7 +101,7 @@ install_packages() {
   [[ -e /dev/fuse ]] || mknod /dev/fuse c 10 229 || return
   [[ -n "$(command -v apt-get)" ]] || return 0
   local need missing=()
-  for need in "$cc:gcc libc6-dev" ip:iproute2 chromium:chromium node:nodejs javac:default-jdk-headless "$@"; do
+  for need in "$cc:gcc libc6-dev" ip:iproute2 chromium:chromium promtool:prometheus node:nodejs javac:default-jdk-headless "$@"; do
     # shellcheck disable=SC2206 # a program may need several packages
     [[ -n "$(command -v "${need%%:*}")" ]] || missing+=(${need#*:})
   done
@@ -179,7 +179,7 @@ ci() {
   else
     in_background source_checks run_stage 6 # real processes leave a third of the processors' time
   fi
-  stage "process tests" scripts/test.sh process -skip '^TestRollingRestartBehindHAProxy$' # make nightly has that one
+  stage "process tests" scripts/test.sh process -skip '^Test(RollingRestartBehindHAProxy|FailuresAreReported)$' # make nightly has these
   stage "examples" go run ./scripts/chaos examples -duration 4s
   if has "power losses" root; then
     stage "power losses" make powerloss LOSSES=2

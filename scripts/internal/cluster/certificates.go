@@ -13,7 +13,7 @@ const ClusterName = "test"
 
 // createCertificates creates an authority, and the certificate of the client that sends the requests.
 func (c *Cluster) createCertificates() (err error) {
-	if c.Authority, err = authority.New(ClusterName, authority.DefaultLifetime); err != nil {
+	if c.Authority, err = authority.Create(filepath.Join(c.Options.Dir, "certs", "ca", "ca.key"), ClusterName, authority.DefaultLifetime); err != nil {
 		return err
 	}
 	c.ClientCerts = filepath.Join(c.Options.Dir, "certs", "client")

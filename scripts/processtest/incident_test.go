@@ -1,0 +1,161 @@
+package processtest
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/status"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+)
+
+// faultTimeout limits the wait for a fault, and for its end. Some faults last a minute longer than their cause.
+const faultTimeout = 2 * time.Minute
+
+// incident is one failure as an operator sees it: in the status and the events of n1, and in Prometheus.
+// Its methods fail the test.
+type incident struct {
+	t          *testing.T
+	cluster    *cluster.Cluster
+	prometheus *prometheusServer
+	code       string       // of the fault and of its event
+	alerts     []string     // all of them must fire
+	fault      status.Fault // as it was shown last
+}
+
+// expectIncident starts Prometheus, and checks that the cluster is healthy, has no alert, and has no fault or event with the code.
+func expectIncident(t *testing.T, c *cluster.Cluster, code string, alerts ...string) *incident {
+	t.Helper()
+	i := &incident{t: t, cluster: c, prometheus: startPrometheus(t, c, alerts), code: code, alerts: alerts}
+	before := i.waitForStatus("the cluster is healthy", func(s *status.Status) bool { return !s.IsDegraded() })
+	if slices.ContainsFunc(before.Faults, i.matches) {
+		t.Fatalf("faults before the failure: %+v", before.Faults)
+	}
+	if events, err := i.events(); err != nil || len(events) > 0 {
+		t.Fatalf("events before the failure: %+v, %v", events, err)
+	}
+	if firing, err := i.prometheus.firing(t); err != nil || len(firing) > 0 {
+		t.Fatalf("alerts before the failure: %v, %v", firing, err)
+	}
+	return i
+}
+
+func (i *incident) matches(f status.Fault) bool { return f.Code == i.code }
+
+// events returns the events with the incident's code.
+func (i *incident) events() ([]mapjson.Event, error) {
+	var all mapjson.Events
+	err := i.cluster.Nodes[0].Get(i.t.Context(), "/v1/events", &all)
+	return slices.DeleteFunc(all.Events, func(e mapjson.Event) bool { return e.Code != i.code }), err
+}
+
+// waitForStatus waits until the status meets a condition, and returns it.
+func (i *incident) waitForStatus(what string, meets func(*status.Status) bool) (s status.Status) {
+	i.t.Helper()
+	waitUntil(i.t, faultTimeout, what, func() error {
+		s = status.Status{}
+		if err := i.cluster.Nodes[0].Get(i.t.Context(), "/v1/status", &s); err != nil || meets(&s) {
+			return err
+		}
+		return fmt.Errorf("the faults are %+v", s.Faults)
+	})
+	return s
+}
+
+// waitForReports waits for the alerts and the fault, and logs them. The fault must name the nodes, and must have advice.
+func (i *incident) waitForReports(nodes ...*cluster.Member) {
+	i.t.Helper()
+	for _, name := range i.alerts {
+		summary := i.prometheus.waitForAlert(i.t, name, true)
+		i.t.Logf("alert %s: %s", name, summary)
+		if strings.Contains(summary, "<") { // Prometheus writes <no value>, or <error expanding template>
+			i.t.Errorf("the summary of %s is not complete", name)
+		}
+	}
+	s := i.waitForStatus("the status has the fault "+i.code, func(s *status.Status) bool { return slices.ContainsFunc(s.Faults, i.matches) })
+	for _, f := range s.Faults {
+		i.t.Logf("fault %s (%s): %s\n  %s\n  to do: %s\n  if you wait: %s\n  risk: %s", f.Code, f.Level, f.Title, f.Detail, f.ToDo, f.Wait, f.Risk)
+	}
+	i.fault = s.Faults[slices.IndexFunc(s.Faults, i.matches)]
+	if i.fault.Title == "" || i.fault.ToDo == "" || i.fault.Runbook == "" {
+		i.t.Error("the fault needs a title, a to-do and a runbook")
+	}
+	for _, n := range nodes {
+		if !slices.Contains(i.fault.Nodes, partition.NodeID(n.Name)) {
+			i.t.Errorf("the fault names %v, want %s", i.fault.Nodes, n.Name)
+		}
+	}
+	i.takeScreenshots()
+}
+
+// takeScreenshots saves the console's Overview, if HOLDFAST_SCREENSHOTS names a directory.
+func (i *incident) takeScreenshots() {
+	i.t.Helper()
+	if os.Getenv("HOLDFAST_SCREENSHOTS") == "" {
+		return
+	}
+	i.t.Run("console", func(t *testing.T) { // the browser ends with this test
+		page := newBrowser(t).open(i.cluster.Nodes[0].URL(), "")
+		if i.prometheus.token != "" {
+			page.signIn(i.prometheus.token)
+		}
+		advice, _, _ := strings.Cut(i.fault.ToDo, "`")
+		page.waitForText("body", strings.TrimSpace(advice))
+		page.inspect(i.code)
+	})
+}
+
+// waitForEvent waits for an event with the incident's code, and logs it.
+func (i *incident) waitForEvent() {
+	i.t.Helper()
+	waitUntil(i.t, faultTimeout, "an event has the code "+i.code, func() error {
+		events, err := i.events()
+		if len(events) == 0 {
+			return fmt.Errorf("none has (%v)", err)
+		}
+		first := events[len(events)-1]
+		i.t.Logf("event (%s, %s) of %s: %s", first.Kind, first.Level, first.Subject, first.Text)
+		return nil
+	})
+}
+
+// runAdvice runs the command of the fault's to-do that begins with these words, as it is written there. The
+// environment names n1 as the server. The working directory has the certificates, if the cluster has any.
+func (i *incident) runAdvice(words string) (output string) {
+	i.t.Helper()
+	found := regexp.MustCompile("`(" + words + "[^`]*)`").FindStringSubmatch(i.fault.ToDo)
+	if found == nil {
+		i.t.Fatalf("the to-do has no command %q: %s", words, i.fault.ToDo)
+	}
+	cmd := exec.CommandContext(i.t.Context(), i.cluster.Options.Binary, strings.Fields(found[1])[1:]...)
+	cmd.Env = append(os.Environ(), "HOLDFAST_SERVER="+i.cluster.Nodes[0].HTTP)
+	if i.cluster.Options.Secure {
+		cmd.Dir = filepath.Dir(i.cluster.ClientCerts)
+	}
+	out, err := cmd.CombinedOutput()
+	i.t.Logf("$ %s\n%s", found[1], out)
+	must(i.t, err)
+	return string(out)
+}
+
+// waitForEnd waits until the fault and the alerts have ended, and the cluster is healthy.
+func (i *incident) waitForEnd() {
+	i.t.Helper()
+	i.waitForStatus("the fault ends", func(s *status.Status) bool { return !s.IsDegraded() && !slices.ContainsFunc(s.Faults, i.matches) })
+	i.waitForEndOfAlerts()
+}
+
+func (i *incident) waitForEndOfAlerts() {
+	i.t.Helper()
+	for _, name := range i.alerts {
+		i.prometheus.waitForAlert(i.t, name, false)
+	}
+}
