@@ -86,7 +86,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} partitions of {{ $labels.job }} have no primary."
+          summary: "Partitions of {{ $labels.job }} without a primary: {{ $value }}."
           description: Their keys cannot be read or written. Start the nodes that are down.
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#a-partition-has-no-primary
 
@@ -97,7 +97,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} partitions of {{ $labels.job }} have too few replicas in sync for writes."
+          summary: "Partitions of {{ $labels.job }} with too few replicas in sync for writes: {{ $value }}."
           description: Writes to their keys get 503. Start the nodes that are down.
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#requests-fail-with-503
 
@@ -106,7 +106,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} is primary of {{ $value }} partitions that it does not serve."
+          summary: "Partitions that {{ $labels.instance }} does not serve although it is their primary: {{ $value }}."
           description: Requests for their keys get 503. The node waits for other replicas, or for the coordinators.
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#requests-fail-with-503
 
@@ -119,7 +119,7 @@ groups:
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} partitions of {{ $labels.job }} lack a replica."
+          summary: "Partitions of {{ $labels.job }} that lack a replica: {{ $value }}."
           description: If another node fails, some of them may refuse writes. holdfast status says what the repair waits for.
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#a-replica-does-not-catch-up
 
@@ -139,7 +139,7 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} moves in {{ $labels.job }} make no progress."
+          summary: "Moves in {{ $labels.job }} that make no progress: {{ $value }}."
           description: holdfast moves shows the reason. The coordinators cancel a move after 10 minutes.
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#a-move-is-stuck
 
@@ -224,8 +224,8 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: The coordinators of {{ $labels.job }} refuse {{ $value }} processes, because their settings do not match.
-          description: holdfast status names each process and the setting.
+          summary: The coordinators of {{ $labels.job }} refuse a process, because its settings do not match.
+          description: holdfast status names the process and the setting.
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#settings-do-not-match
 
   - name: holdfast-coordinators
