@@ -581,7 +581,8 @@ paths:
         - name: with
           in: query
           description: The parts to add, separated by commas.
-          schema: { type: string, examples: ["traffic,load,hot-keys"] }
+          explode: false
+          schema: { type: array, uniqueItems: true, items: { enum: [traffic, load, hot-keys] } }
         - name: from
           in: query
           description: "`RUN.NEXT` of an earlier report's traffic. Steps that the earlier report had are left out."

@@ -41,7 +41,7 @@ const (
 // pasts, and the past of a dead node stays. It is safe for concurrent use.
 type trafficSums struct {
 	mu      sync.Mutex
-	boot    time.Time // is the wall clock's time at which the steady clock was 0
+	origin  time.Time // is the wall clock's time at which the steady clock was 0
 	slots   map[int64]*Counts
 	first   int64 // no known node ran before this slot
 	cursors map[partition.NodeID]trafficCursor
@@ -68,8 +68,8 @@ func (s *trafficSums) merge(parts *gatheredParts, now time.Time, steady time.Dur
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	// If the wall clock was set, or the machine slept, the slots are in the wrong places. The nodes send their pasts again.
-	if boot := now.Round(0).Add(-steady); s.slots == nil || boot.Sub(s.boot).Abs() > TrafficStep/2 {
-		s.boot, s.slots, s.first, s.cursors = boot, map[int64]*Counts{}, math.MaxInt64, map[partition.NodeID]trafficCursor{}
+	if origin := now.Round(0).Add(-steady); s.slots == nil || origin.Sub(s.origin).Abs() > TrafficStep/2 {
+		s.origin, s.slots, s.first, s.cursors = origin, map[int64]*Counts{}, math.MaxInt64, map[partition.NodeID]trafficCursor{}
 	}
 	current := now.Unix() / stepSeconds
 	end, missing := current, slices.Clone(parts.Missing)
