@@ -65,8 +65,8 @@ func TestHeavyKeysAreFoundAmongMany(t *testing.T) {
 			}
 			Count(n.Recorder, key, Operation{Partitions: 1, ValueBytes: size})
 		}
-		if s := &n.sampler; s.samples > 10_000 || len(s.byRequests.byKey) != summarySize || len(s.byBytes.lightest) != summarySize {
-			t.Errorf("got %d samples and %d keys, want at most 10,000 and %d", s.samples, len(s.byRequests.byKey), summarySize)
+		if s := &n.sampler; s.samples > 5000 || len(s.byRequests.indices) != summarySize || len(s.byBytes.counts) != summarySize {
+			t.Errorf("got %d samples and %d keys, want at most 5,000 and %d", s.samples, len(s.byRequests.indices), summarySize)
 		}
 		pass(9 * time.Second)
 		got := n.HotKeys()
@@ -74,7 +74,7 @@ func TestHeavyKeysAreFoundAmongMany(t *testing.T) {
 			t.Fatalf("got %+v, want busy and large, and no key with one sample", got.Keys)
 		}
 		wantAbout(t, "all requests", got.Requests, 20_000, 0)
-		wantAbout(t, "requests of busy", got.Keys[0].Requests, 5000, 0.3)
+		wantAbout(t, "requests of busy", got.Keys[0].Requests, 5000, 0.4)
 		wantAbout(t, "traffic of large", got.Keys[1].Traffic, 2*(4<<20+5), 0)
 		if level := n.sampler.level.Load(); level != 0 {
 			t.Errorf("got level %d in the next step, want 0", level)

@@ -2,7 +2,6 @@ package activity
 
 import (
 	"cmp"
-	"container/heap"
 	"slices"
 	"strings"
 	"sync"
@@ -14,11 +13,11 @@ import (
 const (
 	// samplesPerLevel is the number of samples after which the sampler halves its chance. So the first operations of a
 	// step are all counted, and the number of samples grows with the logarithm of the traffic.
-	samplesPerLevel = 1024
+	samplesPerLevel = 512
 	// bytesPerChance is the size for which an operation gets another chance to be a sample.
 	bytesPerChance = 4 << 10
 	// summarySize is how many keys a summary counts. It has every key with more than 1/summarySize of the weight.
-	summarySize = 256
+	summarySize = 128
 )
 
 // sampler finds the keys with the most requests and the most bytes in the step in progress. A sample stands for the
@@ -39,9 +38,6 @@ type keyCount struct {
 	reads     float64
 	samples   int
 	clients   clients
-
-	weight float64 // decides which key leaves; it includes the weight of the key that this one has replaced
-	index  int     // is the position in the heap
 }
 
 // add adds a sample that stands for scale operations.
@@ -74,15 +70,17 @@ func (s *sampler) take() []keyCount {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	top := s.top()
-	s.samples, s.byRequests, s.byBytes = 0, summary{}, summary{}
+	s.samples = 0
+	s.byRequests.reset()
+	s.byBytes.reset()
 	s.level.Store(0)
 	return top
 }
 
 // top returns the result of peek. The caller holds mu.
 func (s *sampler) top() []keyCount {
-	top := s.byRequests.top(func(c *keyCount) float64 { return c.requests })
-	for _, c := range s.byBytes.top(func(c *keyCount) float64 { return c.bytes }) {
+	top := s.byRequests.top(func(c *amount) float64 { return c.requests })
+	for _, c := range s.byBytes.top(func(c *amount) float64 { return c.bytes }) {
 		if i := slices.IndexFunc(top, func(other keyCount) bool { return other.key == c.key }); i < 0 {
 			top = append(top, c)
 		} else if c.samples > top[i].samples { // the key has been in this summary for longer
@@ -95,59 +93,65 @@ func (s *sampler) top() []keyCount {
 // summary counts the heaviest keys of a stream in bounded memory. It is Space-Saving with weights: Metwally, Agrawal
 // and El Abbadi, "Efficient computation of frequent and top-k elements in data streams", 2005.
 type summary struct {
-	byKey    map[string]*keyCount
-	lightest keyHeap
+	indices map[string]int
+	counts  []keyCount
+	// weights decide which key leaves. Each includes the weight of the key that this one has replaced. A scan of
+	// them is faster than a heap, whose pointers are not in the processor's cache between two samples.
+	weights []float64
 }
 
-// add adds weight to a key, and returns the key's count. In a full summary, a new key replaces the lightest one.
+// add adds weight to a key, and returns the key's count, which is valid until the next call. In a full summary, a new
+// key replaces the lightest one.
 func (s *summary) add(key string, weight float64) *keyCount {
-	c := s.byKey[key]
-	if c == nil {
-		if s.byKey == nil {
-			s.byKey = map[string]*keyCount{}
-		}
-		if len(s.lightest) < summarySize {
-			c = &keyCount{}
-			heap.Push(&s.lightest, c)
-		} else {
-			c = s.lightest[0]
-			delete(s.byKey, c.key)
-		}
-		*c = keyCount{key: strings.Clone(key), weight: c.weight, index: c.index} // the key may be part of a large request
-		s.byKey[c.key] = c
+	i, isKnown := s.indices[key]
+	if !isKnown {
+		i = s.makeRoom()
+		s.counts[i] = keyCount{key: strings.Clone(key)} // the key may be part of a large request
+		s.indices[s.counts[i].key] = i
 	}
-	c.weight += weight
-	heap.Fix(&s.lightest, c.index)
-	return c
+	s.weights[i] += weight
+	return &s.counts[i]
+}
+
+// makeRoom returns the index for a new key.
+func (s *summary) makeRoom() (index int) {
+	if s.indices == nil {
+		s.indices = map[string]int{}
+	}
+	if len(s.counts) < summarySize {
+		s.counts, s.weights = append(s.counts, keyCount{}), append(s.weights, 0)
+		return len(s.counts) - 1
+	}
+	least := s.weights[0]
+	for i, w := range s.weights {
+		if w < least {
+			index, least = i, w
+		}
+	}
+	delete(s.indices, s.counts[index].key)
+	return index
+}
+
+// reset removes all keys, and keeps the memory.
+func (s *summary) reset() {
+	clear(s.indices)
+	s.counts, s.weights = s.counts[:0], s.weights[:0]
 }
 
 // top returns copies of the keptKeys largest counts, in order. It leaves out estimates from too few samples.
-func (s *summary) top(size func(*keyCount) float64) (top []keyCount) {
-	for _, c := range slices.SortedFunc(slices.Values(s.lightest), func(a, b *keyCount) int { return cmp.Compare(size(b), size(a)) }) {
-		if isExact := c.requests == float64(c.samples); len(top) < keptKeys && (isExact || c.samples >= minSamples) {
-			top = append(top, *c)
+func (s *summary) top(size func(*amount) float64) (top []keyCount) {
+	var counts []*keyCount
+	for i := range s.counts {
+		if c := &s.counts[i]; c.samples >= minSamples || c.requests == float64(c.samples) { // or the count is exact
+			counts = append(counts, c)
 		}
+	}
+	slices.SortFunc(counts, func(a, b *keyCount) int { return cmp.Compare(size(&b.amount), size(&a.amount)) })
+	for _, c := range counts[:min(len(counts), keptKeys)] {
+		top = append(top, *c)
 	}
 	return top
 }
-
-// keyHeap implements heap.Interface, with the lightest key first.
-type keyHeap []*keyCount
-
-func (h keyHeap) Len() int           { return len(h) }
-func (h keyHeap) Less(i, j int) bool { return h[i].weight < h[j].weight }
-
-func (h keyHeap) Swap(i, j int) {
-	h[i], h[j] = h[j], h[i]
-	h[i].index, h[j].index = i, j
-}
-
-func (h *keyHeap) Push(c any) {
-	c.(*keyCount).index = len(*h)
-	*h = append(*h, c.(*keyCount))
-}
-
-func (h *keyHeap) Pop() any { panic("activity: a key leaves a summary only when another replaces it") }
 
 // clients notices whether several clients use a key: from two hosts, or on two connections in turn. A
 // new port alone proves nothing, because a client may open a connection for each request.
