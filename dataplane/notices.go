@@ -15,7 +15,7 @@ const findingTime = 2 * time.Second
 
 // notices returns the faults that only this node knows, for the coordinators' events.
 func (n *DataNode) notices(now replica.Time) []mapclient.Notice {
-	list := append(noticesOf(n.gateway.Figures(), time.Now()), n.findings.recent(now)...)
+	list := append(noticesOf(n.gateway.FaultFigures(), time.Now()), n.findings.recent(now)...)
 	return list[:min(len(list), mapclient.MaxNotices)]
 }
 

@@ -39,7 +39,7 @@ func (g *Gateway) connections() (open, limit int) {
 
 // getReport returns the node's own figures, and the parts that the parameter "with" names.
 func (g *Gateway) getReport(w http.ResponseWriter, r *http.Request) {
-	query, report := r.URL.Query(), status.Report{Node: g.backend.Self(), Figures: g.Figures()}
+	query, report := r.URL.Query(), status.Report{Node: g.backend.Self(), Figures: g.figures()}
 	run, step, _ := strings.Cut(cmp.Or(query.Get("from"), ".0"), ".")
 	from, err := strconv.ParseInt(step, 10, 64)
 	if err != nil {
@@ -64,19 +64,24 @@ func (g *Gateway) getReport(w http.ResponseWriter, r *http.Request) {
 	writeJSON(w, report)
 }
 
-// Figures returns the node's current figures. It does not wait for the disk.
-func (g *Gateway) Figures() status.Figures {
-	f := status.Figures{
-		Started: g.activity.Started().UTC().Truncate(time.Millisecond), Version: g.version, Requests: status.Round(g.activity.RequestRate()),
-		RefusedConnections: g.activity.RefusedConnections(valueOf(g.metrics.connectionsRefused)), HotPartition: g.activity.HotPartition(),
-	}
+// FaultFigures returns only the figures that show faults: of connections, certificates and hot keys. Each heartbeat
+// asks for them. Reading all counters that often would take 1 % of the time of a node with 2,000 requests a second.
+func (g *Gateway) FaultFigures() status.Figures {
+	f := status.Figures{RefusedConnections: g.activity.RefusedConnections(valueOf(g.metrics.connectionsRefused)), HotPartition: g.activity.HotPartition()}
 	f.Connections, f.MaxConnections = g.connections()
+	if g.certificates != nil {
+		f.CertificateExpires = g.certificates.Expires().UTC()
+	}
+	return f
+}
+
+// figures returns all current figures. It does not wait for the disk.
+func (g *Gateway) figures() status.Figures {
+	f := g.FaultFigures()
+	f.Started, f.Version, f.Requests = g.activity.Started().UTC().Truncate(time.Millisecond), g.version, status.Round(g.activity.RequestRate())
 	f.MemoryUsed, f.MemoryLimit = processMemory()
 	if g.storage != nil {
 		f.DiskUsed, f.DiskTotal = g.storage.Disk()
-	}
-	if g.certificates != nil {
-		f.CertificateExpires = g.certificates.Expires().UTC()
 	}
 	return f
 }
