@@ -94,7 +94,8 @@ func ask(ctx context.Context, method, address string, into any) (http.Header, er
 	}
 	if resp.Header.Get(coordinatorHeader) == "" && resp.Header.Get(nodeHeader) == "" {
 		resp.Body.Close()
-		return resp.Header, fmt.Errorf("%s: status %d, but not from a Holdfast server", address, resp.StatusCode)
+		sender := cmp.Or(resp.Header.Get("Server"), "a program without a name")
+		return resp.Header, fmt.Errorf("%s: status %d from %.60q, which is not a Holdfast server", address, resp.StatusCode, sender)
 	}
 	return resp.Header, decodeResponse(resp, into)
 }

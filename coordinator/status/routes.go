@@ -113,5 +113,5 @@ func writeBody(w http.ResponseWriter, r *http.Request, body []byte) {
 	}
 	h.Set("Content-Type", "application/json")
 	h.Set("Content-Length", strconv.Itoa(len(body)))
-	_, _ = w.Write(body) // if the write fails, the client has disconnected
+	_, _ = w.Write(body) //nolint:gosec // the body is JSON, and has that type. If the write fails, the client has disconnected
 }
