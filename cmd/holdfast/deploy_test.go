@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"cmp"
 	"errors"
 	"fmt"
@@ -17,48 +16,32 @@ import (
 	"github.com/holdfast-io/holdfast/transport"
 )
 
-// kubernetesManifest has only those fields of Kubernetes that docs/containers.md uses.
+// These tests give the files in scripts/deploy to the program's own parser. make install-test checks
+// their schemas, and runs them.
+const deployDir = "../../scripts/deploy/"
+
+// kubernetesManifest has the fields that must fit the servers' flags.
 type kubernetesManifest struct {
-	APIVersion string `yaml:"apiVersion"`
-	Kind       string
-	Metadata   struct{ Name string }
-	Spec       struct {
-		ClusterIP                string `yaml:"clusterIP"`
-		PublishNotReadyAddresses bool   `yaml:"publishNotReadyAddresses"`
-		Selector                 map[string]any
-		Ports                    []struct {
-			Name string
-			Port int
-		}
-		MaxUnavailable      int    `yaml:"maxUnavailable"`
+	Kind     string
+	Metadata struct{ Name string }
+	Spec     struct {
 		ServiceName         string `yaml:"serviceName"`
 		Replicas            int
 		PodManagementPolicy string `yaml:"podManagementPolicy"`
 		Template            struct {
-			Metadata struct{ Labels map[string]string }
-			Spec     struct {
+			Spec struct {
 				TerminationGracePeriodSeconds int `yaml:"terminationGracePeriodSeconds"`
 				Containers                    []container
 			}
 		}
-		VolumeClaimTemplates []struct {
-			Metadata struct{ Name string }
-			Spec     map[string]any
-		} `yaml:"volumeClaimTemplates"`
 	}
 }
 
 type container struct {
-	Name, Image  string
-	Env          []map[string]any
-	Args         []string
-	Startup      httpProbe `yaml:"startupProbe"`
-	Readiness    httpProbe `yaml:"readinessProbe"`
-	Liveness     httpProbe `yaml:"livenessProbe"`
-	VolumeMounts []struct {
-		Name      string
-		MountPath string `yaml:"mountPath"`
-	} `yaml:"volumeMounts"`
+	Args      []string
+	Startup   httpProbe `yaml:"startupProbe"`
+	Readiness httpProbe `yaml:"readinessProbe"`
+	Liveness  httpProbe `yaml:"livenessProbe"`
 }
 
 type httpProbe struct {
@@ -67,43 +50,34 @@ type httpProbe struct {
 		Port int
 	} `yaml:"httpGet"`
 	PeriodSeconds    int `yaml:"periodSeconds"`
-	TimeoutSeconds   int `yaml:"timeoutSeconds"`
 	FailureThreshold int `yaml:"failureThreshold"`
 }
 
-// composeFile has only those fields of a Compose file that docs/containers.md uses.
+// composeFile has the fields that must fit the servers' flags.
 type composeFile struct {
-	Coordinator any `yaml:"x-coordinator"`
-	Node        any `yaml:"x-node"`
-	Services    map[string]struct {
-		Image       string
+	Services map[string]struct {
 		Command     []string
-		StopGrace   time.Duration `yaml:"stop_grace_period"`
-		Ports       []string
-		Volumes     []string
+		Environment map[string]string
 		HealthCheck struct {
-			Test              []string
-			Interval, Timeout time.Duration
-			Retries           int
+			Test    []string
+			Timeout time.Duration
 		} `yaml:"healthcheck"`
-		DependsOn map[string]struct{ Condition string } `yaml:"depends_on"`
 	}
-	Volumes map[string]any
 }
 
-// decodeBlock decodes all documents in a YAML block of docs/containers.md. An unknown field is an error.
-func decodeBlock[T any](t *testing.T, block int) (all []T) {
+func readDeployed(t *testing.T, name string) string {
 	t.Helper()
-	page, err := os.ReadFile("../../docs/containers.md")
+	text, err := os.ReadFile(deployDir + name)
 	if err != nil {
 		t.Fatal(err)
 	}
-	blocks := regexp.MustCompile("(?s)```yaml\n(.*?)```").FindAllSubmatch(page, -1)
-	if len(blocks) != 2 {
-		t.Fatalf("got %d blocks of YAML, want 2: Kubernetes and Compose", len(blocks))
-	}
-	decoder := yaml.NewDecoder(bytes.NewReader(blocks[block][1]))
-	decoder.KnownFields(true)
+	return string(text)
+}
+
+// decodeDeployed decodes all documents of a YAML file.
+func decodeDeployed[T any](t *testing.T, name string) (all []T) {
+	t.Helper()
+	decoder := yaml.NewDecoder(strings.NewReader(readDeployed(t, name)))
 	for {
 		var one T
 		switch err := decoder.Decode(&one); {
@@ -118,10 +92,10 @@ func decodeBlock[T any](t *testing.T, block int) (all []T) {
 
 // The command lines in the manifests are valid, the servers find each other, and the probes use
 // addresses and paths that the servers have.
-func TestKubernetesManifestsInDocs(t *testing.T) {
+func TestKubernetesManifests(t *testing.T) {
 	t.Parallel()
 	peers, sets := map[string]bool{}, 0
-	all := decodeBlock[kubernetesManifest](t, 0)
+	all := decodeDeployed[kubernetesManifest](t, "kubernetes.yaml")
 	for _, m := range all {
 		for i := range m.Spec.Replicas {
 			peers[fmt.Sprintf("%s-%d.%s", m.Metadata.Name, i, m.Spec.ServiceName)] = true
@@ -159,8 +133,8 @@ func TestKubernetesManifestsInDocs(t *testing.T) {
 				t.Errorf("%s listens on %s, but has the probe %+v for %s", m.Metadata.Name, http, p.HTTPGet, path)
 			}
 		}
-		if c.VolumeMounts[0].Name != m.Spec.VolumeClaimTemplates[0].Metadata.Name || m.Spec.PodManagementPolicy != "Parallel" {
-			t.Errorf("%s: got %+v, want matching volume names and parallel starts", m.Metadata.Name, m.Spec)
+		if m.Spec.PodManagementPolicy != "Parallel" {
+			t.Errorf("%s: got %+v, want parallel starts", m.Metadata.Name, m.Spec)
 		}
 	}
 	if sets != 2 {
@@ -168,9 +142,9 @@ func TestKubernetesManifestsInDocs(t *testing.T) {
 	}
 }
 
-func TestComposeFileInDocs(t *testing.T) {
+func TestComposeFile(t *testing.T) {
 	t.Parallel()
-	file := decodeBlock[composeFile](t, 1)[0]
+	file := decodeDeployed[composeFile](t, "compose.yaml")[0]
 	if len(file.Services) != 6 {
 		t.Errorf("got %d services, want 6", len(file.Services))
 	}
@@ -187,14 +161,44 @@ func TestComposeFileInDocs(t *testing.T) {
 		if s.Command[0] == "node" {
 			http = line.Node.HTTPAddr
 		}
-		if probe.For != "startup" || probe.Timeout >= s.HealthCheck.Timeout || probe.Server[0] != "http://127.0.0.1"+strings.TrimPrefix(http, "0.0.0.0") {
-			t.Errorf("%s: got health check %+v, want --for startup at its own address within the timeout", name, probe)
+		server := cmp.Or(s.Environment["HOLDFAST_SERVER"], probe.Server[0])
+		if probe.Timeout >= s.HealthCheck.Timeout || server != "127.0.0.1"+strings.TrimPrefix(http, "0.0.0.0") {
+			t.Errorf("%s: got health check %+v at %s, want its own address, within the timeout", name, probe, server)
 		}
-		for other, after := range s.DependsOn {
-			if _, ok := file.Services[other]; !ok || after.Condition != "service_healthy" {
-				t.Errorf("%s depends on %s (%s), want a service and service_healthy", name, other, after.Condition)
-			}
+	}
+}
+
+// The units' command lines are valid with the packaged configuration file, and the node's unit fits
+// its exit codes and its shutdown.
+func TestSystemdUnits(t *testing.T) {
+	t.Parallel()
+	setting := func(server, name string) string {
+		t.Helper()
+		m := regexp.MustCompile(`(?m)^` + name + `=(.*)$`).FindStringSubmatch(readDeployed(t, "systemd/holdfast-"+server+".service"))
+		if m == nil {
+			t.Fatalf("the unit of the %s has no %s", server, name)
 		}
+		return m[1]
+	}
+	parse := func(server string) *commandLine {
+		t.Helper()
+		line, err := parseArgs(t, strings.Fields(strings.Replace(setting(server, "ExecStart"), "/etc/holdfast/", deployDir+"systemd/", 1))[1:]...)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, want := string(line.Node.DataDir+line.Coordinator.DataDir), "/var/lib/"+setting(server, "StateDirectory"); got != want {
+			t.Errorf("%s: got the data directory %s, want %s", server, got, want)
+		}
+		return line
+	}
+	parse("coordinator")
+	node := parse("node").Node
+	if got, want := setting("node", "RestartPreventExitStatus"), fmt.Sprint(exitIncarnationRefused, exitNodeRemoved); got != want {
+		t.Errorf("got no restart after the exit codes %s, want %s", got, want)
+	}
+	needs := node.shutdownDelay() + node.ShutdownTimeout + 10*time.Second
+	if got, err := time.ParseDuration(setting("node", "TimeoutStopSec")); err != nil || got < needs {
+		t.Errorf("got TimeoutStopSec %v, %v; want at least %v", got, err, needs)
 	}
 }
 
