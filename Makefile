@@ -5,7 +5,7 @@ SHELL       := bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := build
 
-VERSION   ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo unknown)
+VERSION   ?= $(shell git describe --tags --always --dirty --abbrev=12 2>/dev/null || echo unknown)
 LDFLAGS   := -X main.version=$(VERSION)
 
 LINTER_VERSION := $(shell sed -n 's|.*github.com/golangci/golangci-lint/v2 \(v[^ ]*\).*|\1|p' .ci/go.mod)
@@ -14,11 +14,14 @@ LINTER         := bin/tools/golangci-lint-$(LINTER_VERSION)-$(shell go env GOVER
 VULN_VERSION := $(shell sed -n 's|.*golang.org/x/vuln \(v[^ ]*\).*|\1|p' .ci/go.mod)
 GOVULNCHECK  := bin/tools/govulncheck-$(VULN_VERSION)-$(shell go env GOVERSION)
 
-.PHONY: build run test ci nightly soak fuzz-test process-test bench etcd batches listing watches memory elastic routing largevalues idle failover chaos examples powerloss simulate rules lint vulncheck fmt clean
+.PHONY: build dist install-test run test ci nightly soak fuzz-test process-test bench etcd batches listing watches memory elastic routing largevalues idle failover chaos examples powerloss simulate rules lint vulncheck fmt clean
 
 build: ## bin/holdfast
 	@mkdir -p bin
 	go build -ldflags '$(LDFLAGS)' -o bin/holdfast ./cmd/holdfast
+
+dist: ## bin/dist: archives, deb and rpm, SBOMs and checksums; the same bytes each time
+	@go run -C .ci/dist . -version '$(VERSION)'
 
 run: build ## show a cluster of ten nodes at work: requests, a killed node, nodes that join; SECURE=1 adds certificates and tokens
 	@go run ./scripts/demo $(if $(SECURE),-secure)
@@ -42,6 +45,11 @@ fuzz-test:
 # Tests of the real program as processes. Some measure times, so nothing else should run.
 process-test: build
 	@scripts/test.sh process
+
+# In namespaces of their own, the tests leave no process and no mount, however they end.
+install-test: dist ## install and run the packages, the image, the Compose file and the manifests (root)
+	@go test -C .ci/dist .
+	@go test -C .ci/deploy -count=1 -parallel 4 -exec 'unshare --pid --mount-proc --kill-child' $(INSTALL_TEST) .
 
 bench: build ## throughput and latency, compared with etcd and a bare HTTP handler
 	@go run ./scripts/measure bench $(BENCH)
@@ -115,4 +123,4 @@ $(LINTER):
 	cd .ci && go build -o ../$(LINTER) github.com/golangci/golangci-lint/v2/cmd/golangci-lint
 
 clean: ## binaries, but not the tools
-	rm -f bin/holdfast
+	rm -rf bin/holdfast bin/dist

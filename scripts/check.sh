@@ -101,7 +101,7 @@ install_packages() {
   [[ -e /dev/fuse ]] || mknod /dev/fuse c 10 229 || return
   [[ -n "$(command -v apt-get)" ]] || return 0
   local need missing=()
-  for need in "$cc:gcc libc6-dev" ip:iproute2 chromium:chromium promtool:prometheus node:nodejs javac:default-jdk-headless "$@"; do
+  for need in "$cc:gcc libc6-dev" ip:iproute2 chromium:chromium promtool:prometheus node:nodejs systemd-analyze:systemd javac:default-jdk-headless "$@"; do
     # shellcheck disable=SC2206 # a program may need several packages
     [[ -n "$(command -v "${need%%:*}")" ]] || missing+=(${need#*:})
   done
@@ -113,6 +113,15 @@ install_packages() {
 
 # It only type-checks: go vet for two more systems would take three minutes on a fresh machine.
 other_systems() { (cd .ci && go run ./typecheck -dir .. darwin/arm64 linux/arm64 && go run ./typecheck -dir etcd linux/amd64); }
+
+# unit_exposure fails if systemd rates a unit above 2.0 of 10.
+unit_exposure() {
+  has "rating of the systemd units" systemd-analyze || return 0
+  local unit
+  for unit in scripts/deploy/systemd/*.service; do
+    systemd-analyze security --offline=true --threshold=20 "$unit" | tail -1 || return
+  done
+}
 
 # chaos FLAG... injects faults into processes and, if this machine can, into links.
 chaos() {
@@ -146,6 +155,7 @@ source_checks() {
   shift
   $run "lint" make lint &&
     $run "other systems" other_systems &&
+    $run "systemd units" unit_exposure &&
     $run "planted defects" scripts/test.sh planted ${2:+"$2"} &&
     $run "scenarios" scripts/test.sh scenarios &&
     $run "rules left out" go run ./scripts/simulate -rules -sample "$1"
@@ -198,7 +208,7 @@ nightly() {
     exit 2
   fi
   export CI=true HOLDFAST_HAPROXY=haproxy HOLDFAST_NIGHTLY=1 # the last two for process tests
-  run_stage "packages" install_packages haproxy:haproxy || finish 1
+  run_stage "packages" install_packages haproxy:haproxy mmdebstrap:mmdebstrap rpm:rpm || finish 1
   source_checks stage 30 -race
   stage "unit tests" scripts/test.sh unit
   stage "race detector" scripts/test.sh race
@@ -207,6 +217,7 @@ nightly() {
   stage "simulation of the library" env HOLDFAST_TEST_SCHEDULES=100 go test -count=1 -run 'Drops|Leases' ./coordinator/cluster/simulation
   stage "process tests" scripts/test.sh process
   stage "process tests with certificates" env HOLDFAST_TEST_SECURE=1 SKIPPED= scripts/test.sh process # some have run without them
+  stage "installation" make install-test
   stage "chaos" chaos -duration 6m
   stage "chaos with the race detector" full_chaos -duration 6m
   stage "chaos with certificates" chaos "${race_flags[@]}" -secure -duration 3m

@@ -1,0 +1,6 @@
+#!/bin/sh
+# The data, the certificates and the user that owns them stay, also after a purge.
+set -e
+if [ -d /run/systemd/system ]; then
+  systemctl daemon-reload
+fi
