@@ -40,6 +40,8 @@ func (mb *Member) Commit(ctx context.Context, command state.Command) (state.Resu
 	if err != nil {
 		return state.Result{}, err
 	}
+	g.unanswered.Add(1) // close ends ctx first, so it either waits for this command or prevents it
+	defer g.unanswered.Add(-1)
 	if err := ctx.Err(); err != nil {
 		return state.Result{}, fmt.Errorf("%w: %w", ErrNotApplied, err)
 	}
