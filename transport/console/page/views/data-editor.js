@@ -69,10 +69,14 @@ export function Editor({ name, value, draft, setDraft, change }) {
   });
   const mayBeOwnChange = busy || (problem && isUnknown(problem));
   const conflict = value.etag !== seen.etag && !mayBeOwnChange;
-  const goOn = () => setDraft({ text, seen: value, type: value.etag && !whyNotEditable(value) ? value.type : type });
+  const field = useFocus();
+  const goOn = () => {
+    setDraft({ text, seen: value, type: value.etag && !whyNotEditable(value) ? value.type : type });
+    field.current.focus();
+  };
   const save = () => conflict || submit();
   const breaksJSON = useMemo(() => /json/i.test(type ?? '') && !isJSON(text), [text]);
-  return html`<textarea ref=${useFocus()} ...${AS_TYPED} aria-label="Value" value=${text} readonly=${busy}
+  return html`<textarea ref=${field} ...${AS_TYPED} aria-label="Value" value=${text} readonly=${busy}
       rows=${Math.max(6, Math.min(18, (seen.text ?? text).split('\n', 18).length + 1))}
       onInput=${(e) => setDraft({ ...draft, text: e.target.value })}
       onKeyDown=${(e) => e.key === 'Enter' && (e.ctrlKey || e.metaKey) && save()} />
@@ -148,14 +152,14 @@ export function Create({ caller, place, onWrite }) {
   const draft = stored ?? { ...empty, id: firstID };
   const { name, text, type, file, id } = draft;
   const key = parseLabel(name), options = { type: type.trim(), ttl: draft.ttl.trim() || 'none' };
+  const isOpen = useRef(true); // a slow write must not bring back a visitor who has left
+  useEffect(() => () => { isOpen.current = false; }, []);
   const { busy, problem, submit } = useSubmit(draft, async () => {
     await (file ? writeFile(key, null, file, options, id) : write(key, null, put(fromText(text), options), id));
     setDraft(null);
     onWrite();
     if (isOpen.current) goTo({ ...place, key, create: false });
   });
-  const isOpen = useRef(true);
-  useEffect(() => () => { isOpen.current = false; }, []);
   const field = (member) => ({
     ...AS_TYPED, name: member, value: draft[member], readonly: busy, onInput: (e) => setDraft({ ...draft, [member]: e.target.value }),
   });

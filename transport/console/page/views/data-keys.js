@@ -16,9 +16,8 @@ export function Crumbs({ place: { prefix, follow } }) {
         ${label(part.replace('/', '')) || html`<i>empty</i>`}</a>`)}</nav>`;
 }
 
-export function Keys({ caller, place, writes }) {
+export function Keys({ caller, place, writes, isListStale }) {
   const scope = place.prefix + parseLabel(place.begins);
-  const changed = useRef(false); // the feed has seen a change that the list does not show yet
   const cannotFollow = missing(caller, ['watch'], scope);
   const mayCreateBelow = grantsOf(caller).some((g) => g.prefix.startsWith(scope) && !missing(caller, TO_CHANGE, g.prefix));
   const cannotCreate = mayCreateBelow ? '' : missing(caller, TO_CHANGE, scope);
@@ -35,9 +34,10 @@ export function Keys({ caller, place, writes }) {
           onClick=${() => goTo({ ...place, follow: !place.follow })}>Follow</button>`}
       <${Action} needs=${cannotCreate} allowed=${!cannotCreate}
         onClick=${() => { location.hash = linkTo({ ...place, key: '', create: true }); }}>New key</${Action}></form>
-    ${place.follow && !cannotFollow && html`<${Feed} key="feed ${scope}" scope=${scope} place=${place} changed=${changed} />`}
+    ${place.follow && !cannotFollow && html`<${Feed} key="feed ${scope}" scope=${scope} place=${place} isListStale=${isListStale} />`}
     ${missing(caller, ['list'], scope) ? html`<${Grants} caller=${caller} scope=${scope} place=${place} />`
-      : html`<${Page} key="page ${place.prefix}" caller=${caller} scope=${scope} place=${place} writes=${writes} changed=${changed} />`}`;
+      : html`<${Page} key="page ${place.prefix} ${place.after}" caller=${caller} scope=${scope} place=${place}
+        writes=${writes} isListStale=${isListStale} />`}`;
 }
 
 // Grants stands in place of a list that the caller may not read. It shows the granted prefixes below.
@@ -50,17 +50,17 @@ function Grants({ caller, scope, place: { follow } }) {
 }
 
 // Page lists one page of what is directly below the prefix.
-function Page({ caller, scope, place, writes, changed }) {
+function Page({ caller, scope, place, writes, isListStale }) {
   const [page, setPage] = useState(null);
   const [refreshes, setRefreshes] = useState(0);
   const loadedBy = useRef(); // each new reason to read the list comes with a new signal
   const problem = useRepeat(async (signal) => {
-    if (loadedBy.current === signal && !changed.current) return;
+    if (loadedBy.current === signal && !isListStale.current) return;
     loadedBy.current = null;
-    changed.current = false;
+    isListStale.current = false;
     setPage(await listPage(scope, place.after, signal));
     loadedBy.current = signal;
-  }, [scope, place.after, writes, refreshes, caller.subject], place.begins ? TYPING : 0);
+  }, [scope, writes, refreshes, caller.subject], place.begins ? TYPING : 0);
   const counts = page && list([
     page.folders.length && plural(page.folders.length, 'folder'), page.keys.length && plural(page.keys.length, 'key'),
   ].filter(Boolean));
@@ -124,14 +124,14 @@ function lineOf(event) {
 
 // Feed shows the newest changes. It has a fixed height, so the list below stays where it is. A new stream begins at
 // the present. Its event synced makes the list read again, so the list misses nothing.
-function Feed({ scope, place, changed }) {
+function Feed({ scope, place, isListStale }) {
   const [lines, setLines] = useState([]);
   const [broken, setBroken] = useState(false);
   const onEvents = (events) => {
     const fresh = events.map(lineOf).filter(Boolean).slice(-FEED_LINES).reverse();
     setBroken(false);
     if (!fresh.length) return;
-    changed.current = true;
+    isListStale.current = true;
     setLines((old) => [...fresh, ...old].slice(0, FEED_LINES));
   };
   const problem = useRepeat((signal) => watch(scope, onEvents, signal), []);

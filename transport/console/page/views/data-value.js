@@ -7,13 +7,14 @@ import { linkTo } from './data-place.js';
 import { TO_CHANGE, missing, read, useRepeat, write } from './data-requests.js';
 
 // useValue returns a key's value, which it checks once a second, or null before the first answer.
-function useValue(caller, key) {
+function useValue(caller, key, isListStale) {
   const [, redraw] = useState();
   const state = useRef({ value: null, begun: 0, shown: 0 }).current;
   const refresh = async (signal) => {
     const number = ++state.begun;
     const value = await read(key, state.value, signal);
     if (number < state.shown) return; // a later read was faster
+    if (state.value && state.value.etag !== value.etag) isListStale.current = true;
     Object.assign(state, { value, shown: number });
     redraw(number);
   };
@@ -28,9 +29,9 @@ export function Entry(props) {
     <p class="muted hint">The role ${caller.role} lacks the verb read for this key.</p>`;
 }
 
-function Value({ status, caller, place, onWrite }) {
+function Value({ status, caller, place, onWrite, isListStale }) {
   const { key } = place;
-  const { value, problem, refresh } = useValue(caller, key);
+  const { value, problem, refresh } = useValue(caller, key, isListStale);
   const [draft, setDraft] = useDraft(key);
   const [question, ask] = useState(null);
   const [done, setDone] = useState('');
@@ -55,8 +56,8 @@ function Value({ status, caller, place, onWrite }) {
   if (value && draft) body = html`<${Editor} name=${key} value=${value} draft=${draft} setDraft=${setDraft} change=${change} />`;
   else if (value?.etag) body = html`<${Content} name=${key} value=${value} />`;
   else if (value) body = html`<p class="muted hint">This key has no value.</p>`;
-  return html`<header><${Heading} step=${Boolean(draft) + String(value?.etag)}><code>${label(key)}</code></${Heading}>
-      <p class="muted done" role="status">${done}</p>
+  return html`<header><${Heading} step="${Boolean(draft)} ${Boolean(value?.etag)}"><code>${label(key)}</code></${Heading}>
+      <p class="muted report" role="status">${done}</p>
       ${value && !draft && html`<div class="buttons">${value.etag ? html`
         ${!whyNotEditable(value) && button('Edit', 'primary', () => setDraft(draftOf(value)))}
         <${FileButton} needs=${needs} onFile=${(file) => ask(replacement(key, value, file))}>Replace</${FileButton}>
@@ -81,7 +82,8 @@ const SHOWN = { json: 256 << 10, text: 256 << 10, bytes: 16 << 10 };
 // formsOf returns the forms in which a value can be shown. The first one suits the value best.
 function formsOf({ text, type }) {
   if (text === null) return ['bytes'];
-  if (text.length <= SHOWN.json && isJSON(text)) return /json/i.test(type ?? '') ? ['json', 'text', 'bytes'] : ['text', 'json', 'bytes'];
+  const hasStructure = text.length <= SHOWN.json && /^\s*[{[]/.test(text) && isJSON(text);
+  if (hasStructure) return /json/i.test(type ?? '') ? ['json', 'text', 'bytes'] : ['text', 'json', 'bytes'];
   return text.includes('\0') ? ['bytes', 'text'] : ['text', 'bytes'];
 }
 
