@@ -187,7 +187,9 @@ func TestConsoleKeepsBytes(t *testing.T) {
 	p := d.open(d.cluster.Nodes[0].URL(), "#/data")
 
 	p.openKey("order")
-	p.waitForText(".content", "{\n  \"id\": 9007199254740993,\n  \"price\": 1.10,")
+	if got, want := p.text(".content"), "{\n  \"id\": 9007199254740993,\n  \"price\": 1.10,"; !strings.HasPrefix(got, want) {
+		t.Errorf("the JSON view shows %q, want it to begin with %q", got, want)
+	}
 	p.inspect("data-json")
 	before := d.want("order", order)
 	p.click("button", "Edit")

@@ -60,7 +60,8 @@ function Value({ status, caller, place, onWrite, isListStale }) {
       <p class="muted report" role="status">${done}</p>
       ${value && !draft && html`<div class="buttons">${value.etag ? html`
         ${!whyNotEditable(value) && button('Edit', 'primary', () => setDraft(draftOf(value)))}
-        <${FileButton} needs=${needs} onFile=${(file) => ask(replacement(key, value, file))}>Replace</${FileButton}>
+        <${FileButton} needs=${needs} onFile=${(file) => { setDone(''); ask(replacement(key, value, file)); }}>
+          Replace</${FileButton}>
         ${button('Time to live', '', () => ask(expiry(key, value)))}
         ${button('Delete', 'dangerous', () => ask(removal(key, value)))}`
         : button('Create', '', () => { location.hash = linkTo({ ...place, create: true }); })}</div>`}</header>
