@@ -77,6 +77,24 @@ func (d *diagnosis) checkLeader() {
 	d.add(f)
 }
 
+// checkOwnMap finds a server that knows of a leader, but lacks its map. A coordinator does after each start, until it
+// has applied the log. Its status must not say that the cluster is healthy.
+func (d *diagnosis) checkOwnMap() {
+	c := &d.out.Cluster
+	if c.Leader == "" || c.BootstrapBlocked != "" || c.ID != "" && !d.isBehind {
+		return
+	}
+	f := Fault{
+		Code: "old-map", Level: Warning, Title: d.self + " does not have the current partition map.", Runbook: "One coordinator lags or fails",
+		Detail: "So this status may lack faults.", Wait: "A server that has just started gets the map within seconds.",
+		ToDo: fmt.Sprintf("Ask another server: `holdfast status --server ADDRESS`. If it lasts, check the disk and the network of %s.", d.self),
+	}
+	if d.byID[partition.NodeID(d.self)] != nil {
+		f.Runbook = "A node is slow"
+	}
+	d.add(f)
+}
+
 // checkCoordinators finds the faults of single coordinators in a group that has a leader.
 func (d *diagnosis) checkCoordinators() {
 	if d.out.Cluster.Leader == "" {

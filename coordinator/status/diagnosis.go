@@ -22,6 +22,7 @@ type facts struct {
 	events       mapjson.Events
 	certificates CertificateEnds // are those of this server
 	isHasty      bool            // the caller has not waited long for answers, and asks again soon
+	isBehind     bool            // the server lacks a map that a coordinator has reported
 }
 
 // diagnosis is a Status under construction.
@@ -50,7 +51,7 @@ func diagnose(f *facts) *Status {
 	// Causes come before their effects: the first fault that explains an absent node or a weak partition tells of it.
 	for _, check := range []func(){
 		d.checkFrozenMap, d.checkWaitingStarts, d.checkRefusals, d.checkCertificates, d.checkSlowNodes, d.checkAbsentNodes,
-		d.checkLeader, d.checkCoordinators, d.checkReports, d.checkPlacement, d.checkPeerAddresses, d.checkDisks, d.checkCorruptReplicas,
+		d.checkLeader, d.checkOwnMap, d.checkCoordinators, d.checkReports, d.checkPlacement, d.checkPeerAddresses, d.checkDisks, d.checkCorruptReplicas,
 		d.checkConnections, d.checkOtherPartitions, d.checkMoves, d.checkHotKeys, d.checkHTTPAddresses, d.checkSettings,
 	} {
 		check()

@@ -110,6 +110,10 @@ var faultCases = map[string]struct {
 	texts  []string // parts of the faults' texts
 }{
 	"healthy": {func(*scene) {}, "", nil},
+	"coordinator that has applied nothing": {func(s *scene) {
+		*s.m, s.self = partition.Map{}, "c2"
+		s.local.Cluster.ID = ""
+	}, "warning old-map", []string{"c2 does not have the current partition map"}},
 	"disk full": {func(s *scene) {
 		s.node(3).DiskFull, s.node(3).DiskFree, s.leader.Moves.NoRoom = true, 2<<20, []partition.NodeID{"n3"}
 	}, "critical disk-full", []string{"The disk of node n3 is full", "status 507", "2 MiB free", "`holdfast quarantine empty --server 10.0.0.3:7070`"}},

@@ -3,7 +3,7 @@ package status
 import (
 	"cmp"
 	"context"
-	"maps"
+	"fmt"
 	"slices"
 	"strconv"
 	"sync"
@@ -28,6 +28,8 @@ const (
 	pagePatience = 500 * time.Millisecond
 	// fullPatience is that time for a caller that asks only once, or seldom.
 	fullPatience = 1500 * time.Millisecond
+	// mapPatience is how long a server waits for a map that a coordinator has reported, and mapInterval how often it looks.
+	mapPatience, mapInterval = 500 * time.Millisecond, 20 * time.Millisecond
 )
 
 // Config says where a Gatherer gets its facts. Its functions are safe for concurrent use, and do not block.
@@ -76,6 +78,7 @@ type statusKey struct {
 	round               *round
 	coordinators, nodes bool // all have answered
 	patience            time.Duration
+	isBehind            bool // the server lacks a map that a coordinator has reported
 }
 
 // NewGatherer returns a gatherer that has asked nothing yet. Call Close at the end.
@@ -111,16 +114,33 @@ func (g *Gatherer) status(ctx context.Context, maxAge, patience time.Duration) (
 	}
 	nodes := g.nodes.poll(r.began, func() ([]httprelay.Server, string) { return local.liveDataNodes(), "/v1/report" })
 	key := statusKey{round: r, coordinators: r.wait(ctx, patience), nodes: nodes.wait(ctx, patience), patience: patience}
-	if local, err = g.config.Local(); cmp.Or(err, context.Cause(ctx)) != nil {
+	if local, key.isBehind, err = g.awaitMap(ctx); cmp.Or(err, context.Cause(ctx)) != nil {
 		return nil, cmp.Or(err, context.Cause(ctx))
 	}
 	return g.response.Get(key, func() []byte {
 		f := g.collectFacts(local)
-		f.isHasty = patience < fullPatience
+		f.isHasty, f.isBehind = patience < fullPatience, key.isBehind
 		s := diagnose(f)
 		g.estimateRates(s)
 		return httpguard.MarshalJSON(s)
 	}), nil
+}
+
+// awaitMap returns what the server knows once it has the newest map that a coordinator has reported, or after
+// mapPatience. An older map may have a node in sync that has restarted since.
+func (g *Gatherer) awaitMap(ctx context.Context) (local Local, isBehind bool, err error) {
+	reports := (&facts{coordinators: g.coordinators.answers()}).reports()
+	isNewer := func(r *CoordinatorReport) bool {
+		return r.Cluster.ID == local.Map.ClusterID && r.Cluster.Version > local.Map.Version
+	}
+	for began := time.Now(); ; <-time.After(mapInterval) {
+		if local, err = g.config.Local(); err != nil {
+			return local, false, err
+		}
+		if isBehind = slices.ContainsFunc(reports, isNewer); !isBehind || time.Since(began) >= mapPatience || ctx.Err() != nil {
+			return local, isBehind, nil
+		}
+	}
 }
 
 // pollCoordinators returns the current round of requests to the other coordinators.
@@ -156,12 +176,13 @@ func (g *Gatherer) coordinatorReports(local Local) map[string]answer[Coordinator
 	if g.config.OwnReport != nil {
 		answers[g.config.Self] = answer[CoordinatorReport]{value: g.config.OwnReport(g.events.all().LastEvent)}
 	}
-	maps.DeleteFunc(answers, func(_ string, a answer[CoordinatorReport]) bool { // another cluster may have the address now
-		return a.value != nil && a.value.Cluster.ID != "" && local.Cluster.ID != "" && a.value.Cluster.ID != local.Cluster.ID
-	})
-	for _, a := range answers {
-		if a.value != nil {
-			g.events.add(a.value)
+	for id, a := range answers {
+		switch r := a.value; {
+		case r == nil:
+		case r.Cluster.ID != "" && local.Cluster.ID != "" && r.Cluster.ID != local.Cluster.ID:
+			answers[id] = answer[CoordinatorReport]{err: fmt.Errorf("coordinator %s: another cluster has its address", id)}
+		default:
+			g.events.add(r)
 		}
 	}
 	return answers
@@ -209,7 +230,7 @@ func (g *Gatherer) parts(ctx context.Context, part string) (*gatheredParts, erro
 	out, answers := &gatheredParts{Map: local.Map, Missing: []partition.NodeID{}}, p.answers()
 	for i := range local.Map.Nodes {
 		id := local.Map.Nodes[i].ID
-		if a := answers[string(id)]; a.value != nil {
+		if a := answers[string(id)]; a.value != nil && a.value.Node == id { // a node does not speak for another
 			out.Reports, out.ArrivedAt = append(out.Reports, a.value), append(out.ArrivedAt, a.at)
 		} else {
 			out.Missing = append(out.Missing, id)

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -49,7 +50,7 @@ func newGathering(t *testing.T, nodes int) *gathering {
 	g.m.Nodes, g.local.HasDataNodes = nil, true
 	for i := range nodes {
 		id := fmt.Sprint("n", i+1)
-		g.servers = append(g.servers, g.serve("Holdfast-Node", id, Report{}))
+		g.servers = append(g.servers, g.serve("Holdfast-Node", id, Report{Node: partition.NodeID(id)}))
 		g.m.Nodes = append(g.m.Nodes, partition.Node{ID: partition.NodeID(id), HTTPAddr: g.servers[i].addr})
 	}
 	client := httprelay.NewClient(nil, memhttp.Dial)
@@ -284,6 +285,72 @@ func TestMovesHaveRateAndTimeLeft(t *testing.T) {
 		}
 		if v := copyFor(11, 50); v.Rate != 50 || v.TimeLeft != mapjson.Seconds(8*time.Second) {
 			t.Errorf("with a higher throttle: got %v bytes/s and %v left, want 50 and 8s", v.Rate, time.Duration(v.TimeLeft))
+		}
+	})
+}
+
+// A script that restarts nodes in turn must not get "healthy" from a map that is older than the last restart.
+func TestStatusOfOldMapIsDegraded(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := newGathering(t, 4)
+		g.leader.Cluster.Version++
+		g.coordinator.value.Store(*g.leader)
+		if s, took := g.status("?fresh=true"); !s.IsDegraded() || s.Faults[0].Code != "old-map" || took != mapPatience {
+			t.Errorf("got %+v after %v, want old-map after a wait for the map", s.Faults, took)
+		}
+		g.m.Version++
+		if s, _ := g.status("?fresh=true"); s.IsDegraded() {
+			t.Errorf("with the leader's map: got %+v, want no fault", s.Faults)
+		}
+	})
+}
+
+func TestCoordinatorOfAnotherClusterIsNoSource(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := newGathering(t, 4)
+		g.leader.Cluster.ID = "xyz"
+		g.coordinator.value.Store(*g.leader)
+		if s, _ := g.status("?fresh=true"); !s.IsDegraded() || s.Faults[0].Code != "no-report" {
+			t.Errorf("got %+v, want no-report", s.Faults)
+		}
+	})
+}
+
+func TestHarmfulReportsAreLeftOut(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := newGathering(t, 4)
+		g.servers[1].value = atomic.Value{}
+		for _, report := range []string{
+			`{"node":"n2","figures":{"started":"2030-01-01T00:00:00+24:00"}}`,
+			`{"node":"n2","figures":{"version":"` + strings.Repeat("x", 4<<10) + `"}}`,
+			`{"node":"n2","traffic":{"steps":[` + strings.Repeat("{},", 200_000) + `{}]}}`,
+		} {
+			g.servers[1].value.Store(json.RawMessage(report))
+			if s, _ := g.status("?fresh=true"); s.Nodes[0].Figures == nil || s.Nodes[1].Figures != nil {
+				t.Errorf("the status has the figures of %.80s, or lacks the others", report)
+			}
+		}
+		g.servers[1].value.Store(json.RawMessage(`{"node":"n1","load":{"replicas":[{"partition":3,"keys":77}]}}`))
+		if body := g.get("/v1/load", "").Body.String(); strings.Contains(body, "77") {
+			t.Errorf("got %s, want nothing that n2 says in the name of n1", body)
+		}
+	})
+}
+
+func TestRequestsToStuckNodesEndWithTheLastCaller(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := newGathering(t, 4*maxRequests)
+		for _, s := range g.servers {
+			s.delay.Store(int64(time.Hour))
+		}
+		g.status("")
+		pass(time.Minute)
+		if !slices.ContainsFunc(g.servers, func(s *fakeServer) bool { return s.requests.Load() == 0 }) {
+			t.Error("all nodes were asked, want no request after the answers were dropped")
 		}
 	})
 }

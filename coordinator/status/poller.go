@@ -107,6 +107,13 @@ func (p *poller[T]) poll(now time.Time, question func() (servers []httprelay.Ser
 // ask sends one request, and stores its result.
 func (p *poller[T]) ask(s httprelay.Server, path string, a *answer[T]) {
 	p.slots <- struct{}{} // at the end of the workers, all requests fail at once, and free their slots
+	p.mu.Lock()
+	isWanted := p.mu.servers[s] == a
+	p.mu.Unlock()
+	if !isWanted { // without this, requests to stuck servers would queue up faster than they time out
+		<-p.slots
+		return
+	}
 	if p.query != nil {
 		path += p.query(s)
 	}

@@ -1,6 +1,9 @@
 package status
 
 import (
+	"encoding/json"
+	"errors"
+	"fmt"
 	"time"
 
 	"github.com/holdfast-io/holdfast/partition"
@@ -15,6 +18,30 @@ type Report struct {
 	Traffic *NodeTraffic `json:"traffic,omitempty"`
 	Load    *NodeLoad    `json:"load,omitempty"`
 	HotKeys *HotKeys     `json:"hot_keys,omitempty"`
+}
+
+// UnmarshalJSON refuses a report that could harm the server that gathers it. It limits each part to about twice its
+// largest real size, because a list can take over 100 times the memory of its JSON.
+func (r *Report) UnmarshalJSON(text []byte) error {
+	var raw struct {
+		Node, Figures, Traffic, Load json.RawMessage
+		HotKeys                      json.RawMessage `json:"hot_keys"`
+	}
+	err := json.Unmarshal(text, &raw)
+	decode := func(name string, part json.RawMessage, limit int, into any) {
+		if len(part) > limit {
+			err = fmt.Errorf("the part %s of the report has %d bytes: want at most %d", name, len(part), limit)
+		} else if part != nil && err == nil {
+			err = json.Unmarshal(part, into)
+		}
+	}
+	decode("node", raw.Node, 1<<10, &r.Node)
+	decode("figures", raw.Figures, 2<<10, &r.Figures)
+	decode("traffic", raw.Traffic, 512<<10, &r.Traffic)
+	decode("load", raw.Load, 16<<20, &r.Load)
+	decode("hot_keys", raw.HotKeys, 1<<20, &r.HotKeys)
+	_, unfit := json.Marshal(r.Figures) // a status repeats the figures, and Go parses times that it does not encode
+	return errors.Join(err, unfit)
 }
 
 // Figures are the current figures of a data node. Sizes are in bytes, and rates are per second. A figure that

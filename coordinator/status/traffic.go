@@ -82,7 +82,7 @@ func (s *trafficSums) merge(parts *gatheredParts, now time.Time, steady time.Dur
 		end = max(current-maxLateSlots, min(end, c.next+c.shift)) // a slot that lacks a node would look like a drop
 	}
 	slices.Sort(missing)
-	maps.DeleteFunc(s.slots, func(slot int64, _ *Counts) bool { return slot < current-maxLateSlots-TrafficSteps })
+	maps.DeleteFunc(s.slots, func(slot int64, _ *Counts) bool { return slot < current-maxLateSlots-TrafficSteps || slot > current+1 })
 	maps.DeleteFunc(s.cursors, func(_ partition.NodeID, c trafficCursor) bool { return now.Sub(c.at) > 2*TrafficSteps*TrafficStep })
 
 	out := &Traffic{MissingNodes: missing}

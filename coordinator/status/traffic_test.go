@@ -132,3 +132,11 @@ func FuzzMergeReports(f *testing.F) {
 		}
 	})
 }
+
+func TestTrafficKeepsNoStepsOfTheFuture(t *testing.T) {
+	t.Parallel()
+	s := newTestSums()
+	if s.after(0, readsReport("n1", "A", 0, -1e6, 10, 20)); len(s.slots) > 0 {
+		t.Errorf("got %d slots, want none: they would never be dropped", len(s.slots))
+	}
+}
