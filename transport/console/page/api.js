@@ -55,6 +55,8 @@ function useEvent(target, type, read) {
 
 export const useQuestion = () => useEvent(session, 'change', () => question);
 export const useVisible = () => useEvent(document, 'visibilitychange', () => !document.hidden);
+const darkScheme = matchMedia('(prefers-color-scheme: dark)');
+export const useDark = () => useEvent(darkScheme, 'change', () => darkScheme.matches);
 export const useHash = () => useEvent(window, 'hashchange', () => location.hash);
 
 // request returns the response, or throws a Problem. After 401 it asks for a token, and repeats the request.

@@ -1,6 +1,6 @@
 // The shell: navigation, the token, the state of the connection, and the view that the address names.
 import { askForToken, useHash, usePoll, useQuestion } from './api.js';
-import { Dialog, LEVELS, Prose, can, duration, hasKeys, html, isLive, link, sentence, useEffect, useRef } from './ui.js';
+import { Dialog, LEVELS, Prose, can, hasKeys, html, isLive, link, seconds, sentence, useEffect, useRef } from './ui.js';
 import { render } from './vendor/preact-htm.js';
 import { Data } from './views/data.js';
 import { Events } from './views/events.js';
@@ -19,7 +19,7 @@ const VIEWS = [
   { id: 'hot', title: 'Hot keys', View: HotKeys, keys: true },
 ];
 
-// OLD is the age in milliseconds from which the page says how old its data or the map is.
+// OLD is the age in milliseconds from which the page says how old the map is.
 const OLD = 3000;
 
 function App() {
@@ -85,7 +85,7 @@ function SignIn({ question }) {
 
 function MapAge({ status }) {
   const age = Date.parse(status.time) - Date.parse(status.map_time);
-  const old = status.map_time ? age >= OLD && `${duration(age)} old` : 'not confirmed by a leader';
+  const old = status.map_time ? age >= OLD && `${seconds(age)} old` : 'not confirmed by a leader';
   return html`<span class="via">via ${status.via}</span>
     <span>map ${status.cluster.version}${old && html`, <span class="old">${old}</span>`}</span>`;
 }
@@ -103,7 +103,7 @@ function Lost({ connection: { problem, received }, status }) {
   const address = (n) => `${location.protocol}//${n.http_addr}/${location.hash}`;
   return html`<footer class="lost">
     <b role="alert">${problem.status ? sentence(problem.detail) : `${status?.via ?? 'The server'} does not answer.`}</b>
-    <span>What you see is ${duration(Math.ceil((Date.now() - received) / 1000) * 1000)} old. The page keeps asking.</span>
+    <span>What you see is ${seconds(Date.now() - received)} old. The page keeps asking.</span>
     ${others.length > 0 && hasKeys(status) && html`<span>Open the console at${others.map((n) => html` <a href=${address(n)}>${n.id}</a>`)}</span>`}
   </footer>`;
 }

@@ -49,7 +49,7 @@ export function nodeCommands(status, n, load) {
     effects: [...moving, `${n.id} stays in the cluster without replicas. Undrain gives it its share again.`],
   };
   const undrain = {
-    ...of('Undrain'), short: 'Give it its share of the replicas again.',
+    ...of('Undrain'), short: 'Give it replicas again.',
     effects: [`${n.id} stops ${n.membership === 'removing' ? 'leaving the cluster' : 'draining'}.`, 'Replicas move back to it. Requests go on.'],
   };
   const weight = {
@@ -94,6 +94,7 @@ export function rebalanceCommands({ paused, throttle }) {
     command: (v) => `holdfast throttle ${kib(v) % 1024 ? `${kib(v)}KiB` : `${kib(v) / 1024}${kib(v) ? 'MiB' : ''}`}`,
     effects: (v) => [
       v > 0 ? `A node sends 1 GiB in ${duration(1024e3 / v)}. 0 means no limit.` : 'Moves have no limit.',
+      'The limit also spaces the starts of moves, so a low one delays even small replicas.',
       'A higher limit ends moves sooner, and may slow requests.',
     ],
   };

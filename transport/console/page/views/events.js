@@ -34,13 +34,19 @@ export function Events({ status, params }) {
       <button class="button" onClick=${() => setLimit(limit + 4 * PAGE)}>Show older events</button></p>`}</section>`;
 }
 
-// fold joins neighbours that say the same about different subjects. Twenty moves are one line then.
+// fold joins neighbours that say the same about different subjects, and runs of ordinary moves. Otherwise one drain would
+// push everything else out of sight.
 export function fold(events) {
   const groups = [];
   for (const e of events) {
     const last = groups.at(-1);
-    if (last?.kind === e.kind && last.text === e.text && last.subject !== e.subject) last.subjects.add(e.subject);
-    else groups.push({ ...e, subjects: new Set([e.subject]) });
+    const alike = last?.kind === e.kind && last.level === e.level, isRoutine = e.kind === 'move' && e.level === 'info';
+    if (alike && (isRoutine || (last.text === e.text && last.subject !== e.subject))) {
+      last.subjects.add(e.subject);
+      last.unsaid += Number(isRoutine);
+    } else {
+      groups.push({ ...e, subjects: new Set([e.subject]), unsaid: 0 });
+    }
   }
   return groups;
 }
@@ -52,14 +58,15 @@ export function EventList({ status, of, shown, kind = '' }) {
     <time datetime=${e.time}>${when(Date.parse(e.time), Date.parse(status.time))}</time><span class="kind">${e.kind}</span>
     <span class="subject"><${Subject} e=${e} /></span>
     <span class="what"><${Prose} text=${sentence(e.text)} />
-      ${e.took > 0 && html` <span class="muted">${duration(e.took * 1000)}</span>`}</span></li>`)}</ul>`;
+      ${e.unsaid > 0 ? html` <a class="muted" href=${link('events', { kind: e.kind })}>And ${count(e.unsaid)} more.</a>`
+        : e.took > 0 && html` <span class="muted">Took ${duration(e.took * 1000)}.</span>`}</span></li>`)}</ul>`;
 }
 
 function Subject({ e }) {
   const partition = /^partition-(\d+)$/.exec(e.subject), node = e.nodes.includes(e.subject);
   if (e.subjects?.size > 1) {
-    const names = partition || e.subjects.size > 3 ? plural(e.subjects.size, partition ? 'partition' : (node ? 'node' : 'subject'))
-      : [...e.subjects].sort().join(', ');
+    const few = e.subjects.size <= 3 && e.kind !== 'move';
+    const names = few ? [...e.subjects].sort().join(', ') : (e.kind === 'node' ? plural(e.subjects.size, 'node') : 'several');
     return html`<a href=${link('events', { kind: e.kind })}>${names}</a>`;
   }
   if (partition) return partitionLink(partition[1]);

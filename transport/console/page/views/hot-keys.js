@@ -1,9 +1,9 @@
 // Hot keys: the keys and partitions that take most of the cluster's work.
 import { useLoad, usePartitions, usePoll } from '../api.js';
 import { Bar, Choice, Failure, Prose, Table, bytes, duration, go, html, known, link, nodeLink } from '../ui.js';
-import { partitionLink, perSecond, percent } from '../ui.js';
+import { partitionLink, perSecond, percent, rate } from '../ui.js';
 
-const ROWS = 20;
+const ROWS = 15;
 
 export function HotKeys({ status, params }) {
   const by = params.by === 'traffic' ? 'traffic' : 'requests';
@@ -49,5 +49,6 @@ function Summary({ status, hot, first, by }) {
   const share = Math.min(1, first[by] / hot.data[by]);
   return html`<h1>The busiest key gets ${share < 0.01 ? 'less than 1 %' : percent(share)} of all ${by === 'requests' ? by : 'bytes'}</h1>
     <p class="lead">${first.key ? html`<code>${first.key}</code>` : 'It'} is in ${partitionLink(first.partition)}.
+      ${` It gets ${rate(first.requests)} requests and ${bytes(first.traffic)} per second; ${percent(first.read_share)} are reads.`}
       ${fault && html` <b><${Prose} text=${fault.title} /></b> <${Prose} text=${fault.todo} />`}</p>`;
 }

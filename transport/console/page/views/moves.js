@@ -1,5 +1,5 @@
 // Moves: the replicas and primary roles that change their node.
-import { Bar, Table, bytes, count, duration, html, known, partitionLink } from '../ui.js';
+import { Bar, Table, bytes, count, html, known, partitionLink, seconds } from '../ui.js';
 import { cancelCommand, rebalanceCommands } from './commands.js';
 
 // routeOf says in few words what moves where.
@@ -21,7 +21,7 @@ const Progress = ({ m }) => html`<span class="progress"><${Bar} part=${copiedOf(
 function TimeLeft({ m }) {
   if (m.stuck_reason) return html`<span class="state warn">stuck</span>`;
   if (m.step !== 'copy') return m.step === 'end' ? 'ending' : 'handing over';
-  return m.progress.wait_reason ? 'waiting' : known(m.time_left, (s) => `${duration(Math.max(1, Math.round(s)) * 1000)} left`);
+  return m.progress.wait_reason ? 'waiting' : known(m.time_left, (s) => `${seconds(s * 1000)} left`);
 }
 
 export function MovesHeading({ status: { moves, planned_moves: planned, rebalance } }) {

@@ -1,7 +1,7 @@
 // Nodes and moves: the nodes' figures, and what an operator does with them.
 import { useEvents, useLoad } from '../api.js';
-import { Bar, Facts, LEVELS, Prose, Table, bytes, count, duration, hasKeys, html, isLive, known, link } from '../ui.js';
-import { perSecond, plural, useState } from '../ui.js';
+import { Bar, Facts, LEVELS, Prose, Table, bytes, count, hasKeys, html, isLive, known, link } from '../ui.js';
+import { perSecond, plural, seconds, useState } from '../ui.js';
 import { nodeCommands, useCommands } from './commands.js';
 import { EventList, concerns, fold } from './events.js';
 import { Moves } from './moves.js';
@@ -25,7 +25,7 @@ export function stateOf(n) {
   return n.membership === 'active' ? 'live' : n.membership;
 }
 
-const since = (status, time) => duration(Math.max(1, Math.round((Date.parse(status.time) - Date.parse(time)) / 1000)) * 1000);
+const since = (status, time) => seconds(Date.parse(status.time) - Date.parse(time));
 
 export function Nodes({ status, caller, params }) {
   const [button, dialog] = useCommands(caller);

@@ -25,15 +25,17 @@ export function Overview({ status }) {
     </div>`;
 }
 
-// Advice has the labelled lines of a fault.
-function Advice({ fault }) {
-  const line = (name, text, kind) => text && [name, html`<${Prose} text=${text} />`, kind];
+// Advice has the labelled lines of a fault. The details come last: their length changes, and must not move the rest.
+function Advice({ fault: { todo, wait, risk, detail, runbook } }) {
+  const prose = (text) => html`<${Prose} text=${text ?? ''} />`;
+  const [, first, rest] = /^((?:[^`]|`[^`]*`)*?\.(?= |$))?(.*)$/s.exec(todo);
   return html`<${Facts} kind="facts advice" of=${[
-    line(fault.level === 'info' ? 'To do' : 'Do now', fault.todo, 'do'), line('If you wait', fault.wait), line('Risk', fault.risk),
+    todo && ['Do now', html`<b>${prose(first)}</b>${prose(rest)}`],
+    wait && ['If you wait', prose(wait)],
+    risk && ['Risk', prose(risk)],
+    (detail || runbook) && ['Details', html`${prose(detail)}${runbook && ` Runbook: “${runbook}”.`}`, 'muted'],
   ]} />`;
 }
-
-const Runbook = ({ fault }) => fault.runbook && html` <span class="muted">Runbook: “${fault.runbook}”.</span>`;
 
 // Verdict is the first thing to read: what is wrong, what to do, and what still works.
 function Verdict({ status }) {
@@ -42,14 +44,13 @@ function Verdict({ status }) {
   const [, title, detail] = /^([^:.]*)[:.]?\s*(.*)$/s.exec(status.summary ?? '');
   return html`<section class="verdict ${LEVELS[worst?.level] ?? ''}">
       <div><h1 aria-live="polite"><${Prose} text=${worst?.title ?? title} /></h1>
-        ${worst ? html`<p><${Prose} text=${worst.detail ?? ''} /><${Runbook} fault=${worst} /></p><${Advice} fault=${worst} />`
-          : html`<p>${detail && sentence(detail)}</p><${Identity} status=${status} />`}</div>
+        ${worst ? html`<${Advice} fault=${worst} />` : html`<p>${detail && sentence(detail)}</p><${Identity} status=${status} />`}</div>
       <${Served} status=${status} />
     </section>
     ${others.length > 0 && html`<ul class="faults">${others.map((f) => html`<li key=${f.code + f.nodes} class=${LEVELS[f.level]}>
       <details><summary><span class="state">${LEVELS[f.level] ? 'Also' : 'Note'}</span>
           <span><b><${Prose} text=${f.title} /></b> <span class="muted">To do:</span> <${Prose} text=${f.todo} /></span></summary>
-        <p><${Prose} text=${f.detail ?? ''} /><${Runbook} fault=${f} /></p><${Advice} fault=${{ ...f, todo: '' }} /></details></li>`)}
+        <${Advice} fault=${{ ...f, todo: '' }} /></details></li>`)}
     </ul>`}`;
 }
 
@@ -88,7 +89,7 @@ function NodeCard({ status, n }) {
     html`${used && total ? percent(used / total) : '–'}<${Bar} part=${used / total} level=${level} />`];
   const keys = hasKeys(status);
   return html`<li class="card ${levelOf(status, n)}">
-    <h3><a href=${link('nodes', { node: n.id })}>${n.id}</a><span class="muted">${n.zone}</span>
+    <h3><a href=${link('nodes', { node: n.id })}>${n.id}</a><span class="muted">${n.zone && `zone ${n.zone}`}</span>
       <span class="state">${stateOf(n)}</span></h3>
     <${Facts} of=${[
       keys && ['Requests', known(f.requests, perSecond)],

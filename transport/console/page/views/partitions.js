@@ -92,7 +92,6 @@ const laggardsOf = (p) => [...p.replicas.filter((id) => id !== p.primary && !p.i
 
 function List({ status, rows, params, selected }) {
   const [limit, setLimit] = useState(PAGE);
-  const behind = (p) => laggardsOf(p).length > 0 && html` <span class="muted">${list(laggardsOf(p))} not in sync</span>`;
   const figures = [
     ['Keys', (p) => known(p.keys, count), 'number wide steady'],
     ['Size', (p) => known(p.bytes, bytes), 'number wide steady'],
@@ -102,7 +101,8 @@ function List({ status, rows, params, selected }) {
       ['Partition', (p) => html`<a href=${link('partitions', { ...params, id: p.id, key: '' })}>partition-${p.id}</a>`],
       ['State', (p) => STATES[p.state]],
       ['Primary', (p) => (p.primary ? html`${p.primary}${p.state === 'none' && html` <span class="muted">down</span>`}` : '–')],
-      ['Secondaries', (p) => html`${secondariesOf(p).join(', ')}${behind(p)}`, 'wide'],
+      ['Secondaries', (p) => secondariesOf(p).join(', ') || '–', 'wide'],
+      ['Not in sync', (p) => laggardsOf(p).join(', ') || '–', 'wide'],
       ['Epoch', (p) => p.epoch, 'number wide'],
       ...(hasKeys(status) ? figures : []),
     ]} />
@@ -120,6 +120,8 @@ function Details({ status, p, live, located, name }) {
     moving: ['', `In sync. Moving: ${p.move && routeOf(p.move)}.`],
     sync: ['', 'All replicas are in sync.'],
   }[p.state];
+  const reader = secondariesOf(p).includes(status.via) ? `${status.via} answers a read itself, while it has a grant from ${p.primary}.`
+    : `${p.primary} answers a read.`;
   return html`<h2>partition-${p.id}</h2>
     <p class="state ${level}">${text}</p>
     <${Facts} of=${[
@@ -135,7 +137,7 @@ function Details({ status, p, live, located, name }) {
     <ul class="steps" aria-live=${located ? 'polite' : 'off'}>
       ${located && html`<li>${located.tag ? html`The hash tag <code>${located.tag}</code>` : 'The key'} has slot ${count(located.slot)},
         ${' '}in partition-${p.id}.</li>`}
-      ${hasKeys(status) && p.state !== 'none' && html`<li>A read ends at ${p.primary}.</li>
+      ${hasKeys(status) && p.state !== 'none' && html`<li>${reader}</li>
         <li>A write ${p.state === 'blocked' ? 'gets 503' : `is acknowledged when it is on the disk of ${list(p.inSync)}`}.</li>`}
     </ul>
     <p class="more"><a href=${link('events', { about: `partition-${p.id}` })}>Events of this partition</a></p>`;

@@ -17,31 +17,34 @@ function seriesOf(traffic) {
   return Object.fromEntries(names.map((name) => [name, values(name)]));
 }
 
-function marksOf(events = []) {
-  return events.filter((e) => ['failover', 'restart', 'move'].includes(e.kind)).reverse().map((e) => {
-    const to = Date.parse(e.time) / 1000;
-    return { kind: e.kind, from: to - (e.took ?? 0), to };
-  });
+// marksOf returns what the charts mark. A move under way lasts from its newest event to the end of the axis.
+function marksOf(events = [], moves) {
+  const moving = new Set(moves.map((m) => m.partition));
+  return events.filter((e) => ['failover', 'restart', 'move'].includes(e.kind)).map((e) => {
+    const time = Date.parse(e.time) / 1000, open = e.kind === 'move' && e.partitions.filter((id) => moving.delete(id)).length > 0;
+    return { kind: e.kind, from: time - (e.took ?? 0), to: open ? Infinity : time };
+  }).sort((a, b) => (b.kind === 'move') - (a.kind === 'move')); // the other marks lie above those of moves
 }
 
 export function Traffic({ status, events }) {
   const [at, setAt] = useState(null);
   const { data: traffic, problem } = usePoll('/v1/traffic', { every: STEP });
   const s = useMemo(() => seriesOf(traffic), [traffic]);
-  const marks = useMemo(() => marksOf(events), [events]);
+  const marks = useMemo(() => marksOf(events, status.moves), [events, status.moves.length]);
 
   // A young cluster gets a shorter axis, so that its first minute is more than a dot.
   const now = Date.parse(status.time) / 1000;
-  const minutes = [5, 15, 30].find((m) => !(s.time[0] < now - m * 60)) ?? 60;
+  const minutes = Math.min(60, Math.max(2, Math.ceil((now - (s.time[0] ?? now)) / 60)));
   const shared = { span: [now - minutes * 60, now], time: s.time, marks, onHover: setAt };
   const hovered = s.time[at] ? at : null;
 
   const line = (name, data, colour, format) => ({
     name, data, colour, reading: data.some(Boolean) && known(data.at(hovered ?? -1), format),
   });
-  const failures = FAILURES.map(([name, code, colour]) => {
-    const total = STEP * sum(s[name]);
-    return { name: code, data: s[name], colour, reading: total > 0 && (hovered === null ? count(total) : perSecond(s[name][hovered])) };
+  // The bars are stacked: each includes those that are drawn over it.
+  const failures = FAILURES.map(([name, code, colour], i) => {
+    const total = STEP * sum(s[name]), data = s.time.map((t, step) => sum(FAILURES.slice(i).map(([other]) => s[other][step])) || null);
+    return { name: code, data, colour, reading: total > 0 && (hovered === null ? count(total) : perSecond(s[name][hovered])) };
   });
   const latency = (kind, title) => html`<${Chart} ...${shared} title=${title} log
     note=${traffic && !s[`${kind}_p50`].some(Boolean) && `No ${kind}s`}
