@@ -27,6 +27,9 @@ const (
 	probeTimeout = time.Second
 	// clientTimeout is the time in which a caller must send its body, and take each part of the response.
 	clientTimeout = time.Minute
+	// exchangeTimeout limits the time until the response begins. It ends a body that the receiver does not take: the
+	// relay then reads nothing from the caller, and so does not even notice that the caller has gone.
+	exchangeTimeout = clientTimeout + silenceTimeout
 )
 
 // These are the paths that only one kind of server has. Each stands for the paths below it too.
@@ -158,19 +161,23 @@ func (x *exchange) rewrite(r *httputil.ProxyRequest) {
 	}
 }
 
+var errStuck = errors.New("the server has stopped receiving and sending")
+
 // RoundTrip implements http.RoundTripper.
 func (x *exchange) RoundTrip(r *http.Request) (*http.Response, error) {
-	ctx, cancel := context.WithCancel(r.Context()) // the caller's request ends the context at the latest
+	ctx, cancel := context.WithCancelCause(r.Context()) // the caller's request ends the context at the latest
+	giveUp := func() { cancel(errStuck) }
+	defer time.AfterFunc(exchangeTimeout, giveUp).Stop()
 	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { x.isSent.Store(true) }})
 	response, err := x.relay.Client.send(x.to, r.WithContext(ctx))
 	if err != nil {
-		cancel()
+		cancel(err)
 		return nil, err
 	}
 	for name := range response.Header {
 		delete(x.header, name) // ReverseProxy would add a second value
 	}
-	response.Body = &watchedBody{response.Body, cancel}
+	response.Body = &watchedBody{response.Body, giveUp}
 	return response, nil
 }
 

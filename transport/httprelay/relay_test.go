@@ -251,6 +251,26 @@ func TestLostResponseIsOutcomeUnknown(t *testing.T) {
 	}
 }
 
+// net/http waits for a response only after it has sent the whole body, and sends without a time limit.
+func TestServerThatTakesNoBodyIsGivenUp(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newTestCluster(t)
+		n1, _ := c.startNode("n1", func(http.ResponseWriter, *http.Request) {
+			<-time.After(2 * exchangeTimeout)
+			panic(http.ErrAbortHandler)
+		})
+		c1, began := c.start(certs.Coordinator, "c1"), time.Now()
+		c1.relayTo(n1.Server)
+		response := c.newBrowser("anna").open(c1, "PUT", "/v1/kv/a", strings.NewReader(strings.Repeat("x", 8<<20)))
+		defer response.Body.Close()
+		if took := time.Since(began); response.StatusCode != 504 || took > exchangeTimeout+time.Second {
+			t.Errorf("got %d after %v, want 504 after %v", response.StatusCode, took, exchangeTimeout)
+		}
+		<-time.After(2 * exchangeTimeout) // the time is virtual; the node's handler ends
+	})
+}
+
 // watchUntilRefused sends a line every 10 s, and the reason when the caller loses its right.
 func watchUntilRefused(n **testServer) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
