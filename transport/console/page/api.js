@@ -14,7 +14,9 @@ export class Problem extends Error {
 
 async function problemOf(response) {
   const body = await response.json().catch(() => null); // a proxy answers with HTML
-  return new Problem(response.status, body?.code ?? '', body?.detail ?? `The server answered with status ${response.status}.`);
+  const isFromHoldfast = response.headers.has('Holdfast-Node') || response.headers.has('Holdfast-Coordinator');
+  const code = isFromHoldfast ? body?.code : '';
+  return new Problem(response.status, code ?? '', body?.detail ?? `The server answered with status ${response.status}.`);
 }
 
 // The token lives in this variable alone, so it ends with the tab.

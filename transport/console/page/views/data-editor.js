@@ -26,6 +26,9 @@ export function useDraft(key) {
   }];
 }
 
+// isCurrent is false if the visitor has left a slow save, come back, and typed more. That text is not saved.
+const isCurrent = (key, id) => drafts.get(key)?.id === id;
+
 // draftOf begins with the stored text, never with its JSON view.
 export const draftOf = (seen) => ({ seen, text: seen.text, type: seen.type });
 
@@ -65,7 +68,7 @@ export function Editor({ name, value, draft, setDraft, change }) {
   const { seen, text, type, id } = draft;
   const { busy, problem, submit } = useSubmit(draft, async () => {
     await change(() => write(name, seen, put(fromText(text), { type }), id), 'Saved.');
-    setDraft(null);
+    if (isCurrent(name, id)) setDraft(null);
   });
   const mayBeOwnChange = busy || (problem && isUnknown(problem));
   const conflict = value.etag !== seen.etag && !mayBeOwnChange;
@@ -111,16 +114,21 @@ function Conflict({ seen, value, onGoOn, onDiscard }) {
 const MAX_VALUE = 8 << 20;
 
 // FileButton lets the visitor choose a file, and calls onFile({ name, size, data }). A file that is too large has no data.
+// It calls the onFile of the moment of the click: the value may change unseen while the file chooser covers the page.
 export function FileButton({ needs, onFile, children }) {
-  const input = useRef();
+  const input = useRef(), atClick = useRef();
+  const choose = () => {
+    atClick.current = onFile;
+    input.current.click();
+  };
   const chosen = async ({ target }) => {
     const [file] = target.files;
     const data = file.size > MAX_VALUE ? undefined : fromArray(new Uint8Array(await file.arrayBuffer()));
     target.value = ''; // the same file can be chosen again
-    onFile({ name: file.name, size: file.size, type: file.type, data });
+    (atClick.current ?? onFile)({ name: file.name, size: file.size, type: file.type, data });
   };
   return html`<input ref=${input} type="file" hidden onChange=${chosen} />
-    <${Action} needs=${needs} allowed=${!needs} onClick=${() => input.current.click()}>${children}</${Action}>`;
+    <${Action} needs=${needs} allowed=${!needs} onClick=${choose}>${children}</${Action}>`;
 }
 
 // commandLine returns a command for a key. rest is quoted already.
@@ -156,7 +164,7 @@ export function Create({ caller, place, onWrite }) {
   useEffect(() => () => { isOpen.current = false; }, []);
   const { busy, problem, submit } = useSubmit(draft, async () => {
     await (file ? writeFile(key, null, file, options, id) : write(key, null, put(fromText(text), options), id));
-    setDraft(null);
+    if (isCurrent(NEW_KEY, id)) setDraft(null);
     onWrite();
     if (isOpen.current) goTo({ ...place, key, create: false });
   });

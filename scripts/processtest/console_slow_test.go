@@ -1,0 +1,56 @@
+package processtest
+
+import "testing"
+
+// interceptWrites passes the response to each write through a JavaScript function, which may return a promise.
+func (p *tab) interceptWrites(function string) {
+	p.t.Helper()
+	evaluate[bool](p, `window.send ??= fetch;
+		window.fetch = (path, options) => send(path, options).then(options.headers['Idempotency-Key'] ? `+function+` : null);
+		true`)
+}
+
+// The Data view loses nothing, and reports nothing wrong, if a proxy, a response or the visitor is slow.
+func TestConsoleLosesNothingWhileItWaits(t *testing.T) {
+	t.Parallel()
+	plainOnly(t)
+	d := newDataViewTest(t)
+	d.put("a", "old")
+	p := d.open(d.cluster.Nodes[0].URL(), "#/data?key=a")
+
+	// The value changes while the file chooser covers the page.
+	evaluate[bool](p, "addEventListener('click', (e) => e.target.type === 'file' && e.preventDefault()), true")
+	p.click("button", "Replace")
+	d.put("a", "unseen")
+	p.waitForText(".content", "unseen")
+	p.replaceWith("file")
+	p.waitFor(`!document.querySelector('dialog') || document.querySelector('dialog .refusal')`)
+	d.want("a", "unseen")
+	evaluate[bool](p, "document.querySelector('dialog')?.close(), true")
+
+	// A proxy sends its own 503 after the node has applied the write.
+	p.interceptWrites(`() => Response.json({ code: 503 }, { status: 503 })`)
+	p.click("button", "Edit")
+	p.fill("textarea", "applied")
+	p.click("button", "Save")
+	p.waitForText(".refusal", "Outcome unknown")
+	d.want("a", "applied")
+
+	// The visitor leaves a slow save, comes back, and types more.
+	p.interceptWrites(`(response) => new Promise((resolve) => { window.deliver = () => resolve(response); })`)
+	p.click("button", "Save")
+	p.waitFor("window.deliver")
+	p.show("#/data")
+	p.waitFor("!document.querySelector('textarea')")
+	p.show("#/data?key=a")
+	p.fill("textarea", "more")
+	evaluate[bool](p, "deliver(), true")
+	for _, value := range []string{"later", "last"} { // the save ends before the page has asked twice more
+		d.put("a", value)
+		p.waitForText(".entry", value)
+	}
+	if got := evaluate[string](p, "document.querySelector('textarea')?.value ?? 'no editor'"); got != "more" {
+		t.Errorf("got %q, want the text that was typed after the save began", got)
+	}
+	p.click("button", "Discard my text")
+}
