@@ -421,6 +421,7 @@ linters:
             - github.com/holdfast-io/holdfast/transport$
             - github.com/holdfast-io/holdfast/coordinator/mapclient$
             - github.com/holdfast-io/holdfast/dataplane
+            - github.com/holdfast-io/holdfast/coordinator/status$
         memlimit:
           list-mode: lax
           files: ["**/dataplane/memlimit/*.go", "!$test"]
@@ -684,6 +685,7 @@ linters:
             - github.com/holdfast-io/holdfast/coordinator/internal/streams$
             - github.com/holdfast-io/holdfast/coordinator/internal/registration$
             - github.com/holdfast-io/holdfast/coordinator/internal/admin$
+            - github.com/holdfast-io/holdfast/coordinator/status$
         # The protocol has no I/O: whatever these know of the world, they are told.
         pure:
           files:
