@@ -14,7 +14,7 @@ LINTER         := bin/tools/golangci-lint-$(LINTER_VERSION)-$(shell go env GOVER
 VULN_VERSION := $(shell sed -n 's|.*golang.org/x/vuln \(v[^ ]*\).*|\1|p' .ci/go.mod)
 GOVULNCHECK  := bin/tools/govulncheck-$(VULN_VERSION)-$(shell go env GOVERSION)
 
-.PHONY: build dist install-test run test ci nightly soak fuzz-test process-test bench etcd batches listing watches memory elastic routing largevalues idle failover chaos examples powerloss simulate rules lint vulncheck fmt clean
+.PHONY: build dist install-test run test ci nightly soak fuzz-test process-test bench etcd batches listing watches consoles memory elastic routing largevalues idle failover chaos examples powerloss simulate rules lint vulncheck fmt clean
 
 build: ## bin/holdfast
 	@mkdir -p bin
@@ -65,6 +65,9 @@ listing: build ## pages and streams of keys: make listing LISTING="-keys 1000000
 
 watches: build ## how soon a watch shows a write, and what many watches cost
 	@go run ./scripts/measure watches $(WATCHES)
+
+consoles: build ## what five open consoles add to the CPU time of a request
+	@go run ./scripts/measure consoles $(CONSOLES)
 
 memory: build ## memory of nodes under writes, and the time to recover from kill -9
 	@go run ./scripts/measure memory $(MEMORY)

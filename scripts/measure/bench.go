@@ -39,12 +39,8 @@ func (b *benchCommand) Run(ctx context.Context) error {
 func (b *benchCommand) run(ctx context.Context, systems []*bench.System) error {
 	fmt.Printf("%d keys, values of %d bytes, %d rounds of %v\n\n", b.Keys, b.ValueSize, b.Rounds, b.Duration)
 	fmt.Println("          connections  system      requests/s  spread       p50        p99   CPU µs/op     memory  against etcd")
-	for _, s := range systems {
-		fill := b.load(s, "put", min(64, max(1, 512<<10/max(1, b.ValueSize))))
-		fill.Count, fill.InOrder = b.Keys, true
-		if err := s.WhileResumed(ctx, func() error { _, err := bench.RunLoad(ctx, fill); return err }); err != nil {
-			return fmt.Errorf("fill %s: %w", s.Name, err)
-		}
+	if err := b.fill(ctx, systems); err != nil {
+		return err
 	}
 	for _, operation := range b.Operations {
 		for _, connections := range b.Connections {
@@ -54,6 +50,18 @@ func (b *benchCommand) run(ctx context.Context, systems []*bench.System) error {
 		}
 	}
 	return b.readMany(ctx, systems)
+}
+
+// fill writes each key once.
+func (b *benchCommand) fill(ctx context.Context, systems []*bench.System) error {
+	for _, s := range systems {
+		fill := b.load(s, "put", min(64, max(1, 512<<10/max(1, b.ValueSize))))
+		fill.Count, fill.InOrder = b.Keys, true
+		if err := s.WhileResumed(ctx, func() error { _, err := bench.RunLoad(ctx, fill); return err }); err != nil {
+			return fmt.Errorf("fill %s: %w", s.Name, err)
+		}
+	}
+	return nil
 }
 
 // readMany fills Holdfast with many keys, and measures random reads of them from its files.

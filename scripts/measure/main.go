@@ -20,6 +20,7 @@ func main() {
 		Batches     batchesCommand     `cmd:"" help:"Compare PUTs in batches with single ones."`
 		Listing     listingCommand     `cmd:"" help:"Pages of keys at random places, and streams of all keys."`
 		Watches     watchesCommand     `cmd:"" help:"How soon a watch shows a write, and what many watches cost."`
+		Consoles    consolesCommand    `cmd:"" help:"What open consoles add to the CPU time of a request."`
 		Load        loadCommand        `cmd:"" help:"Send requests to servers that run already."`
 		BareHandler bareHandlerCommand `cmd:"" hidden:"" help:"Serve the bare HTTP handler of bench."`
 		IdleProgram idleProgramCommand `cmd:"" hidden:"" help:"A program that idle measures."`

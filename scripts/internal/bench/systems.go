@@ -91,8 +91,8 @@ func WithSystems(ctx context.Context, names []string, o cluster.Options, use fun
 // startSystems starts one system after another. The options are Holdfast's; all systems get directories
 // in theirs. The caller must close all that it returns, also after an error.
 func startSystems(ctx context.Context, names []string, o cluster.Options) (out []*System, err error) {
-	for _, name := range names {
-		dir := filepath.Join(o.Dir, name)
+	for i, name := range names {
+		dir := filepath.Join(o.Dir, fmt.Sprintf("%d-%s", i+1, filepath.Base(name))) // a system may be named twice
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return out, err
 		}
