@@ -7,6 +7,7 @@ import (
 	"net/http/httputil"
 	"net/url"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -83,7 +84,7 @@ func TestConsoleShowsFailures(t *testing.T) {
 	p.waitForText(".lost", "s old")
 	p.waitForText(".card", server.Name)
 	p.inspect("failures")
-	must(t, server.Start())
+	must(t, c.Start())
 	p.waitFor("!document.querySelector('.lost')")
 }
 
@@ -182,4 +183,52 @@ func TestConsoleFollowsRights(t *testing.T) {
 	p.command("Pause", "holdfast pause")
 	p.signIn(operator)
 	p.waitForText("h2", "paused")
+}
+
+// The page repeats a command of unknown outcome with the same ID, and its requests do not pile up at a server that hangs.
+func TestConsoleBehindFailingProxy(t *testing.T) {
+	plainOnly(t)
+	t.Parallel()
+	b := newBrowser(t)
+	c := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 1})
+	proxy, operations := proxyOf(t, c.Nodes[0]), make(chan string, 10)
+	var hangs atomic.Bool
+	var held, tagged atomic.Int64
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case r.Method == http.MethodPost:
+			if operations <- r.Header.Get("Holdfast-Operation-Id"); len(operations) == 1 {
+				proxy.ServeHTTP(httptest.NewRecorder(), r)
+				w.WriteHeader(http.StatusGatewayTimeout)
+				return
+			}
+		case r.URL.Path == "/v1/status" && hangs.Load():
+			held.Add(1)
+			<-r.Context().Done()
+			return
+		case r.URL.Path == "/v1/status" && r.Header.Get("If-None-Match") != "":
+			tagged.Add(1)
+		}
+		proxy.ServeHTTP(w, r)
+	}))
+	t.Cleanup(server.Close)
+
+	p := b.open(server.URL, "#/nodes")
+	p.command("Pause", "holdfast pause")
+	p.waitForText("dialog .refusal", "Outcome unknown")
+	p.click("dialog button[value=yes]", "")
+	p.waitForText(".done", "holdfast pause")
+	p.waitForText("h2", "paused")
+	if first, second := <-operations, <-operations; first == "" || first != second {
+		t.Errorf("got the operation IDs %q and %q, want one ID twice", first, second)
+	}
+	if tagged.Load() == 0 {
+		t.Error("the page asks for the status without an ETag")
+	}
+
+	hangs.Store(true)
+	p.waitForText(".lost", "does not answer")
+	if n := held.Load(); n > 2 {
+		t.Errorf("the page has sent %d requests for the status, want the one that it gave up, and at most one more", n)
+	}
 }

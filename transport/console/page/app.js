@@ -45,12 +45,12 @@ function App() {
         <a key=${v.id} href=${link(v.id)} aria-current=${v === view ? 'page' : null}>${v.title}
           ${v.id === 'overview' && html`<i class="dot ${level}" role="img" aria-label=${level ? 'has faults' : 'no faults'} />`}</a>`)}
       </nav>
-      <p class="connection">${status && html`<${MapAge} status=${status} />`}${caller && html`<${Caller} caller=${caller} />`}</p>
+      <p class="connection">${status && html`<${MapAge} polled=${polled} />`}${caller && html`<${Caller} caller=${caller} />`}</p>
     </header>
     <main tabindex="-1" class="${view?.id ?? ''} ${connection.problem ? 'stale' : ''}">
       ${ready && html`<${view.View} status=${status} caller=${caller} params=${Object.fromEntries(new URLSearchParams(query))} />`}
       ${!ready && connection.problem && html`<section class="waiting" role="alert"><h1>This server cannot show the cluster yet</h1>
-        <p><${Prose} text=${sentence(connection.problem.detail)} /> The page keeps asking.</p></section>`}
+        <p><${Prose} text=${sentence(connection.problem.detail)} /></p><p class="muted">The page keeps asking.</p></section>`}
     </main>
     ${ready && connection.problem && html`<${Lost} connection=${connection} status=${status} />`}
     ${question && html`<${Dialog} onClose=${isOptional(question) ? () => question.answer('') : null}>
@@ -83,8 +83,8 @@ function SignIn({ question }) {
   </form>`;
 }
 
-function MapAge({ status }) {
-  const age = Date.parse(status.time) - Date.parse(status.map_time);
+function MapAge({ polled: { data: status, problem, received } }) {
+  const age = Date.parse(status.time) - Date.parse(status.map_time) + (problem ? Date.now() - received : 0);
   const old = status.map_time ? age >= OLD && `${seconds(age)} old` : 'not confirmed by a leader';
   return html`<span class="via">via ${status.via}</span>
     <span>map ${status.cluster.version}${old && html`, <span class="old">${old}</span>`}</span>`;
@@ -102,7 +102,7 @@ function Lost({ connection: { problem, received }, status }) {
   const others = (status?.nodes ?? []).filter((n) => isLive(n) && n.http_addr && n.id !== status.via).slice(0, 3);
   const address = (n) => `${location.protocol}//${n.http_addr}/${location.hash}`;
   return html`<footer class="lost">
-    <b role="alert">${problem.status ? sentence(problem.detail) : `${status?.via ?? 'The server'} does not answer.`}</b>
+    <b role="alert">${problem.status ? sentence(problem.detail.split('\n')[0]) : `${status?.via ?? 'The server'} does not answer.`}</b>
     <span>What you see is ${seconds(Date.now() - received)} old. The page keeps asking.</span>
     ${others.length > 0 && hasKeys(status) && html`<span>Open the console at${others.map((n) => html` <a href=${address(n)}>${n.id}</a>`)}</span>`}
   </footer>`;
