@@ -11,6 +11,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/chromedp/chromedp"
+
 	"github.com/holdfast-io/holdfast/coordinator/status"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
@@ -93,13 +95,14 @@ func (i *incident) waitForReports(nodes ...*cluster.Member) {
 			i.t.Errorf("the fault names %v, want %s", i.fault.Nodes, n.Name)
 		}
 	}
-	i.takeScreenshots()
+	i.takeScreenshot()
 }
 
-// takeScreenshots saves the console's Overview, if HOLDFAST_SCREENSHOTS names a directory.
-func (i *incident) takeScreenshots() {
+// takeScreenshot saves the console's Overview, if HOLDFAST_SCREENSHOTS names a directory.
+func (i *incident) takeScreenshot() {
 	i.t.Helper()
-	if os.Getenv("HOLDFAST_SCREENSHOTS") == "" {
+	dir := os.Getenv("HOLDFAST_SCREENSHOTS")
+	if dir == "" {
 		return
 	}
 	i.t.Run("console", func(t *testing.T) { // the browser ends with this test
@@ -109,7 +112,7 @@ func (i *incident) takeScreenshots() {
 		}
 		advice, _, _ := strings.Cut(i.fault.ToDo, "`")
 		page.waitForText("body", strings.TrimSpace(advice))
-		page.inspect(i.code)
+		must(t, os.WriteFile(filepath.Join(dir, i.code+".png"), runInTab(page, chromedp.FullScreenshot(100)), 0o600))
 	})
 }
 

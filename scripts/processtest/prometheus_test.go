@@ -52,8 +52,8 @@ func startPrometheus(t *testing.T, c *cluster.Cluster, quickAlerts []string) *pr
 	must(t, p.Start())
 	t.Cleanup(func() { p.End(10 * time.Second) })
 
-	// Four scrapes take longer than the shortened "for" of an alert.
-	scraped := fmt.Sprintf("count(sum_over_time(up[1m]) >= 4) == %d", len(c.Members()))
+	// Three scrapes take longer than the shortened "for" of an alert.
+	scraped := fmt.Sprintf("count(sum_over_time(up[1m]) >= 3) == %d", len(c.Members()))
 	waitUntil(t, time.Minute, "Prometheus scrapes all processes", func() error {
 		var response struct {
 			Data struct{ Result []json.RawMessage }
@@ -91,7 +91,7 @@ func writeScrapeConfiguration(t *testing.T, dir string, c *cluster.Cluster) {
 		targets = append(targets, m.HTTP)
 	}
 	copyMonitoringFile(t, dir, "prometheus.yml", func(example *configuration) {
-		example.Global = map[string]string{"scrape_interval": "1s", "evaluation_interval": "1s"}
+		example.Global = map[string]string{"scrape_interval": "2s", "evaluation_interval": "2s"}
 		example.Jobs = slices.DeleteFunc(example.Jobs, func(job map[string]any) bool { return (job["scheme"] == "https") != c.Options.Secure })
 		example.Jobs[0]["static_configs"] = []any{map[string]any{"targets": targets}}
 	})
@@ -114,7 +114,7 @@ func writeAlerts(t *testing.T, dir string, quick []string) {
 				if !slices.Contains(quick, rule["alert"].(string)) {
 					continue
 				}
-				rule["expr"] = promQLRange.ReplaceAllString(rule["expr"].(string), "[10s]")
+				rule["expr"] = promQLRange.ReplaceAllString(rule["expr"].(string), "[30s]")
 				if rule["for"] != nil {
 					rule["for"] = "2s"
 				}
