@@ -25,7 +25,7 @@ var row = regexp.MustCompile("^\\| `(\\w+)` \\| (counter|gauge|histogram|summary
 // Read returns the metrics of the document at path, by name. It fails the test for a malformed row.
 func Read(t testing.TB, path string) map[string]Metric {
 	t.Helper()
-	text, err := os.ReadFile(path) //nolint:gosec // a test names the file
+	text, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
