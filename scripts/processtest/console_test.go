@@ -30,8 +30,9 @@ func TestConsoleShowsFailures(t *testing.T) {
 
 	p := b.open(server.URL(), "")
 	p.waitForText(verdict, "Healthy")
-	if took := evaluate[float64](p, "performance.now()"); took > 1000 {
-		t.Errorf("the page has taken %.0f ms to show the cluster, want at most 1 s", took)
+	loaded := evaluate[float64](p, "performance.now()")
+	if loaded > 1000 {
+		t.Errorf("the page has taken %.0f ms to show the cluster, want at most 1 s", loaded)
 	}
 
 	// A browser has six connections to a host. No tab may keep one for itself.
@@ -51,6 +52,7 @@ func TestConsoleShowsFailures(t *testing.T) {
 	if took := time.Since(killed); took > 3*time.Second {
 		t.Errorf("eight tabs have shown the killed node after %v, want at most 3 s", took)
 	}
+	t.Logf("the page has loaded in %.0f ms, and shown the killed node after %v", loaded, time.Since(killed))
 	p.waitForText(".advice", victim.Name)
 	p.waitForText(".event", "failover")
 
