@@ -83,8 +83,8 @@ func TestEventsOfFailureAndReturn(t *testing.T) {
 	fail := FailNode{Node: "n1", IncarnationNumber: 1, Changes: s.change(0, 1024, "silent", "n2", 2, 3).Changes, Suspicion: &down, Silence: 1400 * time.Millisecond}
 	s.tell(fail,
 		"node warning n1: Suspected: silent [node-down]",
-		"failover warning n1: 1024 partitions have a new primary. Reason: silent [1.4s]",
-		"replica warning n1: 1024 replicas are out of sync. Reason: silent")
+		"failover warning n1: 1024 partitions have a new primary. Reason: n1 has failed [1.4s]",
+		"replica warning n1: 1024 replicas are out of sync. Reason: n1 has failed")
 	s.tell(fail)
 	s.tell(RecordEvents{Begun: []Condition{down}})
 	s.tell(s.nextIncarnation(1), "restart info n1: Restarted [3s]")
@@ -97,7 +97,8 @@ func TestEventsOfFailureAndReturn(t *testing.T) {
 	s.tell(s.change(1, 5, "slow", "n2", 1, 2))
 	s.tell(RecordEvents{}, "replica warning n3: 5 replicas are out of sync. Reason: slow")
 	s.tell(FailNode{Node: "n2", IncarnationNumber: 1, Changes: s.change(5, 6, "", "n1", 1, 3).Changes},
-		"restart info n2: 1 partition was handed over", "replica info n2: 1 replica is out of sync")
+		"restart info n2: 1 partition was handed over. Reason: n2 is shutting down",
+		"replica info n2: 1 replica is out of sync. Reason: n2 is shutting down")
 }
 
 func TestEventsOfMoves(t *testing.T) {

@@ -46,9 +46,9 @@ func (n *narrator) partition(id partition.ID, reason string, failure *FailNode) 
 	level, took := levelWarning, time.Duration(0)
 	isShutdown := failure != nil && failure.Suspicion == nil
 	if isShutdown {
-		level = levelInfo
+		level, reason = levelInfo, string(failure.Node)+" is shutting down"
 	} else if failure != nil {
-		took = failure.Silence
+		took, reason = failure.Silence, string(failure.Node)+" has failed" // the event of the suspicion says how
 	}
 	gather := func(e Event, node partition.NodeID, took time.Duration, one, many string) {
 		n.gather(one, node, id, took, func() (Event, string) {

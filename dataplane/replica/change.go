@@ -174,9 +174,9 @@ func (r *replica) ackTimeout(pr *progress) time.Duration {
 }
 
 func (r *replica) removalReason(accused []partition.NodeID) string {
-	reason := "does not respond to its primary: " + joinNodes(accused)
+	reason := "the primary gets no response from " + joinNodes(accused)
 	if corrupt := slices.DeleteFunc(slices.Clone(accused), func(n partition.NodeID) bool { return !r.progressOf(n).corrupt }); len(corrupt) > 0 {
-		reason += "; has a corrupt copy: " + joinNodes(corrupt)
+		reason += "; the copy is corrupt on " + joinNodes(corrupt)
 	}
 	return reason
 }

@@ -95,13 +95,13 @@ func (r *replica) avoidCorrupt() bool {
 	if r.hasIntactSuccessor() {
 		for _, pr := range r.progress {
 			if r.change == nil { // the first replica that is ready takes over
-				r.handOver(pr.node, fmt.Sprintf("corrupt copy on %s: hand over to %s", r.self(), pr.node))
+				r.handOver(pr.node, fmt.Sprintf("the copy is corrupt on %s", r.self()))
 			}
 		}
 		return true
 	}
 	if pr := r.corruptSecondary(); pr != nil {
-		r.removeReplica(pr.node, fmt.Sprintf("has a corrupt copy: %s", pr.node))
+		r.removeReplica(pr.node, fmt.Sprintf("the copy is corrupt on %s", pr.node))
 		return true
 	}
 	return false

@@ -68,7 +68,7 @@ func TestCorruptSecondaryIsRemovedAndRebuilt(t *testing.T) {
 	c.do("n1", c.operation("put", Put, "k", "v"))
 	c.advance(1500 * time.Millisecond)
 	c.want("put", Done)
-	if !slices.ContainsFunc(c.proposed, func(p partition.Change) bool { return strings.Contains(p.Reason, "has a corrupt copy: n2") }) {
+	if !slices.ContainsFunc(c.proposed, func(p partition.Change) bool { return strings.Contains(p.Reason, "the copy is corrupt on n2") }) {
 		t.Errorf("got proposals %+v, want one whose reason names the corrupt copy", c.proposed)
 	}
 	n2, at := c.nodes["n2"], entry.Position{Sequence: 2, Epoch: 1}

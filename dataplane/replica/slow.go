@@ -220,12 +220,12 @@ func (d *delay) update(slow bool, now Time, t *Timings) (becameSlow bool) {
 func (r *replica) avoidSlow() {
 	if r.shard.delays.disk.slow {
 		if to := r.quickestReplica(); to != noNode {
-			r.handOver(to, fmt.Sprintf("slow disk on %s: hand over to %s", r.self(), to))
+			r.handOver(to, fmt.Sprintf("the disk of %s is slow", r.self()))
 		}
 		return
 	}
 	if pr := r.slowReplica(); pr != nil {
-		r.removeReplica(pr.node, fmt.Sprintf("slow: %s acknowledges writes after %v", pr.node, r.shard.delayOf(pr.node).ackTime.Round(time.Millisecond)))
+		r.removeReplica(pr.node, fmt.Sprintf("%s takes %v to acknowledge a write", pr.node, r.shard.delayOf(pr.node).ackTime.Round(time.Millisecond)))
 	}
 }
 

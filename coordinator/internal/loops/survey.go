@@ -89,7 +89,7 @@ func (v *survey) addNotice(node string, n liveness.Notice) {
 	case state.KeyHot:
 		v.add(n.Kind, node, fmt.Sprintf("A key of %v is hot: it gets %d requests per second at this node", n.Partition, n.Value), n.Partition)
 	case state.TooManyConnections:
-		v.add(n.Kind, node, fmt.Sprintf("Refuses connections of clients: its limit is %d", n.Value))
+		v.add(n.Kind, node, fmt.Sprintf("Refuses connections of clients: its limit is %d, and one address gets at most half", n.Value))
 	default:
 	}
 }

@@ -47,7 +47,7 @@ func (d *Discovery) verifyHandshake(raw []byte, peer *certs.Peer) (any, error) {
 				"node", h.Name, "cluster", d.ClusterID(), "other_cluster", h.ClusterID)
 		}
 		if h.Role != protocol.RoleFollower { // a follower has no name, and no part in the cluster
-			d.NoteRefusal(h.Name, fmt.Sprintf("it belongs to cluster %s: it has the wrong addresses of coordinators, or the wrong data directory", h.ClusterID))
+			d.NoteRefusal(h.Name, fmt.Sprintf("it belongs to cluster %s. It has the wrong addresses of coordinators, or the wrong data directory", h.ClusterID))
 		}
 		// The error does not name this cluster's ID: a caller could use it to get in.
 		return nil, fmt.Errorf("coordinator %s %s %s, which belongs to cluster %s", d.config.ID, otherClusterText, h.Name, h.ClusterID)
