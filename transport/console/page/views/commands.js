@@ -22,7 +22,7 @@ export function useCommands(caller) {
   const button = (c) => html`<${Action} caller=${caller} needs=${c.needs ?? 'operate'} kind=${c.needs ? 'dangerous' : ''}
     onClick=${() => ask(c)}>${c.name}</${Action}>`;
   return [button, html`${asked && html`<${Confirm} ...${asked} onDone=${send} onClose=${() => ask(null)} />`}
-    <p class="done" role="status">${done && html`<span>Done: <code>${done}</code></span>`}</p>`];
+    <p class="done" role="status">${done && html`<span>Accepted: <code>${done}</code></span>`}</p>`];
 }
 
 // effort says what it takes to move a node's replicas. Their primaries send them, each within the throttle.
@@ -33,7 +33,7 @@ function effort(status, n, load) {
   if (!size) return null;
   const senders = Math.max(1, Math.min(perNode, status.nodes.filter(isLive).length));
   const seconds = throttle && size / throttle / senders;
-  return `They hold about ${bytes(size)}.${seconds >= 1 ? ` With the throttle, this takes at least ${duration(seconds * 1000)}.` : ''}`;
+  return `These replicas hold about ${bytes(size)}.${seconds >= 1 ? ` With the throttle, this takes at least ${duration(seconds * 1000)}.` : ''}`;
 }
 
 // nodeCommands returns what an operator can do with a node. short is the sentence beside the button.

@@ -8,6 +8,8 @@ import { TO_CHANGE, missing, put, write } from './data-requests.js';
 // AS_TYPED keeps a browser from correcting a field, and from sending it to a spelling service.
 export const AS_TYPED = { spellcheck: false, autocomplete: 'off', autocapitalize: 'off' };
 
+const isCtrlEnter = (e) => e.key === 'Enter' && (e.ctrlKey || e.metaKey);
+
 // drafts has the open editors by key. A draft stays while the visitor looks at other keys or views.
 const drafts = new Map();
 const NEW_KEY = ''; // names the draft of Create, because no key is empty
@@ -82,7 +84,7 @@ export function Editor({ name, value, draft, setDraft, change }) {
   return html`<textarea ref=${field} ...${AS_TYPED} aria-label="Value" value=${text} readonly=${busy}
       rows=${Math.max(6, Math.min(18, (seen.text ?? text).split('\n', 18).length + 1))}
       onInput=${(e) => setDraft({ ...draft, text: e.target.value })}
-      onKeyDown=${(e) => e.key === 'Enter' && (e.ctrlKey || e.metaKey) && save()} />
+      onKeyDown=${(e) => isCtrlEnter(e) && save()} />
     <p class="buttons"><button class="button primary" aria-disabled=${conflict || busy} onClick=${save}>Save</button>
       <button class="button" disabled=${busy} onClick=${() => setDraft(null)}>Cancel</button>
       ${breaksJSON ? html`<span class="state warn">This is not valid JSON.</span>` : html`<span class="muted">
@@ -176,7 +178,8 @@ export function Create({ caller, place, onWrite }) {
     setDraft(null);
     goTo({ ...place, create: false });
   };
-  return html`<form class="create" onSubmit=${(e) => { e.preventDefault(); if (!needs) submit(); }}><h1>New key</h1>
+  return html`<form class="create" onSubmit=${(e) => { e.preventDefault(); if (!needs) submit(); }}
+      onKeyDown=${(e) => { if (isCtrlEnter(e)) { e.preventDefault(); e.currentTarget.requestSubmit(); } }}><h1>New key</h1>
     <label class="field">Key <input ref=${useFocus()} ...${field('name')} required /></label>
     <div class="fields"><label class="field">Type <input ...${field('type')} /></label>
       <label class="field">Time to live <input ...${field('ttl')} placeholder="none, or such as 15m" /></label></div>

@@ -30,7 +30,7 @@ export function MovesHeading({ status: { moves, planned_moves: planned, rebalanc
 }
 
 export function MoveList({ moves }) {
-  if (!moves.length) return html`<p class="empty">No replica moves now.</p>`;
+  if (!moves.length) return html`<p class="empty">Replicas move when a node joins, is drained or stays away.</p>`;
   return html`<ul class="moves">${moves.map((m) => html`<li key=${m.partition}>
     ${partitionLink(m.partition)}<span>${routeOf(m)}</span><${Progress} m=${m} /><span class="muted"><${TimeLeft} m=${m} /></span></li>`)}</ul>`;
 }

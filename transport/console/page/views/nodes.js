@@ -22,7 +22,9 @@ export function stateOf(n) {
   if (n.state !== 'live') return n.state.split(':')[0];
   if (n.disk_full) return 'disk full';
   if (n.reported_slow_by?.length) return 'slow';
-  return n.membership === 'active' ? 'live' : n.membership;
+  if (n.unreachable_from?.length) return 'cut off';
+  if (n.membership !== 'active') return n.membership;
+  return n.figures?.refused_connections ? 'refused clients' : 'live';
 }
 
 const since = (status, time) => seconds(Date.parse(status.time) - Date.parse(time));
