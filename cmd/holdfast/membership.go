@@ -109,7 +109,7 @@ func (c *removeCommand) removeLost(ctx context.Context, t *terminal) error {
 	if preview.Done { // an earlier command with this operation ID was applied
 		return c.printResult(t, preview, c.Node+" is removed")
 	}
-	fmt.Fprintf(t.err, "The process of %s must be stopped for good. Possible data loss: %s.\n", c.Node, preview.MayLose)
+	fmt.Fprintf(t.err, "The process of %s must be stopped for good. What may be lost: %s.\n", c.Node, preview.MayLose)
 	if !c.Yes {
 		if err := t.confirm(ctx); err != nil {
 			return err

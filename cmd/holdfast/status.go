@@ -94,7 +94,8 @@ func coordinatorStates(c *mapjson.Cluster) string {
 }
 
 func nodeState(n *status.Node) string {
-	text := fmt.Sprintf("%s is %s", n.ID, n.State)
+	state, _, _ := strings.Cut(n.State, ":") // the node's fault has the reason
+	text := fmt.Sprintf("%s is %s", n.ID, state)
 	if n.Membership != partition.Active {
 		text += ", " + n.Membership.String() + ","
 	}

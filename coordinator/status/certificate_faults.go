@@ -83,9 +83,9 @@ func (d *diagnosis) serverCertificatesFault(ending []endingCertificate) Fault {
 	host, _, _ := net.SplitHostPort(first.addr)
 	f := d.certificateFault(fmt.Sprintf("The certificate of %s %s", first.role, first.id), first.end)
 	f.Detail = each(ending, func(c endingCertificate) string {
-		return fmt.Sprintf("That of %s %s is valid until %s.", c.role, c.id, c.end.UTC().Format("2006-01-02 15:04 UTC"))
+		return fmt.Sprintf("The certificate of %s %s is valid until %s.", c.role, c.id, c.end.UTC().Format("2006-01-02 15:04 UTC"))
 	})
-	f.ToDo = fmt.Sprintf("Create a new one: `holdfast cert create-%s %s %s --certs-dir %[2]s --ca-key ca/ca.key --overwrite`. Copy it into the server's `--certs-dir`. The server reads it within 10 s, without a restart.",
+	f.ToDo = fmt.Sprintf("Create a new one, on the computer with the authority's key: `holdfast cert create-%s %s %s --certs-dir %[2]s --ca-key ca/ca.key --overwrite`. Copy it into the server's `--certs-dir`. The server reads it within 10 s, without a restart.",
 		first.role, first.id, host)
 	f.ToDo = sentences(f.ToDo, choose(len(ending), "", "Do the same for the others."))
 	f.Risk = "When a certificate ends, its server loses all connections."

@@ -29,7 +29,7 @@ func (d *diagnosis) checkLeader() {
 	if c.BootstrapBlocked != "" {
 		d.add(Fault{
 			Code: "no-leader", Level: Critical, Title: "The coordinators have empty data directories, but nodes of a cluster call them.",
-			Detail: sentence("No cluster was created: " + c.BootstrapBlocked), Runbook: "All coordinators are down",
+			Detail: sentence("No cluster was created: " + c.BootstrapBlocked), Runbook: "Most or all coordinators are down",
 			ToDo: "Stop the coordinators, and start them with their old `--data-dir`. Do not restart nodes before that.",
 			Wait: "Nothing changes.",
 		})
@@ -46,7 +46,7 @@ func (d *diagnosis) checkLeader() {
 	}
 	majority := len(c.Coordinators)/2 + 1
 	f := Fault{
-		Code: "no-leader", Level: Warning, Title: "No coordinator leads.", Runbook: "All coordinators are down",
+		Code: "no-leader", Level: Warning, Title: "No coordinator leads.", Runbook: "Most or all coordinators are down",
 		Detail: "The partition map cannot change.", Wait: "Reads and writes go on.",
 		ToDo: "Wait a few seconds for the election. If it lasts, read the coordinators' logs, and check the network between them.",
 		Risk: "If a node fails or restarts now, its partitions serve nothing until a coordinator leads.",
@@ -58,7 +58,7 @@ func (d *diagnosis) checkLeader() {
 		f.Detail += fmt.Sprintf(" %s cannot reach %s.", d.self, list(missing))
 	}
 	if lacking := majority - (len(c.Coordinators) - len(missing)); lacking > 0 {
-		f.ToDo = fmt.Sprintf("Start %s, with the same data %s. A majority is %d of %d. Do not restart nodes before that.",
+		f.ToDo = fmt.Sprintf("Start %s, with the same data %s. A leader needs %d of the %d coordinators. Do not restart nodes until one leads.",
 			list(missing), choose(len(missing), "directory", "directories"), majority, len(c.Coordinators))
 	}
 	switch {
@@ -114,7 +114,7 @@ func (d *diagnosis) checkCoordinators() {
 		}
 	}
 	add("coordinator-down", "unreachable", "unreachable.", func(name string) string {
-		return fmt.Sprintf("Start %s again, with the same data directory.", name)
+		return fmt.Sprintf("Start %s again, with the same data directory. If it exits or runs already, check its log and its network.", name)
 	})
 	add("coordinator-lags", "lagging", "seconds behind the leader.", func(name string) string {
 		return fmt.Sprintf("Check the disk and the network of %s.", name)

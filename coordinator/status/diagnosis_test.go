@@ -120,17 +120,20 @@ var faultCases = map[string]struct {
 	"no room":            {func(s *scene) { s.leader.Moves.NoRoom = []partition.NodeID{"n3"} }, "info no-room", []string{"would wait for room", "fits on n3"}},
 	"no room for repair": {func(s *scene) { s.leader.Moves.NoRoom = []partition.NodeID{"n3"}; s.kill(4) }, "warning node-down, warning no-room", []string{"Repairs may wait"}},
 	"slow disk": {func(s *scene) { s.node(3).ReportedSlowBy = []partition.NodeID{"n1", "n2"}; s.leaveSync(3) },
-		"warning slow-node", []string{"Node n3 is slow. All requests are served.", "reported by n1 and n2", "3 partitions have fewer than 3", "`holdfast drain n3`"}},
+		"warning slow-node", []string{"Node n3 is slow. All requests are served.", "n1 and n2 report that n3 delays writes", "3 partitions have fewer than 3", "`holdfast drain n3`"}},
+	"slow disk, and no node to drain to": {func(s *scene) {
+		s.node(3).ReportedSlowBy, s.m.Nodes[3].Membership = []partition.NodeID{"n1"}, partition.Draining
+	}, "warning slow-node", []string{"n1 reports that n3", "`iostat -x 1`.\n"}},
 	"stalled disk": {func(s *scene) { s.kill(2); s.node(2).State = "suspected: an fsync takes over 1s" },
-		"warning slow-node", []string{"The disk of n2 stalls", "an fsync takes over 1s"}},
+		"warning slow-node", []string{"The disk of n2 stalls: an fsync takes over 1s."}},
 	"node gone": {func(s *scene) {
 		s.kill(4)
 		s.happened(time.Minute, mapjson.Event{Kind: "node", Subject: "n4", Code: "node-down"})
 		s.happened(time.Minute, mapjson.Event{Kind: "failover", Subject: "n4", Took: mapjson.Seconds(1400 * time.Millisecond)})
 	}, "warning node-down", []string{
-		"Node n4 is down. All requests are served.", "That began 60 s ago. Other nodes took over its primaries in 1.4 s.",
+		"Node n4 is down. All requests are served.", "The heartbeats of n4 stopped 60 s ago. Other nodes took over its primaries in 1.4 s.",
 		"3 partitions have fewer than 3 replicas in sync: partition-0, partition-1 and partition-2.", "Start n4 on 10.0.0.4 again",
-		"`holdfast remove n4 --lost`", "In 4 min, other nodes get copies", "up to 2 of these partitions will refuse writes",
+		"`holdfast remove n4 --lost`", "In 4 min, other nodes get copies", "partition-2. If another node fails, up to 2 of them will refuse writes",
 	}},
 	"node gone, before the coordinators notice": {func(s *scene) { s.unreachable = []partition.NodeID{"n4"} }, "warning node-down", []string{"n1 cannot connect to n4", "3 partitions"}},
 	"two nodes gone": {func(s *scene) { s.kill(3, 4); s.leader.Moves.NotReplaced = []partition.NodeID{"n3", "n4"} },
@@ -152,7 +155,7 @@ var faultCases = map[string]struct {
 	}, "info wrong-settings", []string{"Node n2 is live", "h:1: connection refused", "--advertise-http-addr"}},
 
 	"no majority": {(*scene).killCoordinators, "warning no-leader", []string{
-		"No coordinator leads. All requests are served.", "map is 3 min old", "Start c1 and c2", "A majority is 2 of 3. Do not restart nodes",
+		"No coordinator leads. All requests are served.", "map is 3 min old", "Start c1 and c2", "A leader needs 2 of the 3 coordinators. Do not restart nodes",
 	}},
 	"no majority, and a node gone": {func(s *scene) { s.killCoordinators(); s.unreachable = []partition.NodeID{"n4"} },
 		"critical node-down, warning no-leader", []string{"3 partitions serve nothing", "Start a majority of the coordinators first"}},
@@ -222,7 +225,7 @@ var faultCases = map[string]struct {
 	"no spare replica":         {func(s *scene) { s.m.Settings.MinInSync = 3 }, "info no-spare-replica", []string{"Writes stop when a node fails"}},
 	"no spare replica, and a node gone": {func(s *scene) { s.m.Settings.MinInSync = 3; s.kill(4) },
 		"critical node-down, info no-spare-replica", []string{"`--min-in-sync` is 3", "3 partitions refuse writes"}},
-	"too few nodes": {func(s *scene) { s.m.Settings.ReplicationFactor = 5 }, "warning under-replicated", []string{"4 active nodes for 5 replicas", "Add a node"}},
+	"too few nodes": {func(s *scene) { s.m.Settings.ReplicationFactor = 5 }, "warning under-replicated", []string{"4 active nodes for 5 replicas", "4 partitions have fewer than 5 replicas in sync. ", "Add a node"}},
 	"insecure": {func(s *scene) { s.local.Cluster.Security = mapjson.SecurityLoopback },
 		"info insecure", []string{"c1, c2, n1, n2, n3 and n4 were started with `--insecure`"}},
 
@@ -241,7 +244,7 @@ var faultCases = map[string]struct {
 		"critical too-many-connections", []string{"n2 has refused a connection of n1"}},
 	"too many connections at a coordinator": {func(s *scene) { s.coordinators["c2"] = answer[CoordinatorReport]{err: errAtLimit} },
 		"warning too-many-connections", []string{"Coordinator c2", "sport = :7080"}},
-	"connections that were closed": {func(s *scene) { s.figures(2).RefusedConnections = 7 }, "info too-many-connections", nil},
+	"connections that were closed": {func(s *scene) { s.figures(2).RefusedConnections = 7 }, "info too-many-connections", []string{"in the last minute.\n"}},
 	"many connections":             {func(s *scene) { s.figures(2).Connections = 90 }, "info too-many-connections", []string{"90 of 100"}},
 }
 

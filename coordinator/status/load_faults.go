@@ -22,9 +22,10 @@ func isAtLimit(err error) bool {
 func (d *diagnosis) checkConnections() {
 	f := Fault{
 		Code: tooManyConnections, Level: Info, Runbook: "Too many connections",
-		Wait: "Open connections work on. New ones get status 429 until others are closed, or have been idle for `--http-idle-timeout`.",
+		Wait: "Open connections still work. New ones get status 429 until others are closed, or have been idle for `--http-idle-timeout`.",
 	}
 	var names, addrs, details []string
+	mildTitle := "come close to the limit of connections" // is for a fault that is only a note
 	add := func(name, addr string, level Level, detail string) {
 		names, addrs, details = append(names, name), append(addrs, addr), append(details, detail)
 		if f.Level != Critical && level != Info {
@@ -39,7 +40,7 @@ func (d *diagnosis) checkConnections() {
 		case own != nil && own.RefusedConnections > 0:
 			level := Critical
 			if 4*own.Connections < own.MaxConnections { // one address may have half of them, so they have been closed
-				level = Info
+				level, mildTitle = Info, "been at or near the limit of connections in the last minute"
 			}
 			add(string(n.ID), n.HTTPAddr, level, fmt.Sprintf("%s has %d of %d connections, and has refused %d in the last minute.",
 				n.ID, own.Connections, own.MaxConnections, own.RefusedConnections))
@@ -60,12 +61,12 @@ func (d *diagnosis) checkConnections() {
 	}
 	f.Title = fmt.Sprintf("%s %s too many connections, and new clients get status 429.", list(names), choose(len(names), "has", "have"))
 	if f.Level == Info {
-		f.Title = fmt.Sprintf("%s %s come close to the limit of connections.", list(names), choose(len(names), "has", "have"))
+		f.Title = fmt.Sprintf("%s %s %s.", list(names), choose(len(names), "has", "have"), mildTitle)
 	}
 	_, port, _ := net.SplitHostPort(addrs[0])
 	f.Detail = each(details, sentence) + " The clients at one address get at most half of the limit."
 	f.ToDo = fmt.Sprintf("Find the client on the machine of %s: `ss -tn state established 'sport = :%s'`. Make it reuse its connections, or spread the clients over more nodes. "+
-		"If the limit of a node is below 10,000, raise its `ulimit -n` to 32768.", names[0], port)
+		"If the limit of a node is below 10,000, restart it with `ulimit -n 32768`.", names[0], port)
 	d.add(f)
 }
 
@@ -89,7 +90,7 @@ func (d *diagnosis) checkHotKeys() {
 			key := n.Figures.HotPartition
 			return fmt.Sprintf("At %s, one key of %v gets %.0f requests per second, %.0f %% of all.", n.ID, key.Partition, key.Requests, 100*key.Share)
 		}),
-		ToDo: "The console's view Hot keys names it, and so does `GET /v1/hot-keys`. If clients read it, let them cache or watch it. If they write it, split it into several keys.",
+		ToDo: "Find the key under Hot keys in the console, or with `GET /v1/hot-keys`. If clients read it, let them cache or watch it. If they write it, split it into several keys.",
 		Wait: "Holdfast does not spread one key over more nodes, so adding nodes does not help.",
 		Risk: "Other keys of the same partition get slower.",
 	})

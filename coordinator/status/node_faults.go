@@ -95,6 +95,9 @@ func (d *diagnosis) describeAbsence(n *Node) string {
 	text := fmt.Sprintf("%s is %s.", n.ID, n.State)
 	if since, isKnown := d.downSince(n); isKnown {
 		text += fmt.Sprintf(" That began %s.", d.ago(since))
+		if strings.Contains(n.State, "no heartbeat") { // see liveness.Health.Reason
+			text = fmt.Sprintf("The heartbeats of %s stopped %s.", n.ID, d.ago(since))
+		}
 		for i := range d.events.Events {
 			if e := &d.events.Events[i]; e.Kind == "failover" && e.Subject == string(n.ID) && e.Took > 0 && e.Time.After(since.Add(-time.Second)) {
 				return fmt.Sprintf("%s Other nodes took over its primaries in %.1f s.", text, time.Duration(e.Took).Seconds())
@@ -151,15 +154,20 @@ func (d *diagnosis) checkSlowNodes() {
 	if len(slow) == 0 {
 		return
 	}
+	todo := fmt.Sprintf("Check the disk and the load of %s, for example with `iostat -x 1`.", d.listWithHosts(slow))
+	others := d.nodesWhere(func(n *Node) bool { return n.Membership == partition.Active && n.ID != slow[0] })
+	if len(others) >= d.local.Map.Settings.ReplicationFactor { // otherwise the coordinators refuse the drain
+		todo += fmt.Sprintf(" To move the replicas away: `holdfast drain %s`.", slow[0])
+	}
 	d.addCause(Fault{
 		Code: "slow-node", Level: Warning, Nodes: slow, Title: nodesAre(slow) + " slow.", Runbook: "A node is slow",
 		Detail: d.eachNode(slow, func(n *Node) string {
 			if isStalled(n) {
-				return fmt.Sprintf("The disk of %s stalls, so it is %s.", n.ID, n.State)
+				return fmt.Sprintf("The disk of %s stalls: %s.", n.ID, strings.TrimPrefix(n.State, "suspected: "))
 			}
-			return fmt.Sprintf("%s delays writes, reported by %s.", n.ID, list(n.ReportedSlowBy))
+			return fmt.Sprintf("%s %s that %s delays writes.", list(n.ReportedSlowBy), choose(len(n.ReportedSlowBy), "reports", "report"), n.ID)
 		}),
-		ToDo: fmt.Sprintf("Check the disk and the load of %s, for example with `iostat -x 1`. To move the replicas away: `holdfast drain %s`.", d.listWithHosts(slow), slow[0]),
+		ToDo: todo,
 		Wait: "Writes do not wait for a slow node if enough other replicas are in sync. The node returns by itself when it is fast again.",
 	})
 }
@@ -182,7 +190,7 @@ func (d *diagnosis) checkPeerAddresses() {
 }
 
 func (d *diagnosis) checkDisks() {
-	const makeRoom = "Delete keys, free disk space, or add a node."
+	const makeRoom = "Free disk space, delete keys, or add a node."
 	if full := d.nodesWhere(func(n *Node) bool { return n.DiskFull && !isDown(n.State) }); len(full) > 0 {
 		f := Fault{
 			Code: "disk-full", Level: Warning, Nodes: full, Runbook: "Writes fail with 507: the disk is full",
@@ -218,7 +226,7 @@ func (d *diagnosis) checkDisks() {
 const corruptionMemory = time.Hour
 
 func (d *diagnosis) checkCorruptReplicas() {
-	const cause = "Check the disk and the memory of %s, for example with `smartctl -a` and `dmesg`."
+	const cause = "Check the disk and the memory of %s, for example with `smartctl -a DEVICE` and `dmesg`."
 	f := Fault{Code: "corrupt-replica", Runbook: "A replica is corrupt", Risk: "A machine that has changed data once may do so again."}
 	if f.Nodes = d.nodesWhere(func(n *Node) bool { return len(n.CorruptReplicas) > 0 }); len(f.Nodes) > 0 {
 		f.Level, f.Title = Warning, fmt.Sprintf(choose(len(f.Nodes), "Node %s has", "Nodes %s have"), list(f.Nodes))+" corrupt data."
@@ -240,12 +248,12 @@ func (d *diagnosis) checkCorruptReplicas() {
 		}
 	}
 	if len(past) > 0 {
-		f.Level, f.Title = Info, fmt.Sprintf(choose(len(f.Nodes), "Node %s", "Nodes %s"), list(f.Nodes))+" had corrupt data in the last hour."
+		f.Level, f.Title = Info, fmt.Sprintf(choose(len(f.Nodes), "Node %s", "Nodes %s"), list(f.Nodes))+" had corrupt data in the last hour. New copies replace it."
 		f.Detail = each(past, func(e *mapjson.Event) string {
 			return fmt.Sprintf("%s found it %s, in %s.", e.Subject, d.ago(e.Time), list(e.Partitions))
 		})
-		f.ToDo = fmt.Sprintf(cause+" `holdfast quarantine list --server %s` shows the damaged files.", d.listWithHosts(f.Nodes), d.byID[f.Nodes[0]].HTTPAddr)
-		f.Wait = "The damaged replicas are no longer in use, and new copies replace them. This note ends after an hour."
+		f.ToDo = fmt.Sprintf(cause+" To see the damaged files: `holdfast quarantine list --server %s`.", d.listWithHosts(f.Nodes), d.byID[f.Nodes[0]].HTTPAddr)
+		f.Wait = "The damaged replicas are no longer in use. This note ends after an hour."
 		d.addCause(f)
 	}
 }

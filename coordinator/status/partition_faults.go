@@ -104,14 +104,11 @@ func (d *diagnosis) withEffects(f Fault, weak []weakPartition) Fault {
 		}
 	}
 	settings := d.local.Map.Settings
-	describe := func(ids []partition.ID, what string, args ...any) {
-		if len(ids) > 0 {
-			f.Detail = sentences(f.Detail, fmt.Sprintf("%s %s: %s.", plural(len(ids), "partition has", "partitions have"), fmt.Sprintf(what, args...), list(ids)))
-		}
+	lacking := partitionsHave(others, fmt.Sprintf("fewer than %d replicas in sync", settings.ReplicationFactor))
+	if len(others) < len(weak) {
+		f.Detail = sentences(f.Detail, partitionsHave(unreadable, "no primary that serves, and cannot be read or written"),
+			partitionsHave(unwritable, fmt.Sprintf("fewer than %d replicas in sync, and cannot be written", settings.MinInSync)), lacking)
 	}
-	describe(unreadable, "no primary that serves, and cannot be read or written")
-	describe(unwritable, "fewer than %d replicas in sync, and cannot be written", settings.MinInSync)
-	describe(others, "fewer than %d replicas in sync", settings.ReplicationFactor)
 	switch {
 	case len(unreadable) > 0:
 		f.Level, f.Title = Critical, sentences(f.Title, plural(len(unreadable), "partition serves", "partitions serve")+" nothing.")
@@ -126,9 +123,22 @@ func (d *diagnosis) withEffects(f Fault, weak []weakPartition) Fault {
 		if d.isAllServed() {
 			f.Title = sentences(f.Title, "All requests are served.")
 		}
-		f.Risk = sentences(d.riskOfNextFailure(weak), f.Risk)
+		f.Risk = sentences(lacking, d.riskOfNextFailure(weak), f.Risk)
 	}
 	return f
+}
+
+// partitionsHave returns a sentence such as "2 partitions have no primary", or "" for none. It names the partitions
+// only if they are few.
+func partitionsHave(ids []partition.ID, what string) string {
+	const few = 3
+	if len(ids) == 0 {
+		return ""
+	}
+	if len(ids) <= few {
+		what += ": " + list(ids)
+	}
+	return fmt.Sprintf("%s %s.", plural(len(ids), "partition has", "partitions have"), what)
 }
 
 // riskOfNextFailure says how many of the partitions the failure of one more node can stop.
@@ -143,9 +153,9 @@ func (d *diagnosis) riskOfNextFailure(weak []weakPartition) string {
 		}
 	}
 	if most == 0 {
-		return "These partitions still take writes if one more node fails."
+		return "Writes go on even if one more node fails."
 	}
-	return fmt.Sprintf("If another node fails, up to %d of these partitions will refuse writes.", most)
+	return fmt.Sprintf("If another node fails, %s refuse writes.", choose(len(weak), "it may", fmt.Sprintf("up to %d of them will", most)))
 }
 
 // checkOtherPartitions tells of the weak partitions that no fault of a node explains.
@@ -162,7 +172,7 @@ func (d *diagnosis) checkOtherPartitions() {
 	switch factor := d.local.Map.Settings.ReplicationFactor; {
 	case slices.ContainsFunc(d.weak, func(p weakPartition) bool { return p.Primary == "" }):
 		f.Code, f.Title, f.Runbook = "no-primary", "No replica can become primary.", "A partition has no primary"
-		f.ToDo = "Start the nodes that had these partitions. If their data is lost: `holdfast unsafe-recover --all-lost`, which asks first."
+		f.ToDo = "Start the nodes that had the partitions without a primary. If their data is lost: `holdfast unsafe-recover --all-lost`, which asks first."
 		f.Wait = "Only a replica that was in sync becomes primary without an operator."
 	case len(active) < factor:
 		f.Title = fmt.Sprintf("The cluster has %s for %d replicas of each partition.", plural(len(active), "active node", "active nodes"), factor)

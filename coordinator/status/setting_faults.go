@@ -26,7 +26,7 @@ func (d *diagnosis) checkRefusals() {
 		isForeign[n.Node] = true
 		d.addRefusal(n.Node, Fault{
 			Level: Warning, Title: fmt.Sprintf("Node %s belongs to another cluster, and is refused.", cmp.Or(n.Node, "without a name")),
-			Detail: fmt.Sprintf("Its data directory is of cluster %s, and this is cluster %s.", n.ClusterID, d.out.Cluster.ID),
+			Detail: fmt.Sprintf("Its data directory belongs to cluster %s. This cluster is %s.", n.ClusterID, d.out.Cluster.ID),
 			ToDo:   "Correct its `--coordinators` or its `--data-dir`, and start it again.",
 		})
 	}
@@ -49,7 +49,7 @@ func (d *diagnosis) checkRefusals() {
 // addRefusal adds the fault of a refused process. If a node of that name is absent, the refusal is the cause. Otherwise
 // the cluster lacks nothing, and the process may have exited long ago.
 func (d *diagnosis) addRefusal(name string, f Fault) {
-	f.Code, f.Runbook, f.Wait = wrongSettings, settingsRunbook, "The process stays outside the cluster, and changes no data. The coordinators forget it ten minutes after its last attempt."
+	f.Code, f.Runbook, f.Wait = wrongSettings, settingsRunbook, "The process stays outside the cluster, and changes no data. This message ends ten minutes after its last attempt to join."
 	if n := d.byID[partition.NodeID(name)]; n != nil && n.State != live {
 		f.Nodes, f.Level, f.Detail = []partition.NodeID{n.ID}, Warning, sentences(f.Detail, d.describeAbsence(n))
 	}

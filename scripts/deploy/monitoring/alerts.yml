@@ -238,7 +238,7 @@ groups:
         annotations:
           summary: No coordinator of {{ $labels.job }} leads.
           description: Requests are served only until a node fails or restarts. Start a majority of the coordinators.
-          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#all-coordinators-are-down
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#most-or-all-coordinators-are-down
 
       - alert: HoldfastCoordinatorFails
         expr: max by (job, member) (holdfast_coordinator_member_fault)
