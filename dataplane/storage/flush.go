@@ -15,9 +15,10 @@ import (
 // flushBatch is a running flush.
 type flushBatch struct {
 	partitionfile.Flush
-	keys       int              // how many keys the entries change
-	retry      bool             // an earlier attempt has failed
-	nextExpiry entry.LoggedTime // the earliest expiry in the file after the flush
+	keys       int                     // how many keys the entries change
+	retry      bool                    // an earlier attempt has failed
+	nextExpiry entry.LoggedTime        // the earliest expiry in the file after the flush
+	stats      partitionfile.DataStats // the size of the file's data after the flush
 }
 
 // flush writes a partition's memtable to its file, in synced transactions. force creates the
@@ -68,7 +69,7 @@ func (e *Engine) writeFlush(h *partitionHandle, p *Partition, b *flushBatch) (er
 		}
 		return err
 	}
-	h.fileGeneration = p.generation
+	h.fileGeneration, b.stats = p.generation, f.Meta().Stats
 	if p.finishFlush(f, b) && created {
 		return f.Close()
 	}
@@ -167,7 +168,7 @@ func (p *Partition) beginFlush(force bool) (b flushBatch, ok bool) {
 func (p *Partition) finishFlush(f *partitionfile.File, b *flushBatch) (retired bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.file, p.flushed, p.fileStats = f, b.Meta.Applied, f.Meta().Stats
+	p.file, p.flushed, p.fileStats = f, b.Meta.Applied, b.stats
 	p.fileExpiries, p.flushCount = partitionfile.ExpiryScan{Next: b.nextExpiry}, p.flushCount+1
 	if !p.retired {
 		p.total.Add(-p.immutable.bytes)
