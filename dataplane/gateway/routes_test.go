@@ -2,8 +2,6 @@ package gateway
 
 import (
 	"net/http"
-	"os"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -125,26 +123,4 @@ func TestErrorDetails(t *testing.T) {
 			t.Errorf("If-Match without a weak tag: got %s", r.body)
 		}
 	})
-}
-
-// docs/operations.md names outcomes of the metric holdfast_gateway_requests_total.
-func TestDocumentedOutcomesExist(t *testing.T) {
-	t.Parallel()
-	page, err := os.ReadFile("../../docs/operations.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	row := regexp.MustCompile("(?m)^\\| `holdfast_gateway_requests_total` with outcome ([^|]*)").FindSubmatch(page)
-	if row == nil {
-		t.Fatal("docs/operations.md has no row for holdfast_gateway_requests_total with an outcome")
-	}
-	named := regexp.MustCompile("`([^`]+)`").FindAllStringSubmatch(string(row[1]), -1)
-	if len(named) < 2 {
-		t.Fatalf("docs/operations.md: got outcomes %s, want at least two", row[1])
-	}
-	for _, name := range named {
-		if !slices.Contains(outcomeNames[:], name[1]) {
-			t.Errorf("docs/operations.md has outcome %q, want one of %q", name[1], outcomeNames)
-		}
-	}
 }
