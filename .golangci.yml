@@ -445,6 +445,7 @@ linters:
             - github.com/holdfast-io/holdfast/coordinator/liveness$
             - github.com/holdfast-io/holdfast/coordinator/rebalance$
             - github.com/holdfast-io/holdfast/coordinator/protocol$
+            - github.com/holdfast-io/holdfast/transport/access$
         wait-users:
           list-mode: lax
           files: ["!**/scripts/**/*.go", "!$test"]

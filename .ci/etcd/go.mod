@@ -5,7 +5,6 @@ go 1.26.0
 require (
 	github.com/holdfast-io/holdfast v0.0.0
 	go.etcd.io/etcd/client/v3 v3.6.17
-	golang.org/x/sync v0.24.0
 )
 
 require (
@@ -44,6 +43,7 @@ require (
 	go.uber.org/multierr v1.11.0 // indirect
 	go.uber.org/zap v1.27.0 // indirect
 	golang.org/x/net v0.62.0 // indirect
+	golang.org/x/sync v0.24.0 // indirect
 	golang.org/x/sys v0.50.0 // indirect
 	golang.org/x/text v0.43.0 // indirect
 	golang.org/x/time v0.16.0 // indirect
