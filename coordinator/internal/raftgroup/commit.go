@@ -40,14 +40,13 @@ func (mb *Member) Commit(ctx context.Context, command state.Command) (state.Resu
 	if err != nil {
 		return state.Result{}, err
 	}
-	g.unanswered.Add(1) // close ends ctx first, so it either waits for this command or prevents it
-	defer g.unanswered.Add(-1)
-	if err := ctx.Err(); err != nil {
-		return state.Result{}, fmt.Errorf("%w: %w", ErrNotApplied, err)
-	}
 	start := time.Now()
-	future := g.raft.Apply(raw, lifecycle.TimeLeft(ctx, enqueueTimeout))
-	if err := g.wait(ctx, future); err != nil {
+	var future raft.ApplyFuture
+	err = g.ask(ctx, func() raft.Future {
+		future = g.raft.Apply(raw, lifecycle.TimeLeft(ctx, enqueueTimeout))
+		return future
+	})
+	if err != nil {
 		outcome := "unknown"
 		if errors.Is(err, ErrNotApplied) {
 			outcome = "not-applied"
@@ -96,14 +95,18 @@ func (mb *Member) CommitInternal(command state.Command) (state.Result, error) {
 func (mb *Member) barrier(g *runningRaft) error {
 	ctx, cancel := context.WithTimeout(mb.scope.Context(), mb.config.RequestTimeout)
 	defer cancel()
-	return g.wait(ctx, g.raft.Barrier(lifecycle.TimeLeft(ctx, enqueueTimeout)))
+	return g.ask(ctx, func() raft.Future { return g.raft.Barrier(lifecycle.TimeLeft(ctx, enqueueTimeout)) })
 }
 
-// wait waits for a result of Raft, or for the end of ctx. Raft cannot cancel a command, so a goroutine
-// remains until Raft answers.
-func (g *runningRaft) wait(ctx context.Context, future raft.Future) error {
-	answered := make(chan error, 1)
-	g.unanswered.Add(1)
+// ask makes a request to Raft, and waits for the result or for the end of ctx. Raft cannot cancel a request, so a
+// goroutine remains until Raft answers.
+func (g *runningRaft) ask(ctx context.Context, request func() raft.Future) error {
+	g.unanswered.Add(1) // ctx ends before close begins, so close either waits for this request or prevents it
+	if err := ctx.Err(); err != nil {
+		g.unanswered.Add(-1)
+		return fmt.Errorf("%w: %w", ErrNotApplied, err)
+	}
+	future, answered := request(), make(chan error, 1)
 	go func() {
 		defer g.unanswered.Add(-1)
 		answered <- future.Error()

@@ -167,12 +167,11 @@ func (mb *Member) ConfirmTerm(ctx context.Context, term uint64) bool {
 const transferTimeout = 2 * time.Second
 
 // TransferLeadership hands leadership over to another member if this one leads. If that fails, the
-// others elect a leader by themselves. A member with a stalled disk has given up leadership already, and Raft
-// might never answer its request.
+// others elect a leader by themselves. A member with a stalled disk has given up leadership already.
 func (mb *Member) TransferLeadership(ctx context.Context) {
 	if g := mb.running.Load(); g != nil && g.raft.State() == raft.Leader && !mb.leadership.diskStalled.Load() && ctx.Err() == nil {
 		ctx, cancel := context.WithTimeout(ctx, lifecycle.ShareOf(ctx, transferTimeout))
 		defer cancel()
-		_ = g.wait(ctx, g.raft.LeadershipTransfer())
+		_ = g.ask(ctx, func() raft.Future { return g.raft.LeadershipTransfer() })
 	}
 }

@@ -169,12 +169,7 @@ const answerTimeout = 100 * time.Millisecond
 // close stops Raft, and waits for its end. If the disk hangs, that takes until the disk responds.
 func (g *runningRaft) close() error {
 	g.log.stopping.Store(true)
-	// Raft never answers a command that it has committed, but not applied, when it stops.
-	ticks := time.NewTicker(time.Millisecond)
-	defer ticks.Stop()
-	for start := time.Now(); g.unanswered.Load() > 0 && time.Since(start) < answerTimeout; {
-		<-ticks.C
-	}
+	g.awaitAnswers()
 	ended := g.raft.Shutdown()
 	_ = g.layer.Close() // this ends Raft's requests, which may be waiting for another member
 	err := ended.Error()
@@ -183,6 +178,23 @@ func (g *runningRaft) close() error {
 	}
 	g.transport.stopHeartbeats()
 	return errors.Join(err, g.files.Close())
+}
+
+// awaitAnswers waits for the results of the requests under way. Once Raft stops, it never answers a request
+// that it has queued, or committed and not applied. Raft can neither answer nor stop while it waits for its disk, so
+// that time does not count.
+func (g *runningRaft) awaitAnswers() {
+	ticks := time.NewTicker(time.Millisecond)
+	defer ticks.Stop()
+	for since := time.Now(); g.unanswered.Load() > 0 && time.Since(since) < answerTimeout; <-ticks.C {
+		waiting, _ := g.stores.writes.writeState(time.Now())
+		if waiting > 0 {
+			since = time.Now()
+		}
+		if waiting > answerTimeout {
+			g.layer.pause() // without heartbeats, the others elect another leader
+		}
+	}
 }
 
 // memberAddresses returns the members' addresses from the configuration. Raft's own configuration
