@@ -91,7 +91,9 @@ func TestActivityOfAllNodesIsSummed(t *testing.T) {
 				t.Errorf("%s: got %+v, want one key of 4 bytes in %v", addr, load, home)
 			}
 			want := []status.HotKey{{Key: "a", Partition: home, Requests: load.Requests[home], Traffic: load.Traffic[home], ReadShare: 0.5}}
-			if count := hot.Requests * time.Duration(hot.Window).Seconds(); !reflect.DeepEqual(hot.Keys, want) || count < 19.5 || count > 20.5 {
+			// Each node divides by the time since its own start: at least one step, and at most the window. Rates are rounded.
+			lowest, highest := 20/time.Duration(hot.Window).Seconds()-0.001, 20/status.TrafficStep.Seconds()
+			if !reflect.DeepEqual(hot.Keys, want) || hot.Requests < lowest || hot.Requests > highest {
 				t.Errorf("%s: got %+v, want %+v from 20 requests", addr, hot, want)
 			}
 		}
