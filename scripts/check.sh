@@ -101,7 +101,7 @@ install_packages() {
   [[ -e /dev/fuse ]] || mknod /dev/fuse c 10 229 || return
   [[ -n "$(command -v apt-get)" ]] || return 0
   local need missing=()
-  for need in "$cc:gcc libc6-dev" ip:iproute2 chromium:chromium promtool:prometheus node:nodejs systemd-analyze:systemd javac:default-jdk-headless "$@"; do
+  for need in "$cc:gcc libc6-dev" ip:iproute2 chromium-headless-shell:chromium-headless-shell promtool:prometheus node:nodejs systemd-analyze:systemd javac:default-jdk-headless "$@"; do
     # shellcheck disable=SC2206 # a program may need several packages
     [[ -n "$(command -v "${need%%:*}")" ]] || missing+=(${need#*:})
   done

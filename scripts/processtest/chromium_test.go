@@ -36,7 +36,8 @@ type browser struct {
 // newBrowser starts Chromium, or skips the test without it. The browser accepts the certificate of any server.
 func newBrowser(t *testing.T, options ...chromedp.ExecAllocatorOption) *browser {
 	t.Helper()
-	program, err := exec.LookPath(cmp.Or(os.Getenv("HOLDFAST_CHROMIUM"), "chromium"))
+	shell, _ := exec.LookPath("chromium-headless-shell") // without the browser's own windows, a page loads in half the time
+	program, err := exec.LookPath(cmp.Or(os.Getenv("HOLDFAST_CHROMIUM"), shell, "chromium"))
 	if err != nil {
 		t.Skip("needs chromium, or its path in HOLDFAST_CHROMIUM")
 	}
