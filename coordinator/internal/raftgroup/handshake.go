@@ -79,8 +79,8 @@ func (d *Discovery) IsForeign(sender protocol.Handshake) bool {
 // IsMember reports whether a caller is another coordinator of the group. Any other coordinator may only
 // send a discovery request. The answer shows what is wrong with its configuration.
 func (d *Discovery) IsMember(sender protocol.Handshake) bool {
-	_, isPeer := d.peers[sender.Name]
-	return isPeer && sender.Role == protocol.RoleCoordinator
+	_, isNamed := d.config.InitialCluster[sender.Name] // the first handshakes come while Connect fills peers
+	return isNamed && sender.Name != d.config.ID && sender.Role == protocol.RoleCoordinator
 }
 
 // checkMember returns an error unless a certificate belongs to another member of the group. It does not
