@@ -65,9 +65,11 @@ func TestHeavyKeysAreFoundAmongMany(t *testing.T) {
 			}
 			Count(n.Recorder, key, Operation{Partitions: 1, ValueBytes: size})
 		}
+		n.sampler.mu.Lock()
 		if s := &n.sampler; s.samples > 5000 || len(s.byRequests.indices) != summarySize || len(s.byBytes.counts) != summarySize {
 			t.Errorf("got %d samples and %d keys, want at most 5,000 and %d", s.samples, len(s.byRequests.indices), summarySize)
 		}
+		n.sampler.mu.Unlock()
 		pass(9 * time.Second)
 		got := n.HotKeys()
 		if len(got.Keys) != 2 || got.Keys[0].Key != "busy" || got.Keys[1].Key != "large" {
