@@ -69,11 +69,15 @@ func (v *Voters) RunningStore(id string) (partition.StoreID, bool) {
 // ErrOutcomeUnknown.
 func (v *Voters) Add(ctx context.Context, id string, store partition.StoreID) error {
 	g := v.running.Load()
-	return g.ask(ctx, func() raft.Future { return g.raft.AddVoter(serverID(id, store), raft.ServerAddress(v.peers[id].addr), 0, lifecycle.TimeLeft(ctx, enqueueTimeout)) })
+	return g.ask(ctx, func() raft.Future {
+		return g.raft.AddVoter(serverID(id, store), raft.ServerAddress(v.peers[id].addr), 0, lifecycle.TimeLeft(ctx, enqueueTimeout))
+	})
 }
 
 // Remove takes the vote from a member's data directory, as the leader. Its errors are those of Add.
 func (v *Voters) Remove(ctx context.Context, id string, store partition.StoreID) error {
 	g := v.running.Load()
-	return g.ask(ctx, func() raft.Future { return g.raft.RemoveServer(serverID(id, store), 0, lifecycle.TimeLeft(ctx, enqueueTimeout)) })
+	return g.ask(ctx, func() raft.Future {
+		return g.raft.RemoveServer(serverID(id, store), 0, lifecycle.TimeLeft(ctx, enqueueTimeout))
+	})
 }
