@@ -14,6 +14,10 @@ LINTER         := bin/tools/golangci-lint-$(LINTER_VERSION)-$(shell go env GOVER
 VULN_VERSION := $(shell sed -n 's|.*golang.org/x/vuln \(v[^ ]*\).*|\1|p' .ci/go.mod)
 GOVULNCHECK  := bin/tools/govulncheck-$(VULN_VERSION)-$(shell go env GOVERSION)
 
+ETCD_VERSION := $(shell sed -n 's|.*go.etcd.io/etcd/server/v3 \(v[^ ]*\).*|\1|p' .ci/etcd/go.mod)
+ETCD_SERVER  := bin/tools/etcd-$(ETCD_VERSION)-$(shell go env GOVERSION)
+COMPARE      := go build -C .ci/compare -o ../../bin/tools/compare . && bin/tools/compare
+
 .PHONY: build dist install-test run test ci nightly soak fuzz-test process-test bench etcd batches listing watches consoles memory elastic routing largevalues idle failover chaos examples powerloss simulate rules lint vulncheck fmt clean
 
 build: ## bin/holdfast
@@ -51,11 +55,15 @@ install-test: dist ## install and run the packages, the image, the Compose file 
 	@go test -C .ci/dist .
 	@go test -C .ci/deploy -count=1 -parallel 4 -exec 'unshare --pid --mount-proc --kill-child' $(INSTALL_TEST) .
 
-bench: build ## throughput and latency, compared with etcd and a bare HTTP handler
-	@go run ./scripts/measure bench $(BENCH)
+bench: build $(ETCD_SERVER) ## throughput and latency, compared with etcd, Redis Cluster and a bare HTTP handler
+	@$(COMPARE) bench --etcd $(ETCD_SERVER) $(BENCH)
 
-etcd: build ## transactions, ranges of keys and watches, compared with etcd
-	@go run -C .ci/etcd . $(ETCD)
+etcd: build $(ETCD_SERVER) ## transactions, ranges of keys and watches, compared with etcd
+	@$(COMPARE) etcd --etcd $(ETCD_SERVER) $(ETCD)
+
+$(ETCD_SERVER):
+	@echo "building etcd $(ETCD_VERSION); this takes a few minutes, once"
+	go build -C .ci/etcd -o ../../$(ETCD_SERVER) go.etcd.io/etcd/server/v3
 
 batches: build ## PUTs in batches, compared with single ones
 	@go run ./scripts/measure batches $(BATCHES)

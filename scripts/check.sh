@@ -112,7 +112,7 @@ install_packages() {
 }
 
 # It only type-checks: go vet for two more systems would take three minutes on a fresh machine.
-other_systems() { (cd .ci && go run ./typecheck -dir .. darwin/arm64 linux/arm64 && go run ./typecheck -dir etcd linux/amd64); }
+other_systems() { (cd .ci && go run ./typecheck -dir .. darwin/arm64 linux/arm64 && go run ./typecheck -dir compare linux/amd64); }
 
 # unit_exposure fails if systemd rates a unit above 2.0 of 10.
 unit_exposure() {

@@ -29,9 +29,9 @@ var viewPaths = [][]string{{"/v1/caller", "/v1/traffic"}, {"/v1/caller", "/v1/lo
 
 // Run prints a line for PUT and one for GET.
 func (c *consolesCommand) Run(ctx context.Context) error {
-	b := &benchCommand{Keys: 20000, ValueSize: 100, Duration: c.Duration, WarmUp: 500 * time.Millisecond}
-	return bench.WithSystems(ctx, []string{c.Without, "holdfast"}, c.Options(3), func(systems []*bench.System) error {
-		if err := b.fill(ctx, systems); err != nil {
+	b := &bench.Requests{Keys: 20000, ValueSize: 100, Duration: c.Duration, WarmUp: 500 * time.Millisecond}
+	return bench.WithSystems(ctx, []string{c.Without, "holdfast"}, c.Options(3), nil, func(systems []*bench.System) error {
+		if err := b.Fill(ctx, systems); err != nil {
 			return err
 		}
 		fmt.Printf("CPU of all servers for a request, in %d pairs of rounds\n\n         without  %d consoles   median   lowest  highest\n", c.Pairs, c.Consoles)
@@ -42,7 +42,7 @@ func (c *consolesCommand) Run(ctx context.Context) error {
 				for _, i := range []int{pair % 2, 1 - pair%2} { // the order alternates
 					s, f := systems[i], new(bench.Figures)
 					err := s.WhileResumed(ctx, func() error {
-						return withConsoles(ctx, s.Targets, i*c.Consoles, func() error { return b.measure(ctx, s, b.load(s, operation, c.Connections), f) })
+						return withConsoles(ctx, s.Targets, i*c.Consoles, func() error { _, err := b.Measure(ctx, s, operation, c.Connections, f); return err })
 					})
 					if err != nil {
 						return err

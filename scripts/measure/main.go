@@ -10,7 +10,6 @@ import (
 
 func main() {
 	cli.Main("Measure clusters on this machine.", &struct {
-		Bench       benchCommand       `cmd:"" help:"Compare Holdfast with etcd and a bare HTTP handler."`
 		Memory      memoryCommand      `cmd:"" help:"Memory of the nodes under writes, and the time until a killed node is in sync."`
 		Elastic     elasticCommand     `cmd:"" help:"Latency and time while a node joins, is drained, and comes back."`
 		Routing     routingCommand     `cmd:"" help:"Compare the Go client's server-side and direct routing."`
@@ -22,7 +21,6 @@ func main() {
 		Watches     watchesCommand     `cmd:"" help:"How soon a watch shows a write, and what many watches cost."`
 		Consoles    consolesCommand    `cmd:"" help:"What open consoles add to the CPU time of a request."`
 		Load        loadCommand        `cmd:"" help:"Send requests to servers that run already."`
-		BareHandler bareHandlerCommand `cmd:"" hidden:"" help:"Serve the bare HTTP handler of bench."`
 		IdleProgram idleProgramCommand `cmd:"" hidden:"" help:"A program that idle measures."`
 	}{})
 }

@@ -15,7 +15,9 @@ type Figures struct {
 	Rates     []float64 // requests a second of each round
 	Latencies load.Latencies
 	CPU       time.Duration
-	Memory    int64 // bytes, of all processes
+	// Memory is the most resident memory that all processes had together at the end of a round, in bytes.
+	// Anonymous is the same without the pages of programs and mapped files.
+	Memory, Anonymous int64
 }
 
 // Add runs a round, and adds it to the figures, with the CPU time that the processes used meanwhile.
@@ -28,6 +30,15 @@ func (f *Figures) Add(processes []*cluster.Process, run func() (*load.Round, err
 	f.CPU += cpu
 	f.Rates = append(f.Rates, round.Rate())
 	f.Latencies.Merge(&round.All)
+	var memory, anonymous int64
+	for _, p := range processes {
+		resident, own, err := p.MemoryByKind()
+		if err != nil {
+			return err
+		}
+		memory, anonymous = memory+resident, anonymous+own
+	}
+	f.Memory, f.Anonymous = max(f.Memory, memory), max(f.Anonymous, anonymous)
 	return nil
 }
 

@@ -1,18 +1,16 @@
 // Package bench has what the programs that measure have in common: systems that run in turn, the
-// requests that Holdfast and etcd share, and figures. scripts/measure and .ci/etcd use it.
+// requests that Holdfast and etcd share, and figures. scripts/measure and .ci/compare use it.
 package bench
 
 import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"runtime"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -27,10 +25,14 @@ type System struct {
 	Name      string
 	Targets   []string // host:port
 	Processes []*cluster.Process
-	ready     func(context.Context) error                                          // waits until requests succeed
-	Dial      func(ctx context.Context, network, address string) (net.Conn, error) // Dial is nil without TLS
-	Cluster   *cluster.Cluster                                                     // Cluster is nil if the system is not Holdfast
+	Ready     func(context.Context) error // Ready waits until requests succeed
+	Client    load.Config                 // Client says how to send requests: only Etcd, Dial and Send are set
+	Cluster   *cluster.Cluster            // Cluster is nil if the system is not Holdfast
 }
+
+// Peers has the systems that are not Holdfast, by name. Each function returns a system whose processes have not
+// started, with its files in dir, or nil if its program is not installed.
+type Peers map[string]func(dir string) (*System, error)
 
 func (s *System) close() {
 	for _, p := range s.Processes {
@@ -55,7 +57,7 @@ func (s *System) WhileResumed(ctx context.Context, do func() error) error {
 	}
 	starting, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	if err := s.ready(starting); err != nil {
+	if err := s.Ready(starting); err != nil {
 		return err
 	}
 	if err := do(); err != nil {
@@ -66,7 +68,7 @@ func (s *System) WhileResumed(ctx context.Context, do func() error) error {
 
 // WithSystems starts systems, calls use, and ends all processes. Without a directory it uses a temporary
 // one.
-func WithSystems(ctx context.Context, names []string, o cluster.Options, use func([]*System) error) error {
+func WithSystems(ctx context.Context, names []string, o cluster.Options, peers Peers, use func([]*System) error) error {
 	if o.Dir == "" {
 		dir, err := os.MkdirTemp("", "holdfast-measure-")
 		if err != nil {
@@ -75,7 +77,7 @@ func WithSystems(ctx context.Context, names []string, o cluster.Options, use fun
 		defer os.RemoveAll(dir)
 		o.Dir = dir
 	}
-	systems, err := startSystems(ctx, names, o)
+	systems, err := startSystems(ctx, names, o, peers)
 	defer func() {
 		for _, s := range systems {
 			s.close()
@@ -90,39 +92,32 @@ func WithSystems(ctx context.Context, names []string, o cluster.Options, use fun
 
 // startSystems starts one system after another. The options are Holdfast's; all systems get directories
 // in theirs. The caller must close all that it returns, also after an error.
-func startSystems(ctx context.Context, names []string, o cluster.Options) (out []*System, err error) {
+func startSystems(ctx context.Context, names []string, o cluster.Options, peers Peers) (out []*System, err error) {
 	for i, name := range names {
 		dir := filepath.Join(o.Dir, fmt.Sprintf("%d-%s", i+1, filepath.Base(name))) // a system may be named twice
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return out, err
 		}
 		var s *System
-		switch name {
-		case "holdfast":
-			s, err = newHoldfast(name, dir, o)
-		case "secure":
-			secured := o
-			secured.Secure = true
-			s, err = newHoldfast(name, dir, secured)
-		case "etcd":
-			binary, missing := exec.LookPath("etcd")
-			if missing != nil {
-				fmt.Println("etcd is not installed, so it is not measured (Debian: apt-get install etcd-server)")
-				continue
-			}
-			s, err = newEtcd(binary, dir)
-		case "handler":
-			s, err = newHandler(dir)
+		switch other := o; {
+		case name == "holdfast" || name == "secure":
+			other.Secure = o.Secure || name == "secure"
+			s, err = newHoldfast(dir, other)
+		case peers[name] != nil:
+			s, err = peers[name](dir)
 		default:
-			other := o
 			if other.Binary, err = exec.LookPath(name); err != nil {
-				return out, fmt.Errorf("%s is neither holdfast, secure, etcd nor handler, nor a program: %w", name, err)
+				return out, fmt.Errorf("%s is neither a system that --help names, nor a program: %w", name, err)
 			}
-			s, err = newHoldfast(name, dir, other)
+			s, err = newHoldfast(dir, other)
 		}
 		if err != nil {
 			return out, err
 		}
+		if s == nil {
+			continue
+		}
+		s.Name = name
 		out = append(out, s)
 		if err := s.each((*cluster.Process).Start); err != nil {
 			return out, err
@@ -134,68 +129,27 @@ func startSystems(ctx context.Context, names []string, o cluster.Options) (out [
 	return out, nil
 }
 
-func newHoldfast(name, dir string, o cluster.Options) (*System, error) {
+func newHoldfast(dir string, o cluster.Options) (*System, error) {
 	o.Dir = dir
 	c, err := cluster.New(o)
 	if err != nil {
 		return nil, err
 	}
-	s := &System{Name: name, Targets: c.HTTPAddresses(), Processes: c.Processes(), ready: c.WaitFullyReplicated, Cluster: c}
+	s := &System{Targets: c.HTTPAddresses(), Processes: c.Processes(), Ready: c.WaitFullyReplicated, Cluster: c}
 	if o.Secure {
-		s.Dial = c.Client.DialHTTP
+		s.Client.Dial = c.Client.DialHTTP
 	}
 	return s, nil
 }
 
-// newEtcd returns three members with etcd's defaults, except for a higher limit of the store's
-// size: a long run would reach the default.
-func newEtcd(binary, dir string) (*System, error) {
-	addresses, err := cluster.FreeAddresses(6)
-	if err != nil {
-		return nil, err
-	}
-	s := &System{Name: "etcd", Targets: addresses[:3]}
-	s.ready = s.waitForWrites
-	var initial []string
-	for i := range 3 {
-		initial = append(initial, fmt.Sprintf("e%d=http://%s", i+1, addresses[3+i]))
-	}
-	for i := range 3 {
-		name, client, peer := "e"+strconv.Itoa(i+1), "http://"+addresses[i], "http://"+addresses[3+i]
-		s.Processes = append(s.Processes, &cluster.Process{Name: name, Log: filepath.Join(dir, name+".log"), Args: []string{
-			binary, "--name", name, "--data-dir", filepath.Join(dir, name),
-			"--listen-client-urls", client, "--advertise-client-urls", client,
-			"--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer,
-			"--initial-cluster", strings.Join(initial, ","), "--initial-cluster-state", "new",
-			"--quota-backend-bytes", strconv.Itoa(8 << 30)}})
-	}
-	return s, nil
-}
-
-// newHandler runs this program as an HTTP server that stores nothing: what it reaches is
-// the limit for a server with the same HTTP library and router.
-func newHandler(dir string) (*System, error) {
-	self, err := os.Executable()
-	if err != nil {
-		return nil, err
-	}
-	addresses, err := cluster.FreeAddresses(1)
-	if err != nil {
-		return nil, err
-	}
-	s := &System{Name: "handler", Targets: addresses}
-	s.ready = s.waitForWrites
-	s.Processes = []*cluster.Process{{Name: "handler", Args: []string{self, "bare-handler", addresses[0]}, Log: filepath.Join(dir, "handler.log")}}
-	return s, nil
-}
-
-// waitForWrites waits until each target has applied 20 writes in a row.
-func (s *System) waitForWrites(ctx context.Context) error {
+// WaitForWrites waits until each target has applied 20 writes in a row. The timeout is short: after a pause,
+// etcd loses the first requests with the connections between its members, and answers them after 7 s.
+func (s *System) WaitForWrites(ctx context.Context) error {
 	return wait.Until(ctx, s.Name+" applies writes", func(ctx context.Context) error {
-		_, err := RunLoad(ctx, load.Config{
-			Targets: s.Targets, Etcd: s.Name == "etcd", Connections: len(s.Targets), Count: 20 * len(s.Targets),
-			Keys: 100, KeyPrefix: "warm-", Timeout: 5 * time.Second,
-		})
+		c := s.Client
+		c.Targets, c.Connections, c.Count = s.Targets, len(s.Targets), 20*len(s.Targets)
+		c.Keys, c.KeyPrefix, c.Timeout = 100, "warm-", 300*time.Millisecond
+		_, err := RunLoad(ctx, c)
 		return err
 	})
 }

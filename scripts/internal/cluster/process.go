@@ -244,15 +244,22 @@ func (p *Process) LogTail(lines int) string {
 
 // Memory returns the resident memory of the running process, in bytes.
 func (p *Process) Memory() (int64, error) {
+	resident, _, err := p.MemoryByKind()
+	return resident, err
+}
+
+// MemoryByKind returns the resident memory of the running process, and the anonymous part of it, in bytes.
+// The rest is pages of the program and of mapped files, which the kernel can take back.
+func (p *Process) MemoryByKind() (resident, anonymous int64, err error) {
 	process, err := procfs.NewProc(p.PID())
 	if err != nil {
-		return 0, fmt.Errorf("memory of %s: %w", p.Name, err)
+		return 0, 0, fmt.Errorf("memory of %s: %w", p.Name, err)
 	}
 	status, err := process.NewStatus()
 	if err != nil {
-		return 0, fmt.Errorf("memory of %s: %w", p.Name, err)
+		return 0, 0, fmt.Errorf("memory of %s: %w", p.Name, err)
 	}
-	return int64(status.VmRSS), nil
+	return int64(status.VmRSS), int64(status.RssAnon), nil
 }
 
 // CPU returns the CPU time that the running process has used, user and system.

@@ -8,6 +8,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/bench"
+	"github.com/holdfast-io/holdfast/scripts/internal/load"
 )
 
 // etcdGRPC uses etcd's own client.
@@ -23,6 +24,23 @@ func dial(target string) *clientv3.Client {
 		panic(err) // only a malformed configuration fails here
 	}
 	return client
+}
+
+// grpcSender sends requests over one connection to each server, as one program with etcd's client does.
+func grpcSender(targets []string) load.Sender {
+	clients := map[string]*clientv3.Client{}
+	for _, target := range targets {
+		clients[target] = dial(target)
+	}
+	return func(ctx context.Context, target, key string, value []byte, read bool) (bool, error) {
+		s := etcdGRPC{client: clients[target]}
+		if !read {
+			return false, s.Put(ctx, key, value)
+		}
+		var response clientv3.OpResponse
+		err := s.do(ctx, clientv3.OpGet(key), &response) // etcd's reads are linearizable by default
+		return err == nil && len(response.Get().Kvs) > 0, err
+	}
 }
 
 // Close implements Store.

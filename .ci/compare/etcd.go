@@ -1,5 +1,3 @@
-// Command etcd compares what the APIs of Holdfast and etcd have in common beside PUT and GET. It is a
-// module of its own, so that Holdfast does not depend on etcd's client. make etcd runs it.
 package main
 
 import (
@@ -14,13 +12,11 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/bench"
-	"github.com/holdfast-io/holdfast/scripts/internal/cli"
 	"github.com/holdfast-io/holdfast/scripts/internal/load"
 )
 
-func main() { cli.Main("Compare transactions, ranges of keys and watches with etcd.", &etcdCommand{}) }
-
-// etcdCommand measures one system at a time. Meanwhile, the processes of the other are paused.
+// etcdCommand compares what the APIs of Holdfast and etcd have in common beside PUT and GET. It measures one
+// system at a time. Meanwhile, the processes of the other are paused.
 type etcdCommand struct {
 	Operations  []string      `default:"txn,tag,range,watch" enum:"txn,tag,range,watch" help:"txn: replace a value if it has not changed. tag: read keys of one hash tag, in order. range: the same over all partitions. watch: follow steady writes."`
 	Interfaces  []string      `default:"holdfast,grpc,gateway" enum:"holdfast,grpc,grpc-each,gateway" help:"Holdfast, and etcd's two interfaces. grpc has one connection to each server, as one program has; grpc-each has one for each request at a time, as many programs have."`
@@ -34,6 +30,7 @@ type etcdCommand struct {
 	Watches     int           `default:"50" help:"Watches of all keys."`
 	Writes      float64       `default:"1000" help:"Writes a second that the watches see."`
 	bench.ClusterFlags
+	peerFlags
 
 	writers int // counts the calls that write transactions; each call has keys of its own
 }
@@ -84,7 +81,7 @@ func (e *etcdCommand) Run(ctx context.Context) error {
 			names = append(names, name)
 		}
 	}
-	return bench.WithSystems(ctx, names, e.Options(3), func(systems []*bench.System) error {
+	return bench.WithSystems(ctx, names, e.Options(3), e.peers(), func(systems []*bench.System) error {
 		var all []interfaceOf
 		for _, name := range e.Interfaces {
 			i, err := e.open(name, systems)
