@@ -230,15 +230,15 @@ func (e *Entry) appendWrite(b []byte) []byte {
 
 // decodeWrites reads the value of a Transaction. The writes share memory with that value.
 func (e *Entry) decodeWrites(r *codec.Reader) {
-	e.details = r.String("details")
+	t := &transaction{details: r.String("details")}
 	n := r.Count(minWriteSize, "writes")
 	if n == 0 {
 		r.Fail("writes")
 		return
 	}
-	e.writes = make([]Entry, n)
-	for i := range e.writes {
-		e.writes[i].decodeWrite(r)
+	e.transaction, t.writes = t, make([]Entry, n)
+	for i := range t.writes {
+		t.writes[i].decodeWrite(r)
 	}
 }
 

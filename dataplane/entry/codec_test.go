@@ -81,7 +81,7 @@ func TestWritesOfEntry(t *testing.T) {
 	e := exampleTransaction()
 	e = *e.Clone()
 	if e.WriteCount() != 3 || string(e.Write(1).Key) != "b" || e.Write(2).Kind != Delete || e.Write(0).Sequence != 7 || e.Write(0).LoggedAt != 55 {
-		t.Errorf("got %d writes %+v, want those of the example at its position", e.WriteCount(), e.writes)
+		t.Errorf("got %d writes %+v, want those of the example at its position", e.WriteCount(), e.writes())
 	}
 	if r := e.Result(); r != (Result{Sequence: 7, Details: "details"}) {
 		t.Errorf("got result %+v, want sequence 7 and the details", r)

@@ -80,13 +80,26 @@ type Entry struct {
 	Key         []byte
 	Value       []byte // a Transaction has the encoding of its writes here
 
-	writes  []Entry // a Transaction has its decoded writes here
-	details string  // a Transaction has Result.Details here
+	transaction *transaction // only a Transaction has one, so that other entries take 160 bytes instead of 192
+}
+
+// transaction is the decoded value of a Transaction.
+type transaction struct {
+	writes  []Entry
+	details string // see Result.Details
+}
+
+// writes returns the writes of a Transaction; nil for other entries.
+func (e *Entry) writes() []Entry {
+	if e.transaction == nil {
+		return nil
+	}
+	return e.transaction.writes
 }
 
 // Size returns the approximate size of the entry in memory and in messages, in bytes.
 func (e *Entry) Size() int {
-	return 136 + 192*len(e.writes) + len(e.Format) + len(e.Key) + len(e.Value)
+	return 136 + 192*len(e.writes()) + len(e.Format) + len(e.Key) + len(e.Value)
 }
 
 // Version returns the version of the value that a Put sets.
@@ -100,7 +113,7 @@ func (e *Entry) WriteCount() int {
 	case Noop:
 		return 0
 	case Transaction:
-		return len(e.writes)
+		return len(e.writes())
 	default:
 		return 1
 	}
@@ -110,7 +123,7 @@ func (e *Entry) WriteCount() int {
 // entry is a Transaction, the change is the entry itself. A Delete without Existed changes nothing.
 func (e *Entry) Write(i int) *Entry {
 	if e.Kind == Transaction {
-		return &e.writes[i]
+		return &e.transaction.writes[i]
 	}
 	return e
 }
@@ -118,8 +131,8 @@ func (e *Entry) Write(i int) *Entry {
 // Place gives a new entry its position and its time in the log. All other fields must be set before.
 func (e *Entry) Place(at Position, logged LoggedTime) {
 	e.Position, e.LoggedAt = at, logged
-	for i := range e.writes {
-		w := &e.writes[i]
+	for i := range e.writes() {
+		w := &e.transaction.writes[i]
 		w.Position, w.LoggedAt, w.Request = at, logged, e.Request
 	}
 }
@@ -146,7 +159,11 @@ func (e *Entry) Clone() *Entry {
 
 // Result returns the result of the entry's request.
 func (e *Entry) Result() Result {
-	return Result{Sequence: e.Sequence, Existed: e.Existed, Details: e.details}
+	r := Result{Sequence: e.Sequence, Existed: e.Existed}
+	if e.transaction != nil {
+		r.Details = e.transaction.details
+	}
+	return r
 }
 
 // LoggedTime is a partition's own clock, in milliseconds since the partition was created. The primary
