@@ -259,8 +259,14 @@ func (r *replica) answerWaiters(sequence uint64) {
 	clear(done) // the tags are freed, although the array may stay
 	if len(r.waiters) == 0 {
 		r.waiters = nil
+		if cap(done) <= maxReusedWaiters {
+			r.waiters = done[:0]
+		}
 	}
 }
+
+// maxReusedWaiters is the size of the largest array of waiters that a replica keeps for its next writes.
+const maxReusedWaiters = 4
 
 // uncommittedIndex finds a primary's uncommitted entries.
 type uncommittedIndex struct {
@@ -287,7 +293,7 @@ func (r *replica) indexUncommitted() {
 func (r *replica) indexEntry(e *entry.Entry) {
 	for i := range e.WriteCount() {
 		w := e.Write(i)
-		r.uncommitted[string(w.Key)] = w
+		r.uncommitted[w.KeyString()] = w
 	}
 	if !e.Request.IsZero() {
 		r.uncommittedRequests[e.Request] = e
