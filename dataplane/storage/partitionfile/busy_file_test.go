@@ -25,7 +25,7 @@ func newBusyFile(t *testing.T, seed uint64) *busyFile {
 	t.Helper()
 	b := &busyFile{random: rand.New(rand.NewPCG(seed, 0)), sequence: 1}
 	var entries []*entry.Entry
-	for i := range 600 {
+	for i := range 750 {
 		entries = append(entries, b.nextEntry(fmt.Sprintf("%c-%04d", "ak"[i%2], i), entry.LoggedTime(1_000_000+i*i%601)))
 	}
 	b.testFile = newTestFile(t, entries...)

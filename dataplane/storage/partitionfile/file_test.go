@@ -9,6 +9,7 @@ import (
 	"syscall"
 	"testing"
 
+	"go.etcd.io/bbolt"
 	bboltErrors "go.etcd.io/bbolt/errors"
 
 	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
@@ -160,5 +161,20 @@ func TestCompactionDetectsCorruption(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+func TestKeysInOrderFillPages(t *testing.T) {
+	t.Parallel()
+	f := newTestFile(t, puts(1, 1000, 100)...)
+	f.flush(puts(1001, 2000, 100)...)
+	err := f.view(func(tx *bbolt.Tx) error {
+		if s := tx.Bucket(dataBucket).Stats(); s.LeafInuse < s.LeafAlloc*8/10 {
+			t.Errorf("the leaves use %d of %d bytes, want at least 80 %%", s.LeafInuse, s.LeafAlloc)
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
 	}
 }

@@ -1,6 +1,7 @@
 package partitionfile
 
 import (
+	"bytes"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -80,7 +81,7 @@ func (f *File) nextStep(b *Flush, stepBytes int64) (*flushStep, error) {
 	meta := f.meta.Load()
 	pageBytes := max(int64(f.pageSize), maxLargeItemsPerPage*meta.Stats.Bytes/max(1, meta.Stats.Keys))
 	log := b.Entries[len(b.Entries)-int(b.Meta.Applied.Sequence-meta.Applied.Sequence):]
-	s := &flushStep{meta: b.Meta, entries: map[string]*entry.Entry{}, sessions: b.Sessions}
+	s := &flushStep{meta: b.Meta, entries: make(map[string]*entry.Entry, min(int64(len(log)), stepBytes/pageBytes)), sessions: b.Sessions}
 	for i, e := range log {
 		// Each item may change a page of its own, but a small file has few pages.
 		if items := int64(len(s.entries) + len(s.idempotency)); i > 0 && s.bytes+min(items*pageBytes, fileSize) >= stepBytes {
@@ -126,11 +127,17 @@ func (s *flushStep) endAfter(f *File, entries []*entry.Entry) (err error) {
 
 // put writes everything in the step, and the meta record.
 func (s *flushStep) put(w *bucketWriter) (err error) {
-	if _, err := w.ensureBucket(dataKind); err != nil {
+	data, err := w.ensureBucket(dataKind)
+	if err != nil {
 		return err
 	}
-	for _, k := range slices.Sorted(maps.Keys(s.entries)) {
-		if err := putEntry(w, s.entries[k]); err != nil {
+	sorted := slices.AppendSeq(make([]*entry.Entry, 0, len(s.entries)), maps.Values(s.entries))
+	slices.SortFunc(sorted, func(a, b *entry.Entry) int { return bytes.Compare(a.Key, b.Key) })
+	if isMostlyAppended(data, sorted) {
+		data.FillPercent = sortedFillPercent
+	}
+	for _, e := range sorted {
+		if err := putEntry(w, e); err != nil {
 			return err
 		}
 	}
@@ -145,6 +152,16 @@ func (s *flushStep) put(w *bucketWriter) (err error) {
 	}
 	s.meta.sums, s.meta.Stats = w.sums, w.stats
 	return putMeta(w.tx, &s.meta)
+}
+
+// isMostlyAppended reports whether at least half of the keys follow the bucket's last key. bbolt leaves a new
+// page half empty, and the pages of such keys would stay so: the file would be 1.8 times as large.
+func isMostlyAppended(b *bbolt.Bucket, sorted []*entry.Entry) bool {
+	if len(sorted) == 0 {
+		return false
+	}
+	following, _ := b.Cursor().Seek(sorted[len(sorted)/2].Key)
+	return following == nil
 }
 
 // writeStep writes a step in one synced transaction. After an error that wraps disk.ErrTransient, the

@@ -89,8 +89,16 @@ func (s *session) forget(below uint64) {
 	for n < len(s.results) && s.results[n].counter < below {
 		n++
 	}
-	s.results = s.results[n:]
+	if cap(s.results) <= maxReusedResults {
+		s.results = slices.Delete(s.results, 0, n)
+	} else {
+		s.results = s.results[n:]
+	}
 }
+
+// maxReusedResults is the size of the largest array of results that a session reuses. Most sessions have one or two
+// results, and would allocate an array for each request otherwise.
+const maxReusedResults = 16
 
 // Lookup returns the result of a request. forgotten is true if the request may have been applied,
 // but its result is not known any more.
