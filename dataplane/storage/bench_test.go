@@ -201,6 +201,49 @@ func BenchmarkFlush(b *testing.B) {
 	}
 }
 
+// BenchmarkManyKeys writes and reads random keys in files of the shape that 10 million keys in 256 partitions
+// have. A flush has as many writes as with the default MemtableSize.
+func BenchmarkManyKeys(b *testing.B) {
+	const partitions, keys, flushed = 16, 39_000, 3000
+	e := benchEngine(b)
+	var all [partitions]*Partition
+	for id := range partition.ID(partitions) {
+		all[id] = e.CreatePartition(id, lineage)
+		all[id].Apply(puts(1, keys, 100))
+		if err := e.flush(id, false); err != nil {
+			b.Fatal(err)
+		}
+	}
+	randomKey := func() []byte { return fmt.Appendf(nil, "key-%06d", 1+rand.IntN(keys)) }
+	measure := func(name string, operation func(id partition.ID) error) {
+		b.Run(name, func(b *testing.B) {
+			b.ReportAllocs()
+			before := processorTime()
+			for n := range b.N {
+				if err := operation(partition.ID(n / flushed % partitions)); err != nil {
+					b.Fatal(err)
+				}
+			}
+			b.ReportMetric(float64((processorTime()-before).Nanoseconds())/float64(b.N), "cpu-ns/op")
+			b.ReportMetric(float64(e.measureFiles()>>20), "MiB-stored")
+		})
+	}
+	value := make([]byte, 100)
+	measure("put", func(id partition.ID) error {
+		at, _ := all[id].Applied()
+		at.Sequence++
+		all[id].Apply([]*entry.Entry{{Position: at, Kind: entry.Put, Existed: true, Key: randomKey(), Value: value}})
+		if at.Sequence%flushed != 0 {
+			return nil
+		}
+		return e.flush(id, false)
+	})
+	measure("get", func(partition.ID) error {
+		_, _, _, err := all[rand.IntN(partitions)].Get(randomKey())
+		return err
+	})
+}
+
 // BenchmarkOpen replays a log of a million records.
 func BenchmarkOpen(b *testing.B) {
 	o := Options{Dir: b.TempDir(), NodeID: "n1", DiskReserve: 1, LogRetention: 1 << 40, MemtableSize: 1 << 40}

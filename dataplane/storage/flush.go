@@ -173,9 +173,21 @@ func (p *Partition) finishFlush(f *partitionfile.File, b *flushBatch) (retired b
 	if !p.retired {
 		p.total.Add(-p.immutable.bytes)
 	}
-	p.immutable = memtable{}
+	p.immutable, p.cachedUntil = memtable{}, time.Time{}
+	if b.stats.Bytes <= min(maxCachedBytes, int64(b.keys)*cachedBytesPerKey) {
+		p.cachedUntil = time.Now().Add(cachedFor)
+	}
 	return p.retired
 }
+
+// A flush that changes a key for each cachedBytesPerKey of data writes nearly all pages. If the file has at most
+// maxCachedBytes of data, it counts as being in the page cache for cachedFor. An operation on any other file
+// takes a goroutine and a second lookup, so that its executor does not wait for the disk.
+const (
+	cachedBytesPerKey = 1 << 10
+	maxCachedBytes    = 256 << 10
+	cachedFor         = time.Minute
+)
 
 // postponeFlush ends a failed flush that is to be retried.
 func (p *Partition) postponeFlush(b *flushBatch) {
@@ -234,7 +246,7 @@ func (p *Partition) replaceFile(f *partitionfile.File) bool {
 	if p.retired {
 		return false
 	}
-	p.file = f
+	p.file, p.cachedUntil = f, time.Time{}
 	return true
 }
 

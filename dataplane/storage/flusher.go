@@ -29,6 +29,14 @@ const (
 	noRepair = 0
 )
 
+// A flush costs two syncs, and writes at most the whole file. So late flushes pay only if a node has many replicas
+// or much data, and other nodes do not use all of MemtableSize. These constants are the terms of usefulMemory.
+const (
+	minUsefulMemory   = 32 << 20
+	memoryPerReplica  = 64 << 10
+	memoryPerDataByte = 2
+)
+
 // flusher flushes memtables, one at a time, and truncates the log. It has one goroutine.
 type flusher struct {
 	engine       *Engine
@@ -36,6 +44,7 @@ type flusher struct {
 	notBefore    time.Time                  // the flusher flushes no partition before this time
 	retryAt      map[partition.ID]time.Time // the flusher does not flush a partition before its time
 	logCorrupt   chan struct{}              // logCorrupt has a token if a log repair was requested
+	memoryLimit  int64                      // the last result of usefulMemory
 	repairBefore uint64                     // a log repair removes the batches before this one; or noRepair
 
 	mu          sync.Mutex
@@ -49,7 +58,7 @@ type flusher struct {
 func newFlusher(e *Engine) *flusher {
 	return &flusher{
 		engine: e, retryAt: map[partition.ID]time.Time{}, wake: make(chan struct{}, 1), logCorrupt: make(chan struct{}, 1),
-		quit: make(chan struct{}), done: make(chan struct{}),
+		quit: make(chan struct{}), done: make(chan struct{}), memoryLimit: min(minUsefulMemory, e.options.MemtableSize),
 	}
 }
 
@@ -107,10 +116,21 @@ func (f *flusher) nextTick() time.Duration {
 }
 
 // pressure returns how full the memory for unflushed entries and the log are. At 1 the two are as large as
-// MemtableSize and LogRetention.
+// memoryLimit and LogRetention.
 func (f *flusher) pressure() (memory, log float64) {
-	return float64(f.engine.retention.unflushedBytes.Load()) / float64(f.engine.options.MemtableSize),
+	return float64(f.engine.retention.unflushedBytes.Load()) / float64(f.memoryLimit),
 		float64(f.engine.retention.bytes()) / float64(f.engine.options.LogRetention)
+}
+
+// usefulMemory returns the limit of unflushed entries in memory for the present replicas, in bytes.
+func (e *Engine) usefulMemory() int64 {
+	var sum int64
+	for _, size := range e.Sizes {
+		if sum += memoryPerReplica + memoryPerDataByte*size.Bytes; sum >= e.options.MemtableSize {
+			break
+		}
+	}
+	return min(max(sum, minUsefulMemory), e.options.MemtableSize)
 }
 
 // flushUntilIdle flushes until the pressure is low enough or a rest is due.
@@ -133,6 +153,10 @@ func (f *flusher) flushUntilIdle() error {
 // flushNext flushes one partition if the pressure is high enough, and sets the rest after the flush.
 func (f *flusher) flushNext() (flushed bool, err error) {
 	memory, log := f.pressure()
+	if memory >= minFlushPressure { // an idle node does not visit its replicas
+		f.memoryLimit = f.engine.usefulMemory()
+		memory, log = f.pressure()
+	}
 	pressure := max(memory, log)
 	if pressure < minFlushPressure {
 		return false, nil

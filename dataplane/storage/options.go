@@ -23,7 +23,7 @@ type Options struct {
 	NodeID partition.NodeID
 
 	// MemtableSize limits the unflushed entries in memory. Flushes begin at half of the limit, and run
-	// without a pause above the limit. Default 256 MiB.
+	// without a pause above the limit. With few replicas and little data the engine uses a lower limit. Default 256 MiB.
 	MemtableSize int64
 	// LogRetention limits the size of the shared log in the same way, because the log can be
 	// truncated after flushes. Default 256 MiB.

@@ -41,6 +41,7 @@ type Partition struct {
 	requests     partitionfile.Requests
 	fileExpiries partitionfile.ExpiryScan
 	fileStats    partitionfile.DataStats // the file had these when the last flush ended
+	cachedUntil  time.Time               // the page cache is taken to have the whole file until then
 	flushCount   uint64                  // how many flushes have ended
 	postponed    *flushBatch             // a failed flush that is to be retried
 	flushErr     error                   // why no flush is possible any more
@@ -53,20 +54,15 @@ type memtable struct {
 	entries     map[string]*entry.Entry     // the latest entry of each key; keys alias the entries
 	sorted      *btree.BTreeG[*entry.Entry] // the same entries by key, for scans; nil until sort is called
 	log         []*entry.Entry              // all applied entries, in order, for the steps of a flush
-	bytes       int64                       // memory of entries and idempotency results
+	bytes       int64                       // memory of log, with its replaced entries, and of idempotency
 	idempotency partitionfile.IdempotencyResults
 	expiries    expiryHeap
 	change      sizeChange
 }
 
-// put sets the latest entry of a key, and returns by how much the memory grows.
-func (t *memtable) put(e *entry.Entry) (grown int64) {
-	old := t.entries[string(e.Key)]
-	if old != nil {
-		grown -= memtableCost(old)
-	}
-	t.change.record(old, e)
-	// Go's map replaces a string key on assignment too, so the old entry's memory is freed.
+// put sets the latest entry of a key.
+func (t *memtable) put(e *entry.Entry) {
+	t.change.record(t.entries[string(e.Key)], e)
 	t.entries[e.KeyString()] = e
 	if t.sorted != nil {
 		t.sorted.Set(e)
@@ -76,7 +72,6 @@ func (t *memtable) put(e *entry.Entry) (grown int64) {
 	if e.Expires != partitionfile.Never {
 		heap.Push(&t.expiries, e)
 	}
-	return grown + memtableCost(e)
 }
 
 // maxUnsorted is how many entries a memtable leaves unsorted until a scan needs their order. Sorting each entry
@@ -94,13 +89,6 @@ func (t *memtable) sort() {
 	for _, e := range slices.SortedFunc(maps.Values(t.entries), func(a, b *entry.Entry) int { return bytes.Compare(a.Key, b.Key) }) {
 		t.sorted.Load(e)
 	}
-}
-
-// memtableOverhead is the memory of an entry in a memtable beside its key and value, in bytes.
-const memtableOverhead = 176
-
-func memtableCost(e *entry.Entry) int64 {
-	return int64(len(e.Format) + len(e.Key) + len(e.Value) + memtableOverhead)
 }
 
 func newPartition(id partition.ID, generation uint64, total *atomic.Int64, o *Options) *Partition {
@@ -142,8 +130,15 @@ func (p *Partition) Lookup(key []byte) (entry.Version, bool, error) {
 	}
 }
 
-// IsInMemory reports whether Lookup and Get answer for the key without the file, and so without a wait.
+// IsInMemory reports whether Lookup and Get answer for the key without a wait for the disk: from a memtable, or
+// from a small file that a flush has just rewritten.
 func (p *Partition) IsInMemory(key []byte) bool {
+	p.mu.RLock()
+	cached := time.Until(p.cachedUntil) > 0
+	p.mu.RUnlock()
+	if cached {
+		return true
+	}
 	e, f := p.lookupMemory(key)
 	return e != nil || f == nil
 }
@@ -282,9 +277,9 @@ func (p *Partition) apply(entries []*entry.Entry) {
 		p.applied, p.loggedTime = e.Position, max(p.loggedTime, e.LoggedAt)
 		p.hash = partitionfile.NextHash(p.hash, e)
 		p.requests.Record(e)
-		grown += p.mutable.idempotency.Remember(e)
+		grown += unflushedCost(e) + p.mutable.idempotency.Remember(e)
 		for i := range e.WriteCount() {
-			grown += p.mutable.put(e.Write(i))
+			p.mutable.put(e.Write(i))
 		}
 	}
 	p.mutable.log = append(p.mutable.log, entries...)

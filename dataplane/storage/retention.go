@@ -246,10 +246,11 @@ func (r *retention) bytes() int64 {
 }
 
 // unflushedOverhead is the memory of an unflushed entry beside its key and value, in bytes: the
-// entry itself, and its places in the replica's log window, in retention and in the memtable. The
-// figure was measured with 1 million entries of 110 bytes, which took 300 bytes each.
-const unflushedOverhead = 190
+// entry itself, and its places in the replica's log window, in retention and in the memtable. At a
+// secondary the entry also keeps the rest of its encoding. Heap profiles show 370 bytes for a key and
+// a value of 110 bytes.
+const unflushedOverhead = 260
 
 func unflushedCost(e *entry.Entry) int64 {
-	return int64(len(e.Key) + len(e.Value) + unflushedOverhead*max(1, e.WriteCount()))
+	return int64(len(e.Format) + len(e.Key) + len(e.Value) + unflushedOverhead*max(1, e.WriteCount()))
 }
