@@ -16,7 +16,8 @@ import (
 // Log has the histories of all replicas of a node. Together they take at most a number of bytes: the
 // oldest entries are dropped first. It is safe for concurrent use.
 type Log struct {
-	limit int64 // the most bytes that are kept
+	limit   int64       // the most bytes that are kept
+	watched atomic.Bool // a watch has read from the node, so all of limit is used
 
 	mu      sync.Mutex
 	bytes   int64
@@ -31,8 +32,23 @@ type chunk struct {
 	bytes   int64
 }
 
-// NewLog returns an empty log.
+// Until the first watch reads from a node, the node keeps 1/unwatchedShare of its limit, and at least
+// minUnwatched bytes. That is for watches that continue here because their node has ended.
+const (
+	unwatchedShare = 32
+	minUnwatched   = 8 << 20
+)
+
+// NewLog returns an empty log. It uses only a part of the limit until History.MarkWatched is called.
 func NewLog(limit int64) *Log { return &Log{limit: limit} }
+
+// currentLimit returns the most bytes that are kept now.
+func (l *Log) currentLimit() int64 {
+	if l.watched.Load() {
+		return l.limit
+	}
+	return min(l.limit, max(l.limit/unwatchedShare, minUnwatched))
+}
 
 // Changed returns a channel that is closed when any replica applies entries.
 func (l *Log) Changed() <-chan struct{} {
@@ -69,6 +85,13 @@ func (l *Log) Begin(applied uint64) *History {
 	return h
 }
 
+// MarkWatched makes the node use its whole limit from now on.
+func (h *History) MarkWatched() {
+	if h.log != nil {
+		h.log.watched.Store(true)
+	}
+}
+
 // Last returns the sequence of the last applied entry.
 func (h *History) Last() uint64 { return h.last.Load() }
 
@@ -101,7 +124,7 @@ func (l *Log) add(c chunk) {
 	l.chunks = append(l.chunks, c)
 	l.bytes += c.bytes
 	dropped := 0
-	for ; l.bytes > l.limit && dropped < len(l.chunks); dropped++ {
+	for limit := l.currentLimit(); l.bytes > limit && dropped < len(l.chunks); dropped++ {
 		l.bytes -= l.chunks[dropped].bytes
 	}
 	oldest := l.chunks[:dropped]
@@ -196,12 +219,14 @@ func newBlock(first uint64, busy bool) block {
 	return block{first: first, data: make([]byte, 0, fullBlock+fullBlock/4), ends: make([]uint32, 0, 32)}
 }
 
-// add adds an entry, and returns how much memory it takes.
+// add adds an entry, and returns how much memory it takes. That includes its share of the block's unused
+// room and of Log.chunks, which is a third for small entries.
 func (b *block) add(e *entry.Entry) (bytes int) {
 	before := len(b.data)
 	b.data = e.AppendTo(b.data)
 	b.ends = append(b.ends, uint32(len(b.data)))
-	return len(b.data) - before + 4
+	size := len(b.data) - before
+	return size + min(size, fullBlock)/3 + 4
 }
 
 // end returns the sequence after the last entry.

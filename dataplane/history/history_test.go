@@ -78,6 +78,22 @@ func TestHistoriesShareLimit(t *testing.T) {
 	}
 }
 
+func TestUnwatchedNodeKeepsLess(t *testing.T) {
+	t.Parallel()
+	const limit = 2 * minUnwatched
+	l := NewLog(limit)
+	h, value := l.Begin(0), make([]byte, 256<<10)
+	for _, want := range []int64{minUnwatched, limit} {
+		for range limit / len(value) {
+			h.Add([]*entry.Entry{{Kind: entry.Put, Value: value, Position: entry.Position{Sequence: h.Last() + 1}}})
+		}
+		if got := l.Bytes(); got > want || got < want*9/10 {
+			t.Errorf("got %d bytes, want nearly %d", got, want)
+		}
+		h.MarkWatched()
+	}
+}
+
 func TestChanged(t *testing.T) {
 	t.Parallel()
 	l := NewLog(1 << 20)
@@ -109,6 +125,7 @@ func BenchmarkGC(b *testing.B) {
 	l := NewLog(1 << 30)
 	for range 100 {
 		h := l.Begin(0)
+		h.MarkWatched()
 		for s := uint64(1); s <= 5000; s += 10 {
 			h.Add(entries(s, s+9))
 		}
