@@ -72,19 +72,19 @@ func usable(limit int64) int64 { return limit / 10 * 9 }
 func mib(bytes int64) string { return strconv.FormatInt((bytes+1<<20-1)>>20, 10) + " MiB" }
 
 const (
-	// garbageAllowance is how many bytes of garbage the runtime may leave before it frees them. By
+	// minGarbage and maxGarbage bound the bytes of garbage that the runtime may leave before it frees them. By
 	// default it leaves as much garbage as there is live memory. A node with full memtables would
 	// then take twice its budgets, and one with empty memtables would run the collector all the time.
-	garbageAllowance = 128 << 20
+	minGarbage, maxGarbage = 32 << 20, 128 << 20
 	// minGOGC and maxGOGC bound GOGC, in percent of live memory.
 	minGOGC, maxGOGC = 25, 400
 	// tuneInterval is the time between two changes of GOGC.
 	tuneInterval = time.Second
 )
 
-// TuneGC adjusts GOGC to the live memory of the process until ctx ends. The process then has at
-// most 128 MiB of garbage, or a quarter of its live memory if that is more. The GOGC environment
-// variable overrides it.
+// TuneGC adjusts GOGC to the live memory of the process until ctx ends. The garbage may then grow to
+// half of the live memory, from 32 to 128 MiB, or to a quarter of the live memory if that is more. The GOGC
+// environment variable overrides it.
 func TuneGC(ctx context.Context) {
 	if os.Getenv("GOGC") != "" {
 		return
@@ -106,7 +106,8 @@ func TuneGC(ctx context.Context) {
 	}
 }
 
-// gogcFor returns garbageAllowance as a percentage of the live memory.
+// gogcFor returns the allowed garbage as a percentage of the live memory.
 func gogcFor(live uint64) int {
-	return int(min(max(100*garbageAllowance/max(live, 1), minGOGC), maxGOGC))
+	garbage := min(max(live/2, minGarbage), maxGarbage)
+	return int(min(max(100*garbage/max(live, 1), minGOGC), maxGOGC))
 }
