@@ -78,9 +78,9 @@ func (n *DataNode) createExecutors(s partition.Settings, earlierPromise time.Dur
 }
 
 // retainedShare limits the flushed entries that stay in memory for replicas that return. These entries take
-// at most LogRetention/retainedShare, or LogRetention while a replica is missing. Unflushed entries
-// are in memory in any case, and can take as much again.
-const retainedShare = 4
+// at most LogRetention/retainedShare, or LogRetention while a replica is missing. The first
+// limit is small, because every in-sync replica has all flushed entries on its disk.
+const retainedShare = 64
 
 func (n *DataNode) shardConfig(shard int, s partition.Settings, startedAt replica.Time, earlierPromise time.Duration) replica.Config {
 	return replica.Config{
