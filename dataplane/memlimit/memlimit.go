@@ -72,19 +72,19 @@ func usable(limit int64) int64 { return limit / 10 * 9 }
 func mib(bytes int64) string { return strconv.FormatInt((bytes+1<<20-1)>>20, 10) + " MiB" }
 
 const (
-	// minGarbage and maxGarbage bound the bytes of garbage that the runtime may leave before it frees them. By
-	// default it leaves as much garbage as there is live memory. A node with full memtables would
+	// minHeap is the size that the heap may reach before a collection, and maxGarbage limits the garbage. By
+	// default the runtime leaves as much garbage as there is live memory. A node with full memtables would
 	// then take twice its budgets, and one with empty memtables would run the collector all the time.
-	minGarbage, maxGarbage = 32 << 20, 128 << 20
+	minHeap, maxGarbage = 96 << 20, 128 << 20
 	// minGOGC and maxGOGC bound GOGC, in percent of live memory.
 	minGOGC, maxGOGC = 25, 400
 	// tuneInterval is the time between two changes of GOGC.
 	tuneInterval = time.Second
 )
 
-// TuneGC adjusts GOGC to the live memory of the process until ctx ends. The garbage may then grow to
-// half of the live memory, from 32 to 128 MiB, or to a quarter of the live memory if that is more. The GOGC
-// environment variable overrides it.
+// TuneGC adjusts GOGC to the live memory of the process until ctx ends. The heap may then grow to
+// 96 MiB, or by half of the live memory. The garbage is at most 128 MiB, or a quarter of the live memory if
+// that is more. The GOGC environment variable overrides it.
 func TuneGC(ctx context.Context) {
 	if os.Getenv("GOGC") != "" {
 		return
@@ -108,6 +108,6 @@ func TuneGC(ctx context.Context) {
 
 // gogcFor returns the allowed garbage as a percentage of the live memory.
 func gogcFor(live uint64) int {
-	garbage := min(max(live/2, minGarbage), maxGarbage)
+	garbage := min(max(live/2, minHeap-min(live, minHeap)), maxGarbage)
 	return int(min(max(100*garbage/max(live, 1), minGOGC), maxGOGC))
 }
