@@ -194,14 +194,15 @@ func (c *Client) Accept(p *Partition, epoch partition.Epoch) error {
 	if !placed {
 		return fmt.Errorf("accept for %s: %w", p.ID, ErrNotPlaced)
 	}
-	if !c.lease.isValid() { // the partition may have started empty elsewhere
-		return fmt.Errorf("accept for %s at epoch %d: %w: %w", p.ID, epoch, ErrNotReplica, ErrLeaseExpired)
-	}
+	hasLease := c.lease.isValid()
 	c.copies.mu.Lock()
 	defer c.copies.mu.Unlock()
 	own := c.copies.get(p.Number)
 	if known := max(cur.Epoch, own.epoch); epoch < known {
 		return fmt.Errorf("accept for %s at epoch %d: %w, the current epoch is %d", p.ID, epoch, ErrStaleEpoch, known)
+	}
+	if !hasLease { // the partition may have started empty elsewhere
+		return fmt.Errorf("accept for %s at epoch %d: %w: %w", p.ID, epoch, ErrNotReplica, ErrLeaseExpired)
 	}
 	if !c.namesSelf(m) || !cur.InSync(c.config.NodeID) && !cur.IsLearner(c.config.NodeID) {
 		return fmt.Errorf("accept for %s at epoch %d: %w", p.ID, epoch, ErrNotReplica)
