@@ -174,6 +174,7 @@ func (e *Executor) shutDown(b batch) {
 // the leases behind answers with a newer time.
 func (e *Executor) step(b *batch, tick bool) {
 	t := e.Now()
+	e.Metrics.ExecutorSteps.Inc()
 	for _, f := range b.events {
 		f(t)
 	}

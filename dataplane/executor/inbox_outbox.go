@@ -271,6 +271,8 @@ func (o *outbox) send(to partition.NodeID, c peer.Class, priority transport.Prio
 	}
 	if link := o.links.Get(to, c); link == nil || o.host.Fenced() != nil || link.SendPriority(priority, *frame, shared...) != nil {
 		o.metrics.FramesUnsent.Inc()
+	} else {
+		o.metrics.FramesSent.Inc()
 	}
 	if cap(*frame) > 4*frameBytes {
 		*frame = nil // the memory of a burst is freed

@@ -7,9 +7,11 @@ type Counters struct {
 	MessagesSent     []prometheus.Counter // the index is a replica.MessageKind; nil for kinds that do not exist
 	MessagesReceived []prometheus.Counter
 	MessagesDropped  prometheus.Counter
+	FramesSent       prometheus.Counter
 	FramesUnsent     prometheus.Counter
 	EntriesRefused   prometheus.Counter
 	Records          prometheus.Counter
+	ExecutorSteps    prometheus.Counter
 
 	Reads               [reads]prometheus.Counter    // the reads of this node's clients
 	OperationsRefused   [refusals]prometheus.Counter // the index is a Refusal
@@ -59,6 +61,8 @@ var readNames = [reads]string{"forwarded", "dirty", "ttl", "local"}
 func NewCounters(r *Registry, messageKinds []string) *Counters {
 	n := &Counters{
 		MessagesDropped:     r.Counter("replication_messages_dropped_total", "Replication messages dropped because an executor's inbox was full."),
+		ExecutorSteps:       r.Counter("executor_steps_total", "Batches of inputs that the executors have handled."),
+		FramesSent:          r.Counter("replication_frames_total", "Frames of replication messages sent to other nodes."),
 		FramesUnsent:        r.Counter("replication_frames_unsent_total", "Frames of replication messages lost because there was no connection, or too many bytes waited for it."),
 		EntriesRefused:      r.Counter("replication_entries_refused_total", "Replication messages refused because their entries had a gap or were out of order. None of the entries was written."),
 		Records:             r.Counter("replication_records_total", "Records written to the log: entries and adopted epochs."),
