@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"runtime"
 	"slices"
 	"time"
 
@@ -67,7 +66,7 @@ func (w *logWriter) waitSynced(done <-chan struct{}) bool {
 }
 
 // takeQueue waits for appends and returns those that are written next. It returns none once the
-// writer must end. spare is memory for the rest of the queue.
+// writer must end. spare is the previous batch, whose memory takes the rest of the queue.
 func (w *logWriter) takeQueue(spare []appendRequest) []appendRequest {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -76,10 +75,8 @@ func (w *logWriter) takeQueue(spare []appendRequest) []appendRequest {
 		w.wake.Wait()
 	}
 	if len(w.queue) > 0 {
-		// Goroutines that are about to append get a chance to join this group commit, which takes
-		// no longer with their appends. Without such goroutines, the yield costs 0.1 µs.
 		w.mu.Unlock()
-		runtime.Gosched()
+		gather(len(spare))
 		w.mu.Lock()
 	}
 	batch, deferred := nextCommit(w.queue)

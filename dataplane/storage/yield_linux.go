@@ -1,0 +1,6 @@
+package storage
+
+import "golang.org/x/sys/unix"
+
+// yieldThread lets the other threads run that wait for this processor, also those of other processes.
+func yieldThread() { unix.RawSyscallNoError(unix.SYS_SCHED_YIELD, 0, 0, 0) }
