@@ -89,7 +89,7 @@ routing: build ## the Go client's server-side and direct routing
 largevalues: build ## small requests beside large values: make largevalues LARGEVALUES="-binary OLD,NEW -rounds 3"
 	@go run ./scripts/measure largevalues $(LARGEVALUES)
 
-idle: build ## CPU time and memory of idle programs on the cluster library, and of their coordinators
+idle: build ## CPU time and memory of idle data nodes, programs on the cluster library, and coordinators
 	@go run ./scripts/measure idle $(IDLE)
 
 failover: build ## kill and restart a server of the cluster library's example, and check all values

@@ -13,12 +13,15 @@ import (
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
-// idleCommand measures programs that have joined a cluster with package coordinator/cluster and
-// do nothing else.
+// idleCommand measures clusters that get no requests. Their nodes are data nodes, or programs that have
+// only joined the cluster with package coordinator/cluster.
 type idleCommand struct {
+	Kinds      []string      `default:"data,library" enum:"data,library" help:"Kinds of nodes: data nodes, or programs on the cluster library."`
 	Partitions []int         `default:"256,16384" help:"Numbers of partitions. Each is measured in a cluster of its own."`
-	Programs   int           `default:"3" help:"Programs that join the cluster. The coordinators are other processes."`
-	Duration   time.Duration `default:"30s" help:"How long to measure."`
+	Nodes      int           `default:"3" help:"Nodes of the cluster. The coordinators are other processes."`
+	Holdfast   string        `type:"existingfile" help:"Path of the holdfast program. Default: that of make build."`
+	WarmUp     time.Duration `default:"5s" help:"How long to wait before measuring: the start leaves garbage to collect."`
+	Duration   time.Duration `default:"1m" help:"How long to measure. Primaries compare hashes once a minute."`
 	bench.ClusterFlags
 }
 
@@ -28,22 +31,27 @@ func (i *idleCommand) Run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	o := i.Options(i.Programs)
-	o.CoordinatorFlags = []string{"--application", idleApplication}
-	o.Server = func(m *cluster.Member, coordinators []string) []string {
-		return append([]string{self, "idle-program", m.Name}, coordinators...)
-	}
-	for _, partitions := range i.Partitions {
-		o.Partitions = partitions
-		if err := cluster.Run(ctx, o, func(c *cluster.Cluster) error { return printIdleCost(ctx, c, i.Duration) }); err != nil {
-			return err
+	for _, kind := range i.Kinds {
+		o := i.Options(i.Nodes)
+		o.Binary = i.Holdfast
+		if kind == "library" {
+			o.CoordinatorFlags = []string{"--application", idleApplication}
+			o.Server = func(m *cluster.Member, coordinators []string) []string {
+				return append([]string{self, "idle-program", m.Name}, coordinators...)
+			}
+		}
+		for _, partitions := range i.Partitions {
+			o.Partitions = partitions
+			if err := cluster.Run(ctx, o, func(c *cluster.Cluster) error { return i.printCost(ctx, c, kind) }); err != nil {
+				return err
+			}
 		}
 	}
 	return nil
 }
 
-func printIdleCost(ctx context.Context, c *cluster.Cluster, duration time.Duration) error {
-	wait.Sleep(ctx, 5*time.Second) // the start leaves garbage to collect
+func (i *idleCommand) printCost(ctx context.Context, c *cluster.Cluster, kind string) error {
+	wait.Sleep(ctx, i.WarmUp)
 	var before []time.Duration
 	for _, m := range c.Members() {
 		used, err := m.CPU()
@@ -53,12 +61,12 @@ func printIdleCost(ctx context.Context, c *cluster.Cluster, duration time.Durati
 		before = append(before, used)
 	}
 	start := time.Now()
-	if !wait.Sleep(ctx, duration) {
+	if !wait.Sleep(ctx, i.Duration) {
 		return ctx.Err()
 	}
 	elapsed := time.Since(start)
 	fmt.Printf("%d partitions    CPU of a core   memory\n", c.Options.Partitions)
-	for i, m := range c.Members() {
+	for n, m := range c.Members() {
 		used, err := m.CPU()
 		if err != nil {
 			return err
@@ -67,11 +75,11 @@ func printIdleCost(ctx context.Context, c *cluster.Cluster, duration time.Durati
 		if err != nil {
 			return err
 		}
-		kind := "coordinator"
+		role := "coordinator"
 		if m.Node {
-			kind = "program"
+			role = kind + " node"
 		}
-		fmt.Printf("%-11s %s %11.2f %% %8d MiB\n", kind, m.Name, 100*(used-before[i]).Seconds()/elapsed.Seconds(), resident>>20)
+		fmt.Printf("%-12s %s %11.2f %% %8d MiB\n", role, m.Name, 100*(used-before[n]).Seconds()/elapsed.Seconds(), resident>>20)
 	}
 	return nil
 }

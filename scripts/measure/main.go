@@ -14,7 +14,7 @@ func main() {
 		Elastic     elasticCommand     `cmd:"" help:"Latency and time while a node joins, is drained, and comes back."`
 		Routing     routingCommand     `cmd:"" help:"Compare the Go client's server-side and direct routing."`
 		Largevalues largeValuesCommand `cmd:"" help:"Latency of small requests beside connections that write large values."`
-		Idle        idleCommand        `cmd:"" help:"CPU time and memory of programs that only have joined a cluster."`
+		Idle        idleCommand        `cmd:"" help:"CPU time and memory of nodes and coordinators that get no requests."`
 		Failover    failoverCommand    `cmd:"" help:"Kill and restart a server of the cluster library's example, and check all values."`
 		Batches     batchesCommand     `cmd:"" help:"Compare PUTs in batches with single ones."`
 		Listing     listingCommand     `cmd:"" help:"Pages of keys at random places, and streams of all keys."`
