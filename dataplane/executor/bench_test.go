@@ -30,8 +30,8 @@ func BenchmarkRead(b *testing.B) {
 	}
 	end := clock.Now() + replica.Time(1<<60)
 	for name, view := range map[string]*replica.View{
-		"primary":   {Epoch: 3, Lineage: 7, Serving: true, LeaseUntil: end},
-		"secondary": {Epoch: 3, Lineage: 7, GrantUntil: end, DirtyKeys: new(replica.DirtyKeys)},
+		"primary":   (&replica.View{Epoch: 3, Lineage: 7, Serving: true}).Until(end),
+		"secondary": (&replica.View{Epoch: 3, Lineage: 7, DirtyKeys: new(replica.DirtyKeys)}).Until(end),
 	} {
 		b.Run(name, func(b *testing.B) {
 			p := make(Published, 1)
@@ -59,7 +59,7 @@ func BenchmarkList(b *testing.B) {
 				b.Fatal(err)
 			}
 			p, ids := make(Published, partitions), make([]partition.ID, partitions)
-			view := &replica.View{Epoch: 3, Lineage: 7, Serving: true, LeaseUntil: clock.Now() + replica.Time(1<<60)}
+			view := (&replica.View{Epoch: 3, Lineage: 7, Serving: true}).Until(clock.Now() + replica.Time(1<<60))
 			for i := range p {
 				ids[i] = partition.ID(i)
 				state := engine.CreatePartition(ids[i], 7)

@@ -18,7 +18,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// TickInterval is the time between two ticks of the replicas.
+// TickInterval is the time between two ticks while a replica has work.
 const TickInterval = 25 * time.Millisecond
 
 // Config has the parts of a node that an executor uses. The executor calls the parts on its own
@@ -101,6 +101,8 @@ type Executor struct {
 	large    largeWrites
 	touched  []*ownedShard // these shards had an input in this batch
 	ticks    int
+	ticker   *time.Timer // fires at tickAt
+	tickAt   replica.Time
 }
 
 // ownedShard is a shard of this executor, with the shard's latest output.
@@ -113,7 +115,7 @@ type ownedShard struct {
 
 // New returns an executor without shards.
 func New(c Config) *Executor {
-	e := &Executor{Config: c, inbox: newInbox(c.InboxBytes), outbox: newOutbox(&c)}
+	e := &Executor{Config: c, inbox: newInbox(c.InboxBytes), outbox: newOutbox(&c), ticker: time.NewTimer(TickInterval)}
 	e.requests.init()
 	e.status.Store(&Status{})
 	return e
@@ -130,8 +132,7 @@ func (e *Executor) Load(c replica.Copy) { e.byNumber[replica.ShardOf(c.Partition
 
 // Run handles inputs until stop is closed. Then Run ends all waiting operations.
 func (e *Executor) Run(stop <-chan struct{}) {
-	ticker := time.NewTicker(TickInterval)
-	defer ticker.Stop()
+	defer e.ticker.Stop()
 	var b batch
 	for {
 		tick := false
@@ -139,7 +140,7 @@ func (e *Executor) Run(stop <-chan struct{}) {
 		case <-stop:
 			e.shutDown(b)
 			return
-		case <-ticker.C:
+		case <-e.ticker.C:
 			tick = true
 		case <-e.inbox.wake:
 			runtime.Gosched() // goroutines that are about to add inputs go first, so batches get larger
@@ -199,6 +200,30 @@ func (e *Executor) step(b *batch, tick bool) {
 		e.tick(t)
 	}
 	e.handleOutput()
+	e.scheduleTick(t, tick)
+}
+
+// scheduleTick sets the time of the next tick after a batch. Idle shards need four ticks a second, and each
+// wake-up of the process takes some 100 µs of CPU time.
+func (e *Executor) scheduleTick(t replica.Time, ticked bool) {
+	soonest := t.Add(TickInterval)
+	if !ticked && e.tickAt <= soonest {
+		return
+	}
+	next := e.shards[0].NextTick()
+	for _, s := range e.shards[1:] {
+		next = min(next, s.NextTick())
+	}
+	if next = max(next, soonest); ticked || next < e.tickAt {
+		e.tickAt = next
+		e.ticker.Reset(next.Sub(t))
+	}
+	if !ticked {
+		return
+	}
+	if e.ticks++; e.ticks%ticksPerStatus == 0 || next > soonest {
+		e.publishStatus()
+	}
 }
 
 // tick lets all shards check their timers, and sets their limits.
@@ -210,9 +235,6 @@ func (e *Executor) tick(t replica.Time) {
 		shard.Tick(t)
 		shard.AllowCatchUp(t, e.Throttle.TakeEntries(shard.CatchUpBacklog()))
 	})
-	if e.ticks++; e.ticks%ticksPerStatus == 0 {
-		e.publishStatus()
-	}
 }
 
 func (e *Executor) propose(t replica.Time, op *replica.Operation) {

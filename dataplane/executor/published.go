@@ -20,7 +20,7 @@ import (
 // length never changes, and all methods are safe for concurrent use.
 type Published []atomic.Pointer[publishedReplica]
 
-// publishedReplica is immutable. Both fields are replaced together, so a view never comes with the
+// publishedReplica is immutable, except for the end of its view's lease or grant. Both fields are replaced together, so a view never comes with the
 // state of another replica.
 type publishedReplica struct {
 	state *storage.Partition
@@ -86,7 +86,7 @@ func (p Published) Read(op *replica.Operation, now func() replica.Time) (replica
 		return replica.Answer{}, metrics.ReadForwarded
 	}
 	if v := before.view; !v.Serving {
-		if v.GrantUntil == replica.NoTime {
+		if v.GrantUntil() == replica.NoTime {
 			return replica.Answer{}, metrics.ReadForwarded
 		}
 		if !v.DirtyKeys.IsClean(op.Key) {
@@ -249,7 +249,7 @@ func offsetsOf(sources []listing.Source) []listing.PartitionOffset {
 // scan begins a scan of a replica; nil if this node may not serve the partition.
 func (p Published) scan(id partition.ID, stale bool) *replicaScan {
 	at := p.load(id)
-	if at == nil || !stale && (at.view == nil || !at.view.Serving && (at.view.GrantUntil == replica.NoTime || !at.view.DirtyKeys.AllClean())) {
+	if at == nil || !stale && (at.view == nil || !at.view.Serving && (at.view.GrantUntil() == replica.NoTime || !at.view.DirtyKeys.AllClean())) {
 		return nil
 	}
 	s, err := at.state.Scan()

@@ -34,7 +34,7 @@ func TestReadNeedsViewAndLease(t *testing.T) {
 	empty, current := engine.CreatePartition(0, 7), engine.CreatePartition(0, 7)
 	current.Apply([]*entry.Entry{{Position: entry.Position{Sequence: 1, Epoch: 3}, Kind: entry.Put, Key: []byte("k"), Value: []byte("v")}})
 	now := func() replica.Time { return 100 }
-	serving := &replica.View{Epoch: 3, Lineage: 7, Serving: true, LeaseUntil: 101}
+	serving := (&replica.View{Epoch: 3, Lineage: 7, Serving: true}).Until(101)
 
 	p := make(Published, 2)
 	get := func() (replica.Answer, bool) {
@@ -55,7 +55,7 @@ func TestReadNeedsViewAndLease(t *testing.T) {
 	if !ok || a.Outcome != replica.Found || string(a.Value) != "v" || a.Lineage != 7 || a.Epoch != 3 || a.Result.Sequence != 1 {
 		t.Errorf("read with a lease: got %+v, %t", a, ok)
 	}
-	if p.Publish(0, &replica.View{Epoch: 3, Lineage: 7, Serving: true, LeaseUntil: 100}) {
+	if p.Publish(0, (&replica.View{Epoch: 3, Lineage: 7, Serving: true}).Until(100)) {
 		t.Error("renewed lease: Publish returned true, want false")
 	}
 	if _, ok := get(); ok {
@@ -172,8 +172,8 @@ func TestServes(t *testing.T) {
 		"serving primary":               {&replica.View{Epoch: 3, Serving: true}, "n1", true},
 		"primary in a takeover":         {&replica.View{Epoch: 3}, "n1", false},
 		"replica in another epoch":      {&replica.View{Epoch: 2, Serving: true}, "n1", false},
-		"secondary with a grant":        {&replica.View{Epoch: 3, GrantUntil: 101}, "n2", true},
-		"secondary with an ended grant": {&replica.View{Epoch: 3, GrantUntil: 100}, "n2", false},
+		"secondary with a grant":        {(&replica.View{Epoch: 3}).Until(101), "n2", true},
+		"secondary with an ended grant": {(&replica.View{Epoch: 3}).Until(100), "n2", false},
 		"secondary without a grant":     {&replica.View{Epoch: 3}, "n2", false},
 	} {
 		p.Install(0, &storage.Partition{})

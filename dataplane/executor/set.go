@@ -161,7 +161,7 @@ func (s Set) FinishSnapshotInstall(meta replica.SnapshotMeta, state *storage.Par
 }
 
 // Status describes the replicas of an executor, for heartbeats and metrics. It is immutable, and
-// replaced every 100 ms.
+// replaced within 100 ms of a change.
 type Status struct {
 	// These fields count the replicas in each role. NotServing counts primaries in a takeover.
 	Serving, NotServing, Secondaries, Learners int
@@ -182,8 +182,8 @@ type PendingTakeover struct {
 	Since     replica.Time
 }
 
-// ticksPerStatus is the number of ticks between two updates of the status. A heartbeat comes every
-// 250 ms.
+// ticksPerStatus is the number of ticks between two updates of the status, while a replica has work. A
+// heartbeat comes every 250 ms.
 const ticksPerStatus = 4
 
 // Status returns the latest status.
@@ -198,7 +198,8 @@ func (e *Executor) HeldBytes() int64 { return e.held.Load() }
 func (e *Executor) publishStatus() {
 	var s Status
 	for _, shard := range e.shards {
-		shard.Statuses(func(r replica.Status) { s.add(&r) })
+		resting := shard.AwakeStatuses(func(r replica.Status) { s.add(&r) })
+		s.Serving, s.Secondaries, s.LogBytes = s.Serving+resting.Serving, s.Secondaries+resting.Secondaries, s.LogBytes+resting.LogBytes
 		s.SlowNodes = append(s.SlowNodes, shard.SlowNodes()...)
 	}
 	e.status.Store(&s)

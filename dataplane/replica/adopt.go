@@ -53,6 +53,7 @@ func (s *Shard) SetMap(now Time, m *partition.Map) {
 		if r == nil {
 			r = s.replica(c.ID)
 		}
+		r.wake()
 		r.followMap(c)
 		r.applyMove(m)
 		r.tryDrop()
@@ -131,8 +132,10 @@ func (r *replica) disownForeign() bool {
 
 // switchTo takes the role that a configuration gives this replica.
 func (r *replica) switchTo(c *partition.Configuration) {
+	r.wake()
 	old := r.conf
 	c = c.Clone() // a pointer into the map would keep the whole map in memory
+	c.Primary = r.shard.shared(c.Primary)
 	r.conf = c
 	mayRelease := !r.foreign // a takeover in another cluster has ended no lease of this one (L4)
 	r.refuseUnlogged()
@@ -270,6 +273,7 @@ func (s *Shard) discardOutput() {
 
 // fence ends the replica's role, and publishes a view that allows no reads.
 func (r *replica) fence() {
+	r.wake()
 	r.refuseUnlogged()
 	r.stepDown()
 	for _, op := range r.queue {

@@ -23,9 +23,10 @@ type beacons struct {
 
 // sentBeacon is a beacon whose answer may still extend a lease.
 type sentBeacon struct {
-	id     uint64
-	at     Time
-	claims []Claim
+	id       uint64
+	at       Time
+	claims   []Claim
+	replicas []*replica // the replica of each claim
 }
 
 // peerReply is what one incarnation of a node answered last.
@@ -69,31 +70,79 @@ func (s *Shard) shouldSendBeacons() bool {
 // beacon (L1).
 func (s *Shard) sendBeacons() {
 	s.beacons.due = false
-	s.beacons.lastSentAt, s.beacons.nextAt = s.now, s.now.Add(s.cfg.Timings.BeaconInterval)
-	claims := map[partition.NodeID][]Claim{}
+	// All shards send at the same times of the node's clock, so their beacons share frames and wake-ups.
+	interval := Time(s.cfg.Timings.BeaconInterval)
+	s.beacons.lastSentAt, s.beacons.nextAt = s.now, s.now-s.now%interval+interval
 	s.beacons.lastID++ // all beacons of this call share the ID
+	recipients := map[partition.NodeID]*recipient{}
 	for _, r := range s.sorted {
 		if !r.isPrimary() || r.adoptedDurable < r.conf.Epoch {
 			continue
 		}
 		for _, pr := range r.progress {
-			claims[pr.node] = append(claims[pr.node], Claim{
+			to := recipients[pr.node]
+			if to == nil {
+				to = s.recipient(pr.node)
+				recipients[pr.node] = to
+			}
+			to.claims.add(Claim{
 				Partition: r.id, Epoch: r.conf.Epoch, Configuration: r.configurationFor(pr),
-				Grant: r.issueGrant(pr, s.beacons.lastID),
+				Grant: r.issueGrant(pr, to, s.beacons.lastID),
 			})
+			to.replicas.add(r)
 		}
 	}
-	for _, node := range slices.SortedFunc(maps.Keys(claims), compareNodes) {
-		b := &Beacon{ID: s.beacons.lastID, Lease: s.cfg.Timings.Lease, Claims: claims[node]}
+	for _, node := range slices.SortedFunc(maps.Keys(recipients), compareNodes) {
+		to := recipients[node]
+		b := &Beacon{ID: s.beacons.lastID, Lease: s.cfg.Timings.Lease, Claims: to.claims.list()}
 		if a := s.beacons.lastReplies[node]; a.from == s.peers[node] {
 			b.LastReply = a.beaconID
 		}
 		cutoff := s.beaconCutoff()
 		sent := slices.DeleteFunc(s.beacons.sent[node], func(old sentBeacon) bool { return old.at < cutoff })
-		s.beacons.sent[node] = append(sent, sentBeacon{id: b.ID, at: s.now, claims: b.Claims})
+		s.beacons.sent[node] = append(sent, sentBeacon{id: b.ID, at: s.now, claims: b.Claims, replicas: to.replicas.list()})
 		s.send(node, Message{Kind: BeaconMessage, Beacon: b})
 	}
 }
+
+// recipient is a node whose beacon is being made, with the facts that all its claims need.
+type recipient struct {
+	incarnation partition.Incarnation
+	takesGrants bool // the node is connected, and neither node shuts down
+	isSlow      bool
+	claims      repeatedList[Claim]
+	replicas    repeatedList[*replica]
+}
+
+func (s *Shard) recipient(node partition.NodeID) *recipient {
+	to := &recipient{
+		incarnation: s.peers[node].Incarnation, isSlow: s.isSlow(node),
+		takesGrants: s.connections[node].up && !s.shuttingDown && !s.beacons.lastReplies[node].shuttingDown,
+	}
+	if sent := s.beacons.sent[node]; len(sent) > 0 {
+		to.claims.all, to.replicas.all = sent[len(sent)-1].claims, sent[len(sent)-1].replicas
+	}
+	return to
+}
+
+// repeatedList builds a list that usually equals an earlier one, and then takes no memory. It does not change
+// the earlier list.
+type repeatedList[T comparable] struct {
+	all    []T // the earlier list, until an element differs
+	length int
+}
+
+func (l *repeatedList[T]) add(v T) {
+	if l.length == len(l.all) {
+		l.all = append(l.all, v)
+	} else if l.all[l.length] != v {
+		l.all = append(l.list(), v)
+	}
+	l.length++
+}
+
+// list returns the added elements. The result has no spare capacity, so an append copies it.
+func (l *repeatedList[T]) list() []T { return slices.Clip(l.all[:l.length]) }
 
 // onBeaconReply extends the leases of the promised partitions. A lease counts from when the beacon
 // was sent (L3).
@@ -119,8 +168,8 @@ func (s *Shard) onBeaconReply(from Peer, a *BeaconReply) {
 			r.adopt(refusal.Configuration)
 		}
 	}
-	for _, c := range sent.claims {
-		r := s.replicas[c.Partition]
+	for i, c := range sent.claims {
+		r := sent.replicas[i]
 		if refused[c.Partition] {
 			continue
 		}
@@ -134,6 +183,7 @@ func (s *Shard) onBeaconReply(from Peer, a *BeaconReply) {
 			hadLease := r.hasLease()
 			pr.lease.until = max(pr.lease.until, sent.at.Add(s.cfg.Timings.Lease))
 			pr.lease.repliedAt = s.now
+			s.schedule.slots[r.slot].dueAt = r.dueAt()
 			r.publish()
 			if !hadLease && r.hasLease() { // a retry is useless otherwise, and the queue can be long
 				r.retryLeaseWaiters()
@@ -147,6 +197,7 @@ func (s *Shard) onBeaconReply(from Peer, a *BeaconReply) {
 type receivedBeacons struct {
 	from          Peer
 	highestID     uint64
+	replicas      []*replica  // the replica of each claim of the last beacon: the next beacon usually has the same claims
 	replies       []sentReply // the answers to the beacons that may still extend a grant
 	forgottenID   uint64      // the highest ID no longer in replies; duplicates of forgotten beacons do not count
 	shutdownID    uint64      // the first beacon that was answered with ShuttingDown, or noID
@@ -172,13 +223,20 @@ func (s *Shard) onBeacon(from Peer, b *Beacon) {
 	since, known := received.repliedAt(b.LastReply)
 	tooLong := b.Lease > s.cfg.Timings.Lease // this node stored a shorter longest promise (L5)
 	length := s.promiseDuration(b.Lease)
+	replicas := repeatedList[*replica]{all: received.replicas}
 	for i := range b.Claims {
 		c := &b.Claims[i]
 		if !s.owns(c.Partition) {
 			reply.Refused = append(reply.Refused, RefusedClaim{Partition: c.Partition})
 			continue
 		}
-		r := s.replica(c.Partition)
+		var r *replica
+		if i < len(received.replicas) && received.replicas[i].id == c.Partition {
+			r = received.replicas[i]
+		} else {
+			r = s.replica(c.Partition)
+		}
+		replicas.add(r)
 		if tooLong || !r.acceptClaim(from, c) {
 			refusal := RefusedClaim{Partition: c.Partition}
 			if r.conf != nil && r.conf.Epoch > c.Epoch {
@@ -192,6 +250,7 @@ func (s *Shard) onBeacon(from Peer, b *Beacon) {
 			r.receiveGrant(from, c, since, known)
 		}
 	}
+	received.replicas = replicas.list()
 	received.recordReply(b.ID, s.now, s.beaconCutoff())
 	s.send(from.Node, Message{Kind: BeaconReplyMessage, Reply: reply})
 }

@@ -80,8 +80,8 @@ func TestLeaseCountsFromBeaconSendTime(t *testing.T) { // L3
 		c.deliver(d)
 	}
 	v := c.nodes["n1"].view
-	if limit := c.now.Add(time.Second); v.LeaseUntil >= limit {
-		t.Fatalf("got a lease until %d, want it to end before %d", v.LeaseUntil, limit)
+	if limit := c.now.Add(time.Second); v.LeaseUntil() >= limit {
+		t.Fatalf("got a lease until %d, want it to end before %d", v.LeaseUntil(), limit)
 	}
 }
 

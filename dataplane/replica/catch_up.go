@@ -15,6 +15,7 @@ import (
 func (s *Shard) Trim(id partition.ID, sequence uint64) {
 	if r := s.replicas[id]; r != nil {
 		r.trim(sequence)
+		s.schedule.slots[r.slot].logBytes = r.logBytes()
 	}
 }
 

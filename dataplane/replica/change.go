@@ -184,7 +184,7 @@ func (r *replica) removalReason(accused []partition.NodeID) string {
 // removeReplica proposes to remove a replica that responds, once no grant is out. Then no commit
 // has to wait for a grant (C3).
 func (r *replica) removeReplica(node partition.NodeID, reason string) {
-	if r.shard.now < max(r.grants[node].until, r.unknownGrantsUntil) {
+	if r.shard.now < max(r.grants.to(node).until, r.unknownGrantsUntil) {
 		return
 	}
 	kept := slices.DeleteFunc(slices.Clone(r.conf.Replicas), func(c partition.Replica) bool { return c.Node == node })

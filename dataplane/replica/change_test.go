@@ -281,7 +281,7 @@ func TestGrantBindsAfterChangeIsWithdrawn(t *testing.T) { // C1, C3
 	r := c.nodes["n1"].shard.replicas[0]
 	r.proposeChange(slices.Clone(c.m.Partitions[0].Replicas), "n1", "adds n3", true)
 	r.change.Replicas = append(r.change.Replicas, c.m.Partitions[0].Learners...)
-	r.grants = map[partition.NodeID]issuedGrant{"n3": {epoch: 1, holder: c.nodes["n3"].self.Incarnation, until: c.now.Add(time.Second)}}
+	r.grants = issuedGrants{{node: "n3", epoch: 1, holder: c.nodes["n3"].self.Incarnation, until: c.now.Add(time.Second)}}
 	if r.blockCommits(); r.commitsBlockedUntil != 0 {
 		t.Fatal("commits are blocked by the grant of a replica whose acknowledgement they need")
 	}

@@ -194,8 +194,8 @@ func (r *replica) blockCommits() {
 		return
 	}
 	r.commitsBlockedUntil = NoTime
-	for node, g := range r.grants {
-		if pr := r.progressOf(node); pr == nil || !r.mustWaitFor(pr) || g.holder != r.shard.peers[node].Incarnation {
+	for _, g := range r.grants {
+		if pr := r.progressOf(g.node); pr == nil || !r.mustWaitFor(pr) || g.holder != r.shard.peers[g.node].Incarnation {
 			r.commitsBlockedUntil = max(r.commitsBlockedUntil, g.until)
 		}
 	}

@@ -112,7 +112,7 @@ type State interface {
 	// entry.IdempotencyRetention.
 	IdempotencyResult(id entry.IdempotencyID) (entry.IdempotencyResult, bool, error)
 	// NextExpiry returns a logged time before which no value expires, or entry.Never if no value has a
-	// time to live. Each tick calls NextExpiry, so the call must be cheap.
+	// time to live. Ticks call NextExpiry, so the call must be cheap.
 	NextExpiry() entry.LoggedTime
 	// Expired returns up to limit keys whose values may have expired at that time. Repeated calls
 	// go through all such keys, and then start again.

@@ -27,6 +27,7 @@ func (s *Shard) MarkDamaged(now Time, id partition.ID, reason string) {
 
 // noteCorrupt starts the replacement of this copy. The copy remains valid for now.
 func (r *replica) noteCorrupt(sequence uint64, reason string) {
+	r.wake()
 	if !r.isCorrupt() {
 		r.corruptReason = reason
 		r.report(Finding{Kind: CorruptReplica, Partition: r.id, Sequence: sequence, Reason: reason})

@@ -50,7 +50,7 @@ func TestCorruptReplicaIsReported(t *testing.T) {
 			if s := c.status(n.self.Node); !s.Invalid || s.CorruptReason != n.findings[0].Reason {
 				t.Errorf("got status invalid %t, reason %q; want true, %q", s.Invalid, s.CorruptReason, n.findings[0].Reason)
 			}
-			if n.view.GrantUntil != 0 || n.view.Serving {
+			if n.view.GrantUntil() != 0 || n.view.Serving {
 				t.Errorf("got view %+v, want one that allows no reads", n.view)
 			}
 		})

@@ -38,20 +38,30 @@ func (r *replica) deleteExpired(key []byte) *entry.Entry {
 
 // sweepExpired deletes expired values of the partitions that this node serves: at most ExpiryBatch
 // in each tick, so that many expired values do not delay requests.
-func (s *Shard) sweepExpired() {
+func (s *Shard) sweepExpired(due []*replica) {
 	remaining := s.cfg.ExpiryBatch
-	for i := range s.sorted {
+	for i := range due {
 		if remaining <= 0 {
 			s.nextSweep += i // the next tick starts here
 			return
 		}
-		remaining -= s.sorted[(s.nextSweep+i)%len(s.sorted)].sweepExpired(remaining)
+		remaining -= due[(s.nextSweep+i)%len(due)].sweepExpired(remaining)
 	}
 }
 
 // timeEntryInterval is how often an idle partition with expiring values logs its time. If all its
 // copies restart, logged time falls back by at most this much (Q5).
 const timeEntryInterval = time.Minute
+
+// nextSweep returns a time before which the sweep has nothing to do for this primary, unless it gets an input.
+func (r *replica) nextSweep() Time {
+	next := r.state.NextExpiry()
+	if next == entry.Never {
+		return never
+	}
+	left := min(next-min(next, r.clock.last), entry.LoggedTime(timeEntryInterval/time.Millisecond))
+	return r.clock.at.Add(time.Duration(left) * time.Millisecond)
+}
 
 // sweepExpired deletes up to limit expired values of this partition, and returns the number of examined
 // keys. The sweep does nothing while operations wait in the queue, or many entries wait to be

@@ -10,10 +10,40 @@ import (
 // issuedGrant is the state of the read grants that this node gave to another node (L6). The state
 // outlives this node's time as primary, because a release waits for the grants (L4).
 type issuedGrant struct {
+	node     partition.NodeID
 	epoch    partition.Epoch       // the epoch of the last grant
 	holder   partition.Incarnation // the process that got the last grant
 	beaconID uint64                // the beacon that carried the last grant
 	until    Time                  // when all grants have ended, on this node's clock
+}
+
+func (g *issuedGrant) isHeldBy(p Peer) bool { return g.node == p.Node && g.holder == p.Incarnation }
+
+// issuedGrants has at most one element for each node.
+type issuedGrants []issuedGrant
+
+// to returns the grants to a node; zero if there are none.
+func (l issuedGrants) to(node partition.NodeID) issuedGrant {
+	if i := l.index(node); i >= 0 {
+		return l[i]
+	}
+	return issuedGrant{}
+}
+
+func (l issuedGrants) index(node partition.NodeID) int {
+	for i := range l {
+		if l[i].node == node {
+			return i
+		}
+	}
+	return -1
+}
+
+// dropGrants forgets the grants that have ended, and reports whether there were any.
+func (r *replica) dropGrants(hasEnded func(issuedGrant) bool) bool {
+	before := len(r.grants)
+	r.grants = slices.DeleteFunc(r.grants, hasEnded)
+	return len(r.grants) < before
 }
 
 // A grant counts from the holder's answer to the beacon before, and so must last two beacon intervals,
@@ -23,8 +53,8 @@ const grantMargin = 100 * time.Millisecond
 
 // issueGrant returns the duration of the read grant in a beacon, or NoGrant. A grant lasts no longer
 // than this primary's lease (L6).
-func (r *replica) issueGrant(pr *progress, beacon uint64) time.Duration {
-	if !r.mayGrant(pr) {
+func (r *replica) issueGrant(pr *progress, to *recipient, beacon uint64) time.Duration {
+	if !r.mayGrant(pr, to) {
 		return NoGrant
 	}
 	now := r.shard.now
@@ -46,27 +76,27 @@ func (r *replica) issueGrant(pr *progress, beacon uint64) time.Duration {
 			l.lease.unpromisedUntil = max(l.lease.unpromisedUntil, outstandingUntil)
 		}
 	}
-	if r.grants == nil {
-		r.grants = map[partition.NodeID]issuedGrant{}
+	i := r.grants.index(pr.node)
+	if i < 0 {
+		i, r.grants = len(r.grants), append(r.grants, issuedGrant{node: pr.node})
 	}
-	r.grants[pr.node] = issuedGrant{epoch: r.conf.Epoch, holder: pr.incarnation, beaconID: beacon, until: max(outstandingUntil, r.grants[pr.node].until)}
+	g := &r.grants[i]
+	g.epoch, g.holder, g.beaconID, g.until = r.conf.Epoch, pr.incarnation, beacon, max(outstandingUntil, g.until)
 	return length
 }
 
 // mayGrant reports whether the replica may get a read grant now.
-func (r *replica) mayGrant(pr *progress) bool {
+func (r *replica) mayGrant(pr *progress, to *recipient) bool {
 	switch {
-	case r.role != Serving, !pr.isIntact(), !r.shard.connections[pr.node].up:
+	case r.role != Serving, !pr.isIntact(), !to.takesGrants:
 		return false
-	case pr.state != stateReplicate, pr.match < max(r.noopSequence, r.committed), pr.incarnation != r.shard.peers[pr.node].Incarnation:
+	case pr.state != stateReplicate, pr.match < max(r.noopSequence, r.committed), pr.incarnation != to.incarnation:
 		return false // the keys of entries that the replica lacks would look clean (R1)
-	case r.shard.shuttingDown, r.shard.beacons.lastReplies[pr.node].shuttingDown:
-		return false
-	case r.recallingGrants, r.move.successor != noNode, r.move.outgoing == pr.node, r.shard.delays.disk.slow, r.mayRemoveSlow(pr), r.hasIntactSuccessor():
+	case r.recallingGrants, r.move.successor != noNode, r.move.outgoing == pr.node, r.shard.delays.disk.slow, to.isSlow && r.mayRemoveSlow(pr), r.hasIntactSuccessor():
 		return false // the change that is planned would wait for the grant
 	}
 	// The grants of an earlier incarnation, at another address, must end first.
-	if g, ok := r.grants[pr.node]; ok && g.holder != pr.incarnation && r.shard.now < g.until {
+	if g := r.grants.to(pr.node); g.holder != pr.incarnation && r.shard.now < g.until {
 		return false
 	}
 	if r.change == nil {
@@ -93,8 +123,7 @@ func (r *replica) receiveGrant(from Peer, c *Claim, since Time, known bool) {
 // dropStaleGrants forgets the grants to a process that answers in a higher epoch, because the adoption
 // of that epoch ended the grants. Another incarnation's answer says nothing about these grants.
 func (r *replica) dropStaleGrants(from Peer) {
-	if g, ok := r.grants[from.Node]; ok && g.epoch < r.conf.Epoch && g.holder == from.Incarnation {
-		delete(r.grants, from.Node)
+	if r.dropGrants(func(g issuedGrant) bool { return g.isHeldBy(from) && g.epoch < r.conf.Epoch }) {
 		r.blockCommits()
 	}
 }
@@ -102,19 +131,16 @@ func (r *replica) dropStaleGrants(from Peer) {
 // dropEndedGrants forgets the grants to processes that have ended. A node that stays in sync with a new
 // incarnation has restarted at the same address, so its earlier process has ended.
 func (r *replica) dropEndedGrants(old *partition.Configuration) {
-	for node, g := range r.grants {
-		pr := r.progressOf(node)
-		if pr != nil && pr.incarnation == g.holder && g.holder != r.shard.peers[node].Incarnation && old.InSync(node) && r.conf.InSync(node) {
-			delete(r.grants, node)
-		}
-	}
+	r.dropGrants(func(g issuedGrant) bool {
+		pr := r.progressOf(g.node)
+		return pr != nil && pr.incarnation == g.holder && g.holder != r.shard.peers[g.node].Incarnation && old.InSync(g.node) && r.conf.InSync(g.node)
+	})
 }
 
 // dropReturnedGrant forgets the grants to a process that answered a later claim without a grant:
 // that claim ended the grants.
 func (r *replica) dropReturnedGrant(from Peer, beaconID uint64) {
-	if g, ok := r.grants[from.Node]; ok && g.beaconID < beaconID && g.holder == from.Incarnation {
-		delete(r.grants, from.Node)
+	if r.dropGrants(func(g issuedGrant) bool { return g.isHeldBy(from) && g.beaconID < beaconID }) {
 		r.blockCommits()
 	}
 }
@@ -122,8 +148,7 @@ func (r *replica) dropReturnedGrant(from Peer, beaconID uint64) {
 // dropGrantsTo forgets all grants to a process that shuts down, and so accepts no more.
 func (s *Shard) dropGrantsTo(from Peer) {
 	for _, r := range s.sorted {
-		if grant, ok := r.grants[from.Node]; ok && grant.holder == from.Incarnation {
-			delete(r.grants, from.Node)
+		if r.dropGrants(func(g issuedGrant) bool { return g.isHeldBy(from) }) {
 			r.blockCommits()
 		}
 	}

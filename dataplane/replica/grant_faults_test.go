@@ -20,7 +20,7 @@ func TestReturnedGrantDoesNotBlockCommits(t *testing.T) { // C3, L6
 	c.do("n1", c.operation("put", Put, "k", "v"))
 	back := Time(0)
 	for c.now < began.Add(3*time.Second) {
-		if _, out := r.grants["n3"]; !out && back == 0 {
+		if out := r.grants.index("n3") >= 0; !out && back == 0 {
 			back = c.now
 			t.Logf("grant returned after %v, commits blocked for another %v", c.now.Sub(began), r.commitsBlockedUntil.Sub(c.now))
 		}
@@ -80,7 +80,7 @@ func TestDuplicateOfForgottenBeaconExtendsNoGrant(t *testing.T) { // L6
 	beacon(x, 0, 0)                    // duplicate
 	beacon(y, x, d)
 	if c.mayRead("n2") {
-		t.Fatalf("got a grant for another %v, want none: for the primary it ended %v ago", n2.view.GrantUntil.Sub(c.now), c.now.Sub(out))
+		t.Fatalf("got a grant for another %v, want none: for the primary it ended %v ago", n2.view.GrantUntil().Sub(c.now), c.now.Sub(out))
 	}
 }
 
@@ -169,7 +169,7 @@ func TestUnknownGrantsBindNextPrimary(t *testing.T) { // L4, L6
 	c.cut[[2]partition.NodeID{"n4", "n1"}], c.cut[[2]partition.NodeID{"n1", "n4"}] = true, true
 	set("n1", ids{"n1", "n3"}, ids{"n2", "n4"})
 	c.advance(1500 * time.Millisecond)
-	for was := c.nodes["n3"].view.GrantUntil; c.nodes["n3"].view.GrantUntil == was; {
+	for was := c.nodes["n3"].view.GrantUntil(); c.nodes["n3"].view.GrantUntil() == was; {
 		c.advance(25 * time.Millisecond)
 	}
 	c.kill("n1")
@@ -188,7 +188,7 @@ func TestUnknownGrantsBindNextPrimary(t *testing.T) { // L4, L6
 	set("n4", ids{"n4"}, ids{"n2", "n3"}) // the handover
 	for range 80 {
 		if c.status("n4").Serving {
-			t.Logf("n4 serves; n3's grant lasts for %v", c.nodes["n3"].view.GrantUntil.Sub(c.now))
+			t.Logf("n4 serves; n3's grant lasts for %v", c.nodes["n3"].view.GrantUntil().Sub(c.now))
 			c.do("n4", c.operation("put", Put, "k", "new"))
 			if _, ok := c.answers["put"]; ok && c.mayRead("n3") && c.nodes["n3"].view.DirtyKeys.IsClean([]byte("k")) {
 				t.Fatal("n4 acknowledged a write while n3, which lacks it, may read the key")

@@ -37,7 +37,7 @@ func TestGrantCountsFromAcknowledgedReply(t *testing.T) { // L6
 	answered := c.now // the last answer of n2 that arrives
 	c.cut[[2]partition.NodeID{"n2", "n1"}] = true
 	c.advance(250 * time.Millisecond)
-	if got := c.nodes["n2"].view.GrantUntil; got > answered.Add(c.nodes["n2"].shard.cfg.Timings.Lease) {
+	if got := c.nodes["n2"].view.GrantUntil(); got > answered.Add(c.nodes["n2"].shard.cfg.Timings.Lease) {
 		t.Fatalf("got a grant until %v after the last answer, want at most the lease", got.Sub(answered))
 	}
 	c.acceptChanges = false
@@ -254,7 +254,7 @@ func TestGrantEndsWithLease(t *testing.T) { // L6
 	}
 	for range 30 {
 		c.advance(25 * time.Millisecond)
-		lease, grant := c.nodes["n1"].view.LeaseUntil, c.nodes["n2"].view.GrantUntil
+		lease, grant := c.nodes["n1"].view.LeaseUntil(), c.nodes["n2"].view.GrantUntil()
 		if c.nodes["n1"].view.SoleReplica || lease == 0 {
 			t.Fatal("n1 needs no lease from n3")
 		}
@@ -269,11 +269,11 @@ func TestPrimaryCountsGrantLongerThanHolder(t *testing.T) { // L6
 	t.Parallel()
 	c := clusterWithGrants(t, 3)
 	r := c.nodes["n1"].shard.replicas[0]
-	granted := r.issueGrant(r.progressOf("n2"), 1<<40)
+	granted := r.issueGrant(r.progressOf("n2"), r.shard.recipient("n2"), 1<<40)
 	if granted == 0 {
 		t.Fatal("issueGrant gave no grant")
 	}
-	out, timings := r.grants["n2"].until.Sub(r.shard.now), r.shard.cfg.Timings
+	out, timings := r.grants.to("n2").until.Sub(r.shard.now), r.shard.cfg.Timings
 	if least := time.Duration(float64(granted) * float64(timings.Promise) / float64(timings.Lease)); out < least {
 		t.Fatalf("the primary counts a grant of %v for %v, want at least %v", granted, out, least)
 	}
@@ -292,7 +292,7 @@ func TestGrantDoesNotCountFromArrival(t *testing.T) { // L6
 	c.advance(900 * time.Millisecond)
 	c.nodes["n2"].shard.Step(c.now, c.held[0].from, &c.held[0].env.Message)
 	timings := c.nodes["n2"].shard.cfg.Timings
-	if until := c.nodes["n2"].view.GrantUntil; until > sent.Add(timings.Lease) {
+	if until := c.nodes["n2"].view.GrantUntil(); until > sent.Add(timings.Lease) {
 		t.Fatalf("a beacon delayed by %v gave a grant for another %v", c.now.Sub(sent), until.Sub(c.now))
 	}
 }
@@ -301,17 +301,17 @@ func TestOlderReplyReturnsNoGrant(t *testing.T) { // L6
 	t.Parallel()
 	c := clusterWithGrants(t, 3)
 	r := c.nodes["n1"].shard.replicas[0]
-	was := r.grants["n2"]
+	was := r.grants.to("n2")
 	if was.until <= c.now {
 		t.Fatal("n2 has no grant")
 	}
 	r.dropReturnedGrant(c.nodes["n2"].self, was.beaconID-1)
 	r.dropReturnedGrant(c.nodes["n2"].self, was.beaconID)
-	if r.grants["n2"] != was {
+	if r.grants.to("n2") != was {
 		t.Fatal("an answer to an older beacon returned the grant")
 	}
 	r.dropReturnedGrant(c.nodes["n2"].self, was.beaconID+1)
-	if _, out := r.grants["n2"]; out {
+	if out := r.grants.index("n2") >= 0; out {
 		t.Fatal("the answer to a newer beacon without a grant did not return the grant")
 	}
 }

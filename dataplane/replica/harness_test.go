@@ -197,6 +197,9 @@ func (c *cluster) advance(d time.Duration) {
 		for _, n := range c.sorted() {
 			if !n.down {
 				n.shard.Tick(c.now)
+				if err := n.shard.CheckSkipped(c.now); err != nil {
+					c.t.Fatalf("%s: %v", n.self.Node, err)
+				}
 			}
 		}
 		c.settle()

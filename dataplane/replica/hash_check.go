@@ -26,9 +26,9 @@ type hashCheck struct {
 func (r *replica) checkHashes() {
 	c, interval, now := &r.hashCheck, r.shard.cfg.Timings.HashCheckInterval, r.shard.now
 	// The first check is at once: only the last primary knew which copy differs. After the first check,
-	// the partitions of a node take turns.
+	// the partitions of a node take turns. Each turn wakes up idle nodes, so there are few turns.
 	if c.nextAt == NoTime {
-		interval = interval / 64 * time.Duration(1+r.id%64)
+		interval = interval / 16 * time.Duration(1+r.id%16)
 	}
 	switch {
 	case c.sequence != noSequence:
@@ -47,6 +47,17 @@ func (r *replica) checkHashes() {
 		}
 		r.maybeReportHash()
 	}
+}
+
+// nextHashCheck returns when checkHashes has work, if no replica is suspect.
+func (r *replica) nextHashCheck() Time {
+	switch {
+	case r.hashCheck.sequence != noSequence:
+		return NoTime
+	case len(r.conf.Replicas) == 1:
+		return never
+	}
+	return r.hashCheck.nextAt
 }
 
 // suspectCheckInterval replaces Timings.HashCheckInterval while a suspect replica is in sync.

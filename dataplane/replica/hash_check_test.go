@@ -60,7 +60,7 @@ func TestHashesOfReplicasAreCompared(t *testing.T) {
 				if marked != (id == test.corrupt) {
 					t.Errorf("%s: got findings %+v, want corrupt node %q", id, n.findings, test.corrupt)
 				}
-				if marked && id != "n1" && (!c.status(id).Invalid || n.view.GrantUntil != 0) {
+				if marked && id != "n1" && (!c.status(id).Invalid || n.view.GrantUntil() != 0) {
 					t.Errorf("%s still uses its corrupt copy", id)
 				}
 			}

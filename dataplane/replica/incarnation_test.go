@@ -13,7 +13,7 @@ import (
 func TestGrantsOfIncarnationAtOtherAddressBind(t *testing.T) { // L6, C3
 	t.Parallel()
 	c := clusterWithGrants(t, 3)
-	until := c.nodes["n1"].shard.replicas[0].grants["n3"].until
+	until := c.nodes["n1"].shard.replicas[0].grants.to("n3").until
 	c.kill("n3")
 	c.restartElsewhere("n3")
 	c.advance(100 * time.Millisecond)
@@ -31,7 +31,7 @@ func TestGrantsOfIncarnationAtOtherAddressBind(t *testing.T) { // L6, C3
 func TestGrantsEndWithRestartAtSameAddress(t *testing.T) { // L6
 	t.Parallel()
 	c := clusterWithGrants(t, 3)
-	until := c.nodes["n1"].shard.replicas[0].grants["n3"].until
+	until := c.nodes["n1"].shard.replicas[0].grants.to("n3").until
 	c.kill("n3")
 	c.restart("n3")
 	c.advance(100 * time.Millisecond)
@@ -51,9 +51,9 @@ func TestGrantsOfEarlierIncarnationBindAfterReadmission(t *testing.T) { // L6, L
 	c.kill("n3")
 	c.restartElsewhere("n3")
 	until := c.now.Add(10 * time.Second)
-	shard := r.grants["n3"]
+	shard := r.grants.to("n3")
 	shard.until = until // longer than real grants, so that the node is in sync before it ends
-	r.grants["n3"] = shard
+	r.grants[r.grants.index("n3")] = shard
 	r.blockCommits()
 	conf := func(conf *partition.Configuration) {
 		conf.Replicas = append(conf.Replicas, conf.Learners...)
@@ -64,7 +64,7 @@ func TestGrantsOfEarlierIncarnationBindAfterReadmission(t *testing.T) { // L6, L
 	c.do("n1", c.operation("put", Put, "k", "w"))
 	c.advance(time.Second)
 	c.wantNoAnswer("put")
-	if r.grants["n3"].holder != shard.holder {
+	if r.grants.to("n3").holder != shard.holder {
 		t.Error("a grant to the new incarnation replaced the record of the earlier one's")
 	}
 	c.advance(until.Sub(c.now) + 100*time.Millisecond)

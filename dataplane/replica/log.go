@@ -24,6 +24,9 @@ func (r *replica) appendEntry(e *entry.Entry) {
 	r.shard.writeRecords(r, e.Position, noEpoch, entry.Record{Partition: r.id, Lineage: r.lineage, Entry: e})
 }
 
+// logBytes returns the size of the log in memory.
+func (r *replica) logBytes() int { return r.log.bytes(r.log.base.Sequence, r.log.last().Sequence) }
+
 // truncateFrom removes the entries from sequence on. The entries stay on disk until the next entry
 // replaces them.
 func (r *replica) truncateFrom(sequence uint64) {
@@ -70,6 +73,7 @@ func (s *Shard) Synced(now Time, after, upTo uint64) {
 	n := first
 	for n < len(s.unsynced) && s.unsynced[n].record <= upTo {
 		run := s.unsynced[n]
+		run.replica.wake()
 		run.replica.synced(run.last, run.adopted)
 		n++
 	}
@@ -312,12 +316,12 @@ func (r *replica) isExpired(v entry.Version) bool {
 //
 // The replica's owner updates the counters. IsClean is safe for concurrent use.
 type DirtyKeys struct {
-	counts [dirtyKeyCounters]atomic.Uint32
+	counts atomic.Pointer[[dirtyKeyCounters]atomic.Uint32] // nil before the first write
 	total  atomic.Uint32
 }
 
 // Under load a partition has some dozens of unapplied entries. With 512 counters, a clean key rarely
-// shares a counter with these entries. The counters take 2 KiB for each replica.
+// shares a counter with these entries. The counters take 2 KiB for each replica that had a write.
 const (
 	dirtyKeyBits     = 9
 	dirtyKeyCounters = 1 << dirtyKeyBits
@@ -332,7 +336,10 @@ func counterOf(key []byte) uint64 {
 
 // IsClean reports whether the key has no unapplied entry. A value that is read from the state after
 // this call was the newest one at some moment since the call.
-func (d *DirtyKeys) IsClean(key []byte) bool { return d.counts[counterOf(key)].Load() == 0 }
+func (d *DirtyKeys) IsClean(key []byte) bool {
+	counts := d.counts.Load()
+	return counts == nil || counts[counterOf(key)].Load() == 0
+}
 
 // AllClean reports whether there is no unapplied entry. The state as it is after this call was the
 // newest one at some moment since the call. Lists need AllClean, because a list also shows which keys have
@@ -341,14 +348,17 @@ func (d *DirtyKeys) AllClean() bool { return d.total.Load() == 0 }
 
 func (d *DirtyKeys) add(e *entry.Entry) {
 	for i := range e.WriteCount() {
+		if d.counts.Load() == nil {
+			d.counts.Store(new([dirtyKeyCounters]atomic.Uint32))
+		}
 		d.total.Add(1)
-		d.counts[counterOf(e.Write(i).Key)].Add(1)
+		d.counts.Load()[counterOf(e.Write(i).Key)].Add(1)
 	}
 }
 
 func (d *DirtyKeys) remove(e *entry.Entry) {
 	for i := range e.WriteCount() {
-		d.counts[counterOf(e.Write(i).Key)].Add(^uint32(0))
+		d.counts.Load()[counterOf(e.Write(i).Key)].Add(^uint32(0))
 		d.total.Add(^uint32(0))
 	}
 }

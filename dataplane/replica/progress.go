@@ -20,8 +20,8 @@ type progress struct {
 	suspect    bool
 	knowsEpoch bool // the replica has answered in this epoch, so messages need no configuration
 
+	lease peerLease
 	replication
-	lease    peerLease
 	snapshot snapshotSend
 	pace     pace
 	finish   finish
@@ -75,13 +75,12 @@ type peerLease struct {
 }
 
 func (r *replica) progressOf(node partition.NodeID) *progress {
-	at, ok := slices.BinarySearchFunc(r.progress, node, func(pr *progress, n partition.NodeID) int {
-		return compareNodes(pr.node, n)
-	})
-	if !ok {
-		return nil
+	for _, pr := range r.progress {
+		if pr.node == node {
+			return pr
+		}
 	}
-	return r.progress[at]
+	return nil
 }
 
 // updateProgress makes the list match the configuration. Replicas that stay keep their progress
@@ -108,7 +107,7 @@ func (r *replica) nextProgress(c partition.Replica, inSync bool) *progress {
 	pr := r.progressOf(c.Node)
 	current := r.shard.peers[c.Node].Incarnation
 	if pr == nil || pr.store != c.Store || pr.incarnation != current && (!inSync || !pr.incarnation.IsZero()) {
-		fresh := &progress{node: c.Node, store: c.Store}
+		fresh := &progress{node: r.shard.shared(c.Node), store: c.Store}
 		if pr != nil && pr.store == c.Store {
 			fresh.suspect, fresh.lease.unpromisedUntil = pr.suspect, pr.lease.unpromisedUntil
 			if inSync { // the node restarted at the same address, and still keeps its promises (L5)

@@ -2,23 +2,45 @@ package replica
 
 import (
 	"slices"
+	"sync/atomic"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// View is what readers outside the executor may know of a replica. It is immutable. A replica
-// publishes a new View for each change (Driver.Publish).
+// View is what readers outside the executor may know of a replica. Only the end of its lease or grant changes.
+// For any other change, a replica publishes a new View (Driver.Publish).
 type View struct {
 	Epoch       partition.Epoch
 	Lineage     uint32
 	Serving     bool // the replica is a primary whose no-op entry is committed: its applied values are the newest acknowledged
 	SoleReplica bool // no other replica is in sync, so reads need no lease
-	LeaseUntil  Time
-	// GrantUntil is the end of a secondary's read grant in this epoch (L6), or NoTime. Under a
-	// grant, only keys that DirtyKeys reports as clean may be read.
-	GrantUntil Time
-	DirtyKeys  *DirtyKeys
+	DirtyKeys   *DirtyKeys
+
+	until atomic.Int64 // the end of the lease if Serving is set, otherwise of the grant
+}
+
+// Until sets the end of the view's lease or grant, and returns the view. Only the replica's owner calls Until.
+func (v *View) Until(end Time) *View {
+	v.until.Store(int64(end))
+	return v
+}
+
+// LeaseUntil returns the end of a serving primary's lease (L3), or NoTime.
+func (v *View) LeaseUntil() Time {
+	if !v.Serving {
+		return NoTime
+	}
+	return Time(v.until.Load())
+}
+
+// GrantUntil returns the end of a secondary's read grant in this epoch (L6), or NoTime. Under a
+// grant, only keys that DirtyKeys reports as clean may be read.
+func (v *View) GrantUntil() Time {
+	if v.Serving {
+		return NoTime
+	}
+	return Time(v.until.Load())
 }
 
 // MayReadClean reports whether a secondary may return a value as a linearizable answer (R1). The
@@ -30,32 +52,32 @@ type View struct {
 //  4. load the view again, v, and check that the epoch is still the same;
 //  5. read the clock, and pass it as now.
 func (v *View) MayReadClean(now Time) bool {
-	return v != nil && now < v.GrantUntil
+	return v != nil && now < v.GrantUntil()
 }
 
 // MayRead reports whether a primary may return a value as a linearizable answer (L3). The reader
 // first reads the value, then loads v, then reads the clock and passes it as now.
 func (v *View) MayRead(now Time) bool {
-	return v != nil && v.Serving && (v.SoleReplica || now < v.LeaseUntil)
+	return v != nil && v.Serving && (v.SoleReplica || now < v.LeaseUntil())
 }
 
-// publish hands readers outside the executor a new View, if any field has changed.
+// publish brings the View of readers outside the executor up to date.
 func (r *replica) publish() {
-	v := View{Lineage: r.lineage, DirtyKeys: r.dirtyKeys}
+	epoch, serving, until, alone := noEpoch, r.role == Serving, NoTime, false
 	if r.conf != nil {
-		v.Epoch = r.conf.Epoch
+		epoch = r.conf.Epoch
 	}
-	if r.role == Serving {
-		v.Serving = true
-		v.LeaseUntil, v.SoleReplica = r.lease()
+	if serving {
+		until, alone = r.lease()
+	} else if r.role == Secondary {
+		until = r.grantUntil
 	}
-	if r.role == Secondary {
-		v.GrantUntil = r.grantUntil
+	if v := r.view; v != nil && v.Epoch == epoch && v.Lineage == r.lineage && v.Serving == serving && v.SoleReplica == alone {
+		v.Until(until)
+		return
 	}
-	if r.view == nil || *r.view != v {
-		r.view = &v
-		r.shard.cfg.Driver.Publish(r.id, r.view)
-	}
+	r.view = &View{Epoch: epoch, Lineage: r.lineage, Serving: serving, SoleReplica: alone, DirtyKeys: r.dirtyKeys}
+	r.shard.cfg.Driver.Publish(r.id, r.view.Until(until))
 }
 
 // read answers a read under the lease (L3). Until the no-op entry is committed, keys with

@@ -50,9 +50,12 @@ type replica struct {
 	view       *View                    // the last published view; nil: none
 	sendQueued bool                     // the replica is in Shard.sendQueue
 
-	localData
+	slot   int  // the index of the replica in Shard.schedule
+	workAt Time // the result of restsUntil after the last visit; NoTime: the replica is awake
+
 	obligations
 	follower
+	localData
 	primary
 }
 
@@ -88,7 +91,7 @@ type localData struct {
 type obligations struct {
 	promises []promise
 	release  release
-	grants   map[partition.NodeID]issuedGrant
+	grants   issuedGrants
 	// unknownGrantsUntil is the end of all grants that this node does not know of (L6).
 	unknownGrantsUntil Time
 }

@@ -8,6 +8,7 @@
 package replica
 
 import (
+	"cmp"
 	"math"
 	"slices"
 	"strings"
@@ -44,7 +45,7 @@ func (t Time) Sub(u Time) time.Duration { return time.Duration(t - u) }
 type Shard struct {
 	cfg      Config
 	now      Time // the time of the latest input
-	lastTick Time
+	schedule schedule
 
 	mapState
 	replicas    map[partition.ID]*replica
@@ -60,7 +61,7 @@ type Shard struct {
 	delays           delays
 	learnerLogLimit  int    // the most bytes of log that stay in memory for one learner alone
 	lastSnapshotID   uint64 // the highest ID of this incarnation's snapshot requests
-	nextSweep        int    // index in sorted where the next sweep of expired values starts
+	nextSweep        int    // index among the visited replicas where the next sweep of expired values starts
 
 	lastRecord uint64     // the number of the last record handed out
 	unsynced   []unsynced // the list is sorted by record number
@@ -80,7 +81,7 @@ func NewShard(cfg Config) *Shard {
 	return &Shard{
 		cfg:      cfg,
 		now:      cfg.StartedAt,
-		lastTick: cfg.StartedAt,
+		schedule: schedule{lastTick: cfg.StartedAt},
 
 		learnerLogLimit: math.MaxInt,
 		replicas:        map[partition.ID]*replica{},
@@ -130,6 +131,7 @@ func (s *Shard) Step(now Time, from Peer, m *Message) {
 	default:
 		if s.owns(m.Partition) {
 			if r := s.replica(m.Partition); !r.installingSnapshot {
+				r.wake()
 				r.step(from, m)
 			}
 		}
@@ -144,57 +146,25 @@ func (s *Shard) Propose(now Time, op Operation) {
 		s.out.Answers = append(s.out.Answers, Answer{Tag: op.Tag, Partition: op.Partition, Outcome: NotPrimary})
 		return
 	}
-	s.replica(op.Partition).propose(op)
+	r := s.replica(op.Partition)
+	r.wake()
+	r.propose(op)
 }
 
 // SetConnected reports that the replication link to a node went up or down.
 func (s *Shard) SetConnected(now Time, node partition.NodeID, up bool) {
 	s.advanceClock(now)
 	s.connections[node] = connection{up: up, since: s.now}
-	if !up {
-		return
-	}
 	for _, r := range s.sorted {
-		if pr := r.progressOf(node); pr != nil && r.isPrimary() {
+		pr := r.progressOf(node)
+		if pr == nil {
+			continue
+		}
+		if r.wake(); up && r.isPrimary() {
 			pr.resendUnacked(s.now)
 			pr.snapshot.failures = 0
 			r.queueSend()
 		}
-	}
-}
-
-// maxTickDelay is the longest time between two ticks. After a longer time the shard assumes that the
-// process was paused, and restarts all timeouts: a paused process receives no answers.
-const maxTickDelay = 500 * time.Millisecond
-
-// Tick runs everything that depends on time. The driver calls it every 10 to 50 ms.
-func (s *Shard) Tick(now Time) {
-	s.advanceClock(now)
-	paused := s.now.Sub(s.lastTick) > maxTickDelay
-	s.lastTick = s.now
-	if s.fenced {
-		return
-	}
-	if paused {
-		for node, c := range s.connections {
-			c.since = s.now
-			s.connections[node] = c
-		}
-		s.delays.discard()
-	}
-	s.compareDelays()
-	for _, r := range s.sorted {
-		if paused {
-			r.resetTimeouts()
-		}
-		r.tick()
-	}
-	s.sweepExpired()
-	for _, r := range s.sorted { // this loop follows the sweep, which may log entries
-		r.pauseSlowLearners()
-	}
-	if s.registered && s.now >= s.beacons.nextAt {
-		s.beacons.due = true
 	}
 }
 
@@ -211,7 +181,9 @@ func (s *Shard) replica(id partition.ID) *replica {
 	if r := s.replicas[id]; r != nil {
 		return r
 	}
-	r := &replica{shard: s, id: id}
+	r := &replica{shard: s, id: id, slot: len(s.schedule.slots)}
+	s.schedule.slots = append(s.schedule.slots, slot{replica: r})
+	s.schedule.allDue = true // each log may keep less in memory now
 	r.dirtyKeys, r.clock = new(DirtyKeys), loggedClock{at: s.now}
 	s.replicas[id] = r
 	at, _ := slices.BinarySearchFunc(s.sorted, id, func(r *replica, id partition.ID) int {
@@ -219,6 +191,12 @@ func (s *Shard) replica(id partition.ID) *replica {
 	})
 	s.sorted = slices.Insert(s.sorted, at, r)
 	return r
+}
+
+// shared returns a node's ID in the memory that all replicas of the shard share. Beacons compare the IDs of each
+// partition, and a copy for each replica would cost a cache miss.
+func (s *Shard) shared(node partition.NodeID) partition.NodeID {
+	return cmp.Or(s.peers[node].Node, node)
 }
 
 func compareNodes(a, b partition.NodeID) int { return strings.Compare(string(a), string(b)) }

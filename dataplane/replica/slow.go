@@ -97,6 +97,7 @@ func (s *Shard) compareDelays() {
 }
 
 func (s *Shard) reportSlow(node partition.NodeID, ackTime time.Duration) {
+	s.schedule.allDue = true
 	s.beacons.due = true // the beacons recall the grants that the removal would wait for
 	s.out.Findings = append(s.out.Findings, Finding{Kind: SlowNode, Slow: node, AckTime: ackTime})
 }

@@ -171,6 +171,7 @@ func (s *Shard) AbortSnapshotInstall(id partition.ID) {
 func (s *Shard) FinishSnapshotInstall(now Time, meta SnapshotMeta, state State) {
 	s.advanceClock(now)
 	r := s.replica(meta.Partition)
+	r.wake()
 	at := meta.Applied.Sequence
 	r.state, r.lineage = state, meta.Lineage
 	r.invalid, r.corruptReason, r.installingSnapshot = false, "", false

@@ -77,7 +77,7 @@ func (r *replica) status() Status {
 		Serving: r.role == Serving, Invalid: r.invalid, CorruptReason: r.corruptReason,
 		FirstSequence: r.log.base.Sequence, Last: r.log.last().Sequence, Durable: r.durable,
 		Committed: r.committed, KnownCommitted: max(r.committed, r.leaderCommit), Applied: r.applied,
-		LogBytes:         r.log.bytes(r.log.base.Sequence, r.log.last().Sequence),
+		LogBytes:         r.logBytes(),
 		QueuedOperations: len(r.queue), PendingOperations: len(r.waiters) + len(r.leaseWaiters),
 	}
 	if r.role >= Waiting && r.role < Serving && !r.isBelowMinInSync() {

@@ -18,7 +18,7 @@ func (w *world) startList() {
 func (p *process) list(id partition.ID, seen uint64) {
 	w := p.n.w
 	before := p.views[id]
-	if before == nil || p.isFenced() || !before.Serving && (before.GrantUntil == 0 || !before.DirtyKeys.AllClean()) {
+	if before == nil || p.isFenced() || !before.Serving && (before.GrantUntil() == 0 || !before.DirtyKeys.AllClean()) {
 		return
 	}
 	t := p.states[id]

@@ -15,6 +15,7 @@ type process struct {
 	shards     []*shard
 	states     []*replicaState // each partition has a state, which is nil without a copy
 	views      []*replica.View // the published view of each partition
+	leases     []replica.Time  // the end of each view's lease, when it was last checked
 	links      []link          // the link to each machine
 	newestPIDs []uint64        // each machine's latest process that sent a message
 	mapClient
@@ -41,7 +42,8 @@ func (n *node) newProcess() *process {
 	p := &process{
 		n: n, self: replica.Peer{Node: n.id, Store: n.disk.store, Incarnation: starts.latest},
 		states: make([]*replicaState, w.settings.Partitions), views: make([]*replica.View, w.settings.Partitions),
-		links: make([]link, len(w.nodes)), newestPIDs: make([]uint64, len(w.nodes)), mapClient: mapClient{mapCoordinator: noCoordinator},
+		leases: make([]replica.Time, w.settings.Partitions),
+		links:  make([]link, len(w.nodes)), newestPIDs: make([]uint64, len(w.nodes)), mapClient: mapClient{mapCoordinator: noCoordinator},
 		registrationState: registrationState{accepted: starts.accepted, acceptedVersion: starts.acceptedVersion, unaccepted: slices.Clone(starts.unaccepted)},
 	}
 	p.watches = w.newWatchFeeds()
@@ -91,7 +93,12 @@ func (p *process) tick() {
 	w := p.n.w
 	p.forEachShard(func(g *replica.Shard, now replica.Time) {
 		p.setLearnerLimit(g, now)
-		g.Tick(now)
+		if now >= g.NextTick() {
+			g.Tick(now)
+		}
+		if err := g.CheckSkipped(now); err != nil {
+			w.fail("%s: %v", p.n.id, err)
+		}
 		p.checkLearnerLimit(g)
 		p.throttleLearners(g, now)
 	})
@@ -152,6 +159,16 @@ func (p *process) Publish(id partition.ID, view *replica.View) {
 		w.logf("%s serves %s as primary in epoch %d", p.n.id, id, view.Epoch)
 	}
 	w.truth[id].checkView(p, view)
+}
+
+// checkRenewals checks each view whose lease has changed. A replica publishes no new view for that.
+func (p *process) checkRenewals() {
+	for id, v := range p.views {
+		if v != nil && v.LeaseUntil() != p.leases[id] {
+			p.leases[id] = v.LeaseUntil()
+			p.n.w.truth[id].checkView(p, v)
+		}
+	}
 }
 
 // flushOne writes the state of a random partition to its file, as storage does before it

@@ -65,7 +65,7 @@ func (p *process) readLocally(q *request) {
 	w, id := p.n.w, q.op.Partition
 	before := p.views[id]
 	switch {
-	case before == nil || !before.Serving && before.GrantUntil == 0:
+	case before == nil || !before.Serving && before.GrantUntil() == 0:
 		q.advance()
 		return
 	case !before.Serving && !before.DirtyKeys.IsClean(q.op.Key):

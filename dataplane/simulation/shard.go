@@ -76,6 +76,7 @@ func (s *shard) input(do func(g *replica.Shard, now replica.Time)) {
 	p := s.p
 	w := p.n.w
 	do(s.replicas, p.now())
+	p.checkRenewals()
 	switch {
 	case s.isBatching:
 		w.coverage[inputsBatched]++

@@ -240,7 +240,7 @@ func (r *watchReader) scan(id partition.ID) (state *replicaState, lineage uint32
 // canList reports whether the process may begin a list of a partition.
 func (p *process) canList(id partition.ID) bool {
 	v := p.views[id]
-	return p.isAlive() && !p.n.paused && p.states[id] != nil && v != nil && !p.isFenced() && (v.Serving || v.GrantUntil != 0 && v.DirtyKeys.AllClean())
+	return p.isAlive() && !p.n.paused && p.states[id] != nil && v != nil && !p.isFenced() && (v.Serving || v.GrantUntil() != 0 && v.DirtyKeys.AllClean())
 }
 
 // stateSource has the values of a replica's state in the order of their keys.

@@ -1,0 +1,85 @@
+package replica
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// restingCluster returns a cluster whose replicas have had nothing to do for two seconds.
+func restingCluster(t *testing.T) *cluster {
+	t.Helper()
+	c := clusterWithGrants(t, 3)
+	c.advance(2 * time.Second)
+	return c
+}
+
+func TestIdleShardsNeedTicksOnlyForBeacons(t *testing.T) {
+	t.Parallel()
+	c := restingCluster(t)
+	for range 20 {
+		c.advance(25 * time.Millisecond)
+		for _, n := range c.sorted() {
+			if s := n.shard; len(s.schedule.visited) > 0 || s.NextTick() != s.beacons.nextAt {
+				t.Fatalf("%s: got %d visits and a tick in %v, want none before the next beacon", n.self.Node, len(s.schedule.visited), s.NextTick().Sub(c.now))
+			}
+		}
+	}
+	got := c.nodes["n1"].shard.AwakeStatuses(func(s Status) { t.Errorf("got the status of a resting replica: %+v", s) })
+	if want := (Resting{Serving: 1, LogBytes: int64(c.status("n1").LogBytes)}); got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+}
+
+func TestRestDoesNotCountAsSilence(t *testing.T) { // C3
+	t.Parallel()
+	c := restingCluster(t)
+	c.hold = func(_ partition.NodeID, e Envelope) bool { return e.Message.Kind == Ack }
+	c.do("n1", c.operation("put", Put, "k", "v"))
+	c.advance(900 * time.Millisecond)
+	if len(c.proposed) > 0 {
+		t.Fatalf("got %+v before SecondaryTimeout, want no change", c.proposed)
+	}
+	c.advance(125 * time.Millisecond)
+	if len(c.proposed) == 0 {
+		t.Fatal("got no change after SecondaryTimeout")
+	}
+}
+
+func TestRestingPrimaryNoticesUnansweredBeacons(t *testing.T) { // C3
+	t.Parallel()
+	c := restingCluster(t)
+	c.hold = func(from partition.NodeID, e Envelope) bool {
+		return from == "n3" && e.Message.Kind == BeaconReplyMessage
+	}
+	c.advance(time.Second)
+	if c.m.Partitions[0].InSync("n3") && len(c.proposed) == 0 {
+		t.Fatal("n3 is not removed after SecondaryTimeout")
+	}
+}
+
+func TestCheckSkippedNoticesMissingWake(t *testing.T) {
+	t.Parallel()
+	c := restingCluster(t)
+	s := c.nodes["n2"].shard
+	s.replicas[0].scheduleAck(ackWhenSynced)
+	if s.CheckSkipped(c.now) == nil {
+		t.Fatal("got no error for a resting secondary that owes an acknowledgement")
+	}
+}
+
+func TestRepeatedListKeepsEarlierList(t *testing.T) {
+	t.Parallel()
+	for _, want := range [][]int{{1, 2, 3}, {1, 2}, {1, 5, 3}, {1, 2, 3, 4}, {7}} {
+		earlier := []int{1, 2, 3}
+		l := repeatedList[int]{all: earlier}
+		for _, v := range want {
+			l.add(v)
+		}
+		if !slices.Equal(l.list(), want) || !slices.Equal(earlier, []int{1, 2, 3}) {
+			t.Errorf("got %v and the earlier list %v, want %v and [1 2 3]", l.list(), earlier, want)
+		}
+	}
+}
