@@ -65,9 +65,9 @@ func (w *watches) run() {
 	var followed []watch.Followed
 	messages := 0 // the messages in a row
 	for {
-		changed := w.node.history.Changed()
+		changed, tick := w.node.history.Changed(), ticks.C
 		if followed = w.hub.Followed(followed[:0]); len(followed) == 0 {
-			changed = nil // writes need not wake this goroutine
+			changed, tick = nil, nil // writes and time need not wake this goroutine
 		}
 		w.feed(followed)
 		interval := pollCheckInterval
@@ -84,7 +84,7 @@ func (w *watches) run() {
 		select {
 		case <-changed:
 		case <-w.hub.Wake():
-		case <-ticks.C:
+		case <-tick:
 		case a := <-w.answers:
 			w.take(a)
 		case <-w.node.ctx.Done():

@@ -18,6 +18,8 @@ const (
 	// diskCheckInterval is the time between measurements of the free space. A disk that writes
 	// 200 MB/s fills a twentieth of the default reserve in that time.
 	diskCheckInterval = 100 * time.Millisecond
+	// ampleSpace is the free space above the reserve that snapshots and compactions cannot fill in a restInterval.
+	ampleSpace = 2 << 30
 	// noSpaceDuration is how long the disk counts as full after a write failed for lack of space,
 	// whatever the measured free space is: the measurement does not include quotas. Failed writes are retried
 	// more often, so a disk that stays full keeps counting as full.
@@ -90,14 +92,17 @@ func (e *Engine) noteDiskFull() {
 // watchDisk measures the free space, checks that the data directory is still there, and recreates
 // the disk reserve. It returns when quit is closed.
 func (e *Engine) watchDisk(quit <-chan struct{}) {
-	tick := time.NewTicker(diskCheckInterval)
-	defer tick.Stop()
 	var reserveRetry, filesMeasured time.Time
 	for {
+		interval, idleEnded := diskCheckInterval, e.writer.whileIdle()
+		if idleEnded != nil && !e.DiskFull() && e.DiskFree()-e.options.DiskReserve > ampleSpace {
+			interval = restInterval
+		}
 		select {
 		case <-quit:
 			return
-		case now := <-tick.C:
+		case <-idleEnded:
+		case now := <-time.After(interval):
 			if now.Sub(filesMeasured) >= fileBytesInterval {
 				filesMeasured = now
 				e.disk.files.Store(e.measureFiles())

@@ -11,7 +11,7 @@ import (
 
 const (
 	flushTick = 20 * time.Millisecond
-	// idleFlushTick replaces flushTick while there is nothing to flush. An idle node wakes less often.
+	// idleFlushTick replaces flushTick while there is nothing to flush.
 	idleFlushTick = 100 * time.Millisecond
 	// minFlushPressure is the pressure below which nothing is flushed. A flush costs bbolt time
 	// for each page that it changes, so one late flush is cheaper than two early ones.
@@ -80,6 +80,7 @@ func (f *flusher) run() {
 	defer close(f.done)
 	tick := time.NewTimer(flushTick)
 	defer tick.Stop()
+	var idleEnded <-chan struct{}
 	for {
 		logCorrupt := f.logCorrupt
 		if f.repairBefore != noRepair {
@@ -92,6 +93,9 @@ func (f *flusher) run() {
 			f.handleFlushesDone()
 		case <-logCorrupt:
 			f.beginLogRepair()
+		case <-idleEnded:
+			idleEnded = nil
+			tick.Reset(flushTick)
 		case now := <-tick.C:
 			f.engine.writer.writeIdleRecord(now)
 			err := f.flushUntilIdle()
@@ -102,7 +106,11 @@ func (f *flusher) run() {
 				f.engine.fail(err)
 				return
 			}
-			tick.Reset(f.nextTick())
+			next := f.nextTick()
+			if idleEnded = f.engine.writer.whileIdle(); idleEnded != nil && next == idleFlushTick {
+				next = restInterval
+			}
+			tick.Reset(next)
 		}
 	}
 }

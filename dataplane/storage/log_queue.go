@@ -37,6 +37,10 @@ func (w *logWriter) append(r appendRequest) {
 		w.commitStart, w.oldestAppend = r.queuedAt, r.queuedAt
 	}
 	w.queue = append(w.queue, r)
+	if w.idleEnded != nil {
+		close(w.idleEnded)
+		w.idleEnded = nil
+	}
 	if len(w.queue) == 1 {
 		w.wake.Signal()
 	}

@@ -35,8 +35,9 @@ type logWriter struct {
 	mu           sync.Mutex // guards the fields up to closing
 	wake         *sync.Cond
 	queue        []appendRequest
-	commitStart  time.Time // when the running group commit began; zero if the writer is idle
-	oldestAppend time.Time // when the oldest append that is not synced was queued
+	commitStart  time.Time     // when the running group commit began; zero if the writer is idle
+	oldestAppend time.Time     // when the oldest append that is not synced was queued
+	idleEnded    chan struct{} // the next append closes the channel; nil: no goroutine waits for that
 	closing      bool
 
 	// The writer's goroutine uses these fields: the batch that is being gathered.
@@ -242,6 +243,8 @@ func (w *logWriter) writeBatch() error {
 const (
 	// idleAfter is how long the log must be idle before idle records are written.
 	idleAfter = time.Second
+	// restInterval is the time between two checks of the flusher, and of the disk, while the log is idle.
+	restInterval = time.Second
 	// diskBlockSize is how many bytes a disk may lose at once.
 	diskBlockSize = 4096
 )
@@ -251,6 +254,21 @@ type idleTimer struct {
 	last      uint64 // index of the last batch, as last seen
 	since     time.Time
 	requested uint64 // the batch after which the last idle record was requested
+}
+
+// whileIdle returns a channel that the next append closes, if the log ends with its idle records; otherwise nil.
+// Goroutines that watch the effects of writes then wake up only every restInterval.
+func (w *logWriter) whileIdle() <-chan struct{} {
+	last := w.log.LastIndex()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if last != w.lastIdle.Load() || !w.commitStart.IsZero() {
+		return nil
+	}
+	if w.idleEnded == nil {
+		w.idleEnded = make(chan struct{})
+	}
+	return w.idleEnded
 }
 
 // writeIdleRecord appends idle records if nothing was written for idleAfter. The flusher's

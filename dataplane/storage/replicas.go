@@ -124,11 +124,17 @@ func (e *Engine) partitionIDs() []partition.ID {
 
 // currentFiles returns the files of all replicas that have one.
 func (e *Engine) currentFiles() (files []*partitionfile.File) {
-	for _, id := range e.partitionIDs() {
-		if _, p, err := e.lookup(id); err == nil {
-			if f := p.currentFile(); f != nil {
-				files = append(files, f)
-			}
+	e.mu.Lock()
+	all := make([]*Partition, 0, len(e.handles))
+	for _, h := range e.handles {
+		if h.current != nil && !e.closed {
+			all = append(all, h.current)
+		}
+	}
+	e.mu.Unlock()
+	for _, p := range all {
+		if f := p.currentFile(); f != nil {
+			files = append(files, f)
 		}
 	}
 	return files

@@ -10,8 +10,12 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// minScrubPass is the minimum duration of a scrub pass.
-const minScrubPass = time.Second
+// A scrub pass takes at least minScrubPass, and at least minScrubPerReplica for each replica. A pass over 16,384
+// empty replicas takes 20 ms of CPU time.
+const (
+	minScrubPass       = time.Second
+	minScrubPerReplica = 2 * time.Millisecond
+)
 
 // scrubBatchBytes is about how many bytes of a partition's file are read in one transaction. Longer
 // transactions would make the file grow.
@@ -24,10 +28,10 @@ type scrubber struct {
 	engine   *Engine
 	rate     int64 // bytes a second
 	quit     chan struct{}
-	owedRest time.Duration               // the scrubber owes this rest for the bytes since its last rest
-	readTime time.Duration               // how long reading those bytes took
-	due      time.Time                   // start of the pass, plus the time that the bytes read since then take at the rate
-	pass     struct{ read, total int64 } // bytes read in the running pass, and an estimate of all bytes
+	owedRest time.Duration                         // the scrubber owes this rest for the bytes since its last rest
+	readTime time.Duration                         // how long reading those bytes took
+	due      time.Time                             // start of the pass, plus the time that the bytes read since then take at the rate
+	pass     struct{ read, total, replicas int64 } // bytes read in the running pass, an estimate of all bytes, and the visited replicas
 }
 
 func (s *scrubber) run() {
@@ -38,7 +42,7 @@ func (s *scrubber) run() {
 		}
 		took := time.Since(began)
 		s.engine.metrics.scrubPassDone(took, time.Now())
-		if !sleep(s.quit, max(0, minScrubPass-took)) {
+		if !sleep(s.quit, max(minScrubPass, time.Duration(s.pass.replicas)*minScrubPerReplica)-took) {
 			return
 		}
 	}
@@ -48,7 +52,9 @@ func (s *scrubber) run() {
 // engine closes, as do the other methods below.
 func (s *scrubber) runPass() bool {
 	s.due, s.owedRest, s.readTime, s.pass.read, s.pass.total = time.Now(), 0, 0, 0, s.engine.measureFiles()+s.engine.retention.bytes()
-	for _, id := range s.engine.partitionIDs() {
+	ids := s.engine.partitionIDs()
+	s.pass.replicas = int64(len(ids))
+	for _, id := range ids {
 		if !s.scrubPartition(id) {
 			return false
 		}
