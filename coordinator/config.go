@@ -106,7 +106,7 @@ type Timings struct {
 	// runs only a coordinator can use DedicatedLeaderTimeout.
 	LeaderTimeout        time.Duration
 	RaftSnapshotInterval time.Duration // the time between checks whether a snapshot is due; default 30 s
-	TickInterval         time.Duration // the time between ticks of the failure detector; default 50 ms
+	TickInterval         time.Duration // the time between ticks of the failure detector; default 100 ms
 	KeepaliveInterval    time.Duration // the time between keepalives to followers of the map; default 250 ms
 	RequestTimeout       time.Duration // how long a request waits for a leader; default 5 s
 	ReplaceAfter         time.Duration // how long a node is away before others get its replicas; default 5 min
@@ -121,7 +121,7 @@ type Timings struct {
 func (t Timings) withDefaults() Timings {
 	t.LeaderTimeout = cmp.Or(t.LeaderTimeout, time.Second)
 	t.RaftSnapshotInterval = cmp.Or(t.RaftSnapshotInterval, 30*time.Second)
-	t.TickInterval = cmp.Or(t.TickInterval, 50*time.Millisecond)
+	t.TickInterval = cmp.Or(t.TickInterval, 100*time.Millisecond)
 	t.KeepaliveInterval = cmp.Or(t.KeepaliveInterval, 250*time.Millisecond)
 	t.RequestTimeout = cmp.Or(t.RequestTimeout, 5*time.Second)
 	t.DiskStallTimeout = cmp.Or(t.DiskStallTimeout, time.Second)

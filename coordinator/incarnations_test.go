@@ -155,7 +155,8 @@ func TestRepeatedRefusalWritesNothing(t *testing.T) {
 				t.Fatalf("got error %v, want that the node waits", err)
 			}
 		})
-		if waiting > idle+4 {
+		const commands, entriesPerCommand = 4, 2 // a barrier follows each command
+		if waiting > idle+commands*entriesPerCommand {
 			t.Errorf("got %d entries in a minute, and %d without the node", waiting, idle)
 		}
 	})

@@ -211,7 +211,7 @@ func lacksOtherReplica(m *partition.Map, c *partition.Configuration, v *partitio
 	return replicas < m.Settings.ReplicationFactor
 }
 
-// maxTickTime is the most that the time between two ticks counts for. Ticks are 50 ms apart, so
+// maxTickTime is the most that the time between two ticks counts for. Ticks are at most 100 ms apart, so
 // a longer gap means that the process was stopped.
 const maxTickTime = time.Second
 

@@ -11,7 +11,7 @@ import (
 
 const (
 	heartbeatInterval  = 250 * time.Millisecond
-	leaderTickInterval = 50 * time.Millisecond
+	leaderTickInterval = 100 * time.Millisecond
 	coordinatorCount   = 3
 )
 

@@ -175,22 +175,11 @@ func (s *Scope) Sleep(d time.Duration) {
 	}
 }
 
-// Ticks returns a sequence that has an element after each interval, until the coordinator stops.
-func (s *Scope) Ticks(interval time.Duration) func(yield func() bool) {
-	return func(yield func() bool) {
-		ticks := time.NewTicker(interval)
-		defer ticks.Stop()
-		for {
-			select {
-			case <-s.ctx.Done():
-				return
-			case <-ticks.C:
-			}
-			if !yield() {
-				return
-			}
-		}
-	}
+// WaitTick waits until Now is the next multiple of interval. So loops with related intervals share their
+// wake-ups, which cost more CPU time than their work. WaitTick returns false when the coordinator stops.
+func (s *Scope) WaitTick(interval time.Duration) bool {
+	s.Sleep(interval - s.Now()%interval)
+	return s.ctx.Err() == nil
 }
 
 // TimeLeft returns the time until the deadline of ctx, at most limit. The result is above zero,

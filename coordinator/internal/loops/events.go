@@ -48,7 +48,7 @@ func quietTime(kind state.ConditionKind) time.Duration {
 // changes, and no other loop waits for it.
 func (l *Loops) eventsLoop() {
 	var r *recorder
-	for range l.Scope.Ticks(eventsInterval) {
+	for l.Scope.WaitTick(eventsInterval) {
 		term, now := l.Member.Term(), l.Scope.Now()
 		if !l.Member.Leading() {
 			l.sendReport()

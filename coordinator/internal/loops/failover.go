@@ -38,7 +38,7 @@ func (l *Loops) logCorruptReplicas(node partition.NodeID, previous, current *pro
 // livenessLoop ticks the detector. Only the leader's commands are committed, by detectorCommitLoop.
 // This loop never waits for Raft, because a late tick restarts all periods of the detector.
 func (l *Loops) livenessLoop() {
-	for range l.Scope.Ticks(l.TickInterval) {
+	for l.Scope.WaitTick(l.TickInterval) {
 		m := l.FSM.Map()
 		commands := l.Detector.tick(m)
 		if !l.mayChangeMap() {

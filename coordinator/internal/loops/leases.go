@@ -83,7 +83,7 @@ func (l *Loops) RenewOwnership(ctx context.Context, r *ownership.Renewal) protoc
 
 // ownersLoop ends the ownerships whose leases have run out, as the leader.
 func (l *Loops) ownersLoop() {
-	for range l.Scope.Ticks(ownersInterval) {
+	for l.Scope.WaitTick(ownersInterval) {
 		if m := l.FSM.Map(); l.FSM.Owners() == nil && !m.Settings.Ephemeral || !l.mayChangeMap() {
 			continue
 		}

@@ -11,8 +11,13 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// rebalanceInterval is the time between two ticks of the rebalancer.
-const rebalanceInterval = 50 * time.Millisecond
+// rebalanceInterval returns the time between two ticks of the rebalancer.
+func rebalanceInterval(m *partition.Map) time.Duration {
+	if len(m.Moves) == 0 {
+		return 100 * time.Millisecond
+	}
+	return 50 * time.Millisecond
+}
 
 // rebalancing is the rebalancer, and what other goroutines exchange with its loop.
 type rebalancing struct {
@@ -52,7 +57,7 @@ func (l *Loops) Outlook() *rebalance.Outlook { return l.rebalancing.outlook.Load
 func (l *Loops) rebalanceLoop() {
 	rebalancer := l.rebalancing.rebalancer
 	previous := l.FSM.Map()
-	for range l.Scope.Ticks(rebalanceInterval) {
+	for l.Scope.WaitTick(rebalanceInterval(l.FSM.Map())) {
 		m := l.FSM.Map()
 		if l.Member.Leading() {
 			l.logMoves(previous, m)

@@ -54,6 +54,7 @@ func (mb *Member) Commit(ctx context.Context, command state.Command) (state.Resu
 		mb.metrics.Commits.WithLabelValues(outcome).Inc()
 		return state.Result{}, err
 	}
+	mb.announceCommit()
 	mb.metrics.CommitSeconds.Observe(time.Since(start).Seconds())
 	result, ok := future.Response().(state.Result)
 	if !ok {
@@ -89,6 +90,37 @@ func (mb *Member) CommitInternal(command state.Command) (state.Result, error) {
 	ctx, cancel := context.WithTimeout(mb.scope.Context(), mb.config.RequestTimeout)
 	defer cancel()
 	return mb.Commit(ctx, command)
+}
+
+// Followers learn of a commit from the next request of the leader. Without new entries, Raft sends such a request
+// after its CommitTimeout, also if nothing was committed. With the default of 50 ms, these requests took 1 % of a
+// core on an idle leader. So the timeout is long, and the leader appends a barrier after its commits instead.
+const (
+	// idleAppendInterval is Raft's CommitTimeout. Raft waits up to twice as long.
+	idleAppendInterval = 250 * time.Millisecond
+	// announceDelay is how long commits gather for one barrier.
+	announceDelay = 20 * time.Millisecond
+)
+
+// announceCommit makes announceLoop tell the followers that the log is committed.
+func (mb *Member) announceCommit() {
+	select {
+	case mb.leadership.committed <- struct{}{}:
+	default:
+	}
+}
+
+// announceLoop appends a barrier soon after each commit.
+func (mb *Member) announceLoop() {
+	for {
+		select {
+		case <-mb.scope.Context().Done():
+			return
+		case <-mb.leadership.committed:
+			mb.scope.Sleep(announceDelay)
+			_ = mb.barrier(mb.running.Load()) // after a failure, Raft's next request tells the followers
+		}
+	}
 }
 
 // barrier returns when this coordinator has applied everything that was in its log before the call.

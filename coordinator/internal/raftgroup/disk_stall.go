@@ -66,7 +66,7 @@ func (l *writeTimer) writeState(now time.Time) (waiting, idle time.Duration) {
 // followers lag.
 func (mb *Member) diskLoop() {
 	stallLimit, yieldedAt := mb.config.DiskStallTimeout, time.Time{}
-	for range mb.scope.Ticks(mb.config.TickInterval) {
+	for mb.scope.WaitTick(mb.config.TickInterval) {
 		g := mb.running.Load()
 		if g == nil {
 			continue

@@ -18,6 +18,7 @@ type leadership struct {
 	ready            atomic.Bool   // this coordinator leads, and has applied everything committed before its election
 	diskStalled      atomic.Bool   // a write of Raft's log takes too long, so this coordinator must not lead
 	diskResumed      chan struct{} // diskResumed has an element when the disk answers again
+	committed        chan struct{} // committed has an element if the followers may not know of a commit
 	checkingRollback atomic.Bool   // CheckRollback is running
 	followerLag      followerLag
 }
@@ -124,6 +125,7 @@ func (mb *Member) becomeLeader(g *runningRaft) {
 		mb.leases.BecameLeader(term, mb.fsm.Owners())
 		mb.metrics.Elections.Inc()
 		mb.leadership.ready.Store(true)
+		mb.announceCommit()
 		return
 	}
 }

@@ -105,6 +105,7 @@ func New(c Config) *Member {
 	}
 	mb.voters = &Voters{running: &mb.running, peers: mb.peers}
 	mb.leadership.diskResumed = make(chan struct{}, 1)
+	mb.leadership.committed = make(chan struct{}, 1)
 	return mb
 }
 
@@ -174,6 +175,7 @@ func (mb *Member) Start() {
 	mb.scope.Go(mb.saveClusterSettings)
 	mb.scope.Go(mb.restoredLoop)
 	mb.scope.Go(mb.diskLoop)
+	mb.scope.Go(mb.announceLoop)
 	mb.scope.Go(func() { mb.discovery.checkClusterOfPeers(mb.Leader) })
 }
 

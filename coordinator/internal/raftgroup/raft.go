@@ -59,7 +59,7 @@ func (mb *Member) startRaft() (*runningRaft, error) {
 		// This turns Raft's pipeline off. After a refused request, the pipeline stops reading responses, and may
 		// then block for ever in its next request. Raft's Shutdown would wait for it.
 		MaxRPCsInFlight: 1,
-	}), lastIndexes: map[string]uint64{}}
+	}), lastIndexes: map[string]uint64{}, pace: newHeartbeatPace(mb.scope, mb.config.LeaderTimeout)}
 	r, err := newRaft(func() (*raft.Raft, error) { return raft.NewRaft(conf, mb.fsm, disk, disk, stores.Snapshots, transport) })
 	if first := disk.firstError(); first != nil {
 		err = first // the cause
@@ -104,6 +104,7 @@ func (d *directory) raftConfig(log *raftLogger) *raft.Config {
 	conf.HeartbeatTimeout = d.config.LeaderTimeout
 	conf.ElectionTimeout = d.config.LeaderTimeout
 	conf.LeaderLeaseTimeout = d.config.LeaderTimeout
+	conf.CommitTimeout = idleAppendInterval
 	conf.TrailingLogs = d.config.SnapshotEntries / 2
 	conf.SnapshotThreshold = d.config.SnapshotEntries
 	conf.SnapshotInterval = d.config.SnapshotInterval

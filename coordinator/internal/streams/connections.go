@@ -110,7 +110,7 @@ func (s *Streams) isRemovedSender(sender protocol.Handshake) bool {
 
 // removedNodesLoop ends the connections of removed nodes.
 func (s *Streams) removedNodesLoop() {
-	for range s.Scope.Ticks(removedNodeTime) {
+	for s.Scope.WaitTick(removedNodeTime) {
 		for _, conn := range s.conns.closeRemoved(s.isRemovedSender) {
 			sender, _ := conn.Identity().(protocol.Handshake)
 			s.log.Info("connection closed: the node was removed from the cluster", "node", sender.Name, "addr", conn.RemoteAddr())

@@ -149,15 +149,14 @@ func (s *mapStream) run(ctx context.Context, changed <-chan struct{}, interval t
 	s.last = s.source.current()
 	keepalives := time.NewTicker(interval)
 	defer keepalives.Stop()
-	retries := time.NewTicker(slowFollowerRetry)
-	defer retries.Stop()
+	var retry <-chan time.Time
 	for {
 		select {
 		case <-ctx.Done():
 			return
 		case <-changed:
 		case <-s.wake:
-		case <-retries.C:
+		case <-retry:
 		case <-keepalives.C:
 			s.update()
 			keepalive := s.source.keepalive(s.last)
@@ -165,11 +164,11 @@ func (s *mapStream) run(ctx context.Context, changed <-chan struct{}, interval t
 			if encoded := protocol.Encode(keepalive); !bytes.Equal(encoded, s.keepalive) {
 				s.keepalive, s.newKeepalive = encoded, time.Now()
 			}
-			s.sendAll(s.keepalive)
+			retry = s.sendAll(s.keepalive)
 			continue
 		}
 		s.update()
-		s.sendAll(nil)
+		retry = s.sendAll(nil)
 	}
 }
 
@@ -201,8 +200,9 @@ func (s *mapStream) resetVerified() {
 	}
 }
 
-// sendAll sends every follower what it lacks, and then the keepalive, if there is one.
-func (s *mapStream) sendAll(keepalive []byte) {
+// sendAll sends every follower what it lacks, and then the keepalive, if there is one. If a follower reads
+// too slowly, the result says when to try again; otherwise it is nil.
+func (s *mapStream) sendAll(keepalive []byte) (retry <-chan time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	now, mayBeStale := time.Now(), s.source.mayBeStale()
@@ -228,6 +228,12 @@ func (s *mapStream) sendAll(keepalive []byte) {
 			_ = conn.Close()
 		}
 	}
+	for _, f := range s.mu.followers {
+		if !f.retryAt.IsZero() {
+			return time.After(slowFollowerRetry)
+		}
+	}
+	return nil
 }
 
 // needsKeepalive reports whether a follower gets the keepalive that is due now. The caller holds mu.
