@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/state"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/transport/certs"
@@ -112,7 +113,7 @@ func (g *Gatherer) status(ctx context.Context, maxAge, patience time.Duration) (
 	if err != nil {
 		return nil, err
 	}
-	nodes := g.nodes.poll(r.began, func() ([]httprelay.Server, string) { return local.liveDataNodes(), "/v1/report" })
+	nodes := g.nodes.poll(r.began, "", func() ([]httprelay.Server, string) { return local.liveDataNodes(), "/v1/report" })
 	key := statusKey{round: r, coordinators: r.wait(ctx, patience), nodes: nodes.wait(ctx, patience), patience: patience}
 	if local, key.isBehind, err = g.awaitMap(ctx); cmp.Or(err, context.Cause(ctx)) != nil {
 		return nil, cmp.Or(err, context.Cause(ctx))
@@ -121,9 +122,17 @@ func (g *Gatherer) status(ctx context.Context, maxAge, patience time.Duration) (
 		f := g.collectFacts(local)
 		f.isHasty, f.isBehind = patience < fullPatience, key.isBehind
 		s := diagnose(f)
-		g.estimateRates(s)
+		if g.estimateRates(s); s.IsDegraded() {
+			g.endRests()
+		}
 		return httpguard.MarshalJSON(s)
 	}), nil
+}
+
+// endRests makes the next round ask all servers. Otherwise it may ask only the leader.
+func (g *Gatherer) endRests() {
+	g.coordinators.endRests()
+	g.nodes.endRests()
 }
 
 // awaitMap returns what the server knows once it has the newest map that a coordinator has reported, or after
@@ -149,7 +158,7 @@ func (g *Gatherer) pollCoordinators() (Local, *round, error) {
 	if err != nil {
 		return local, nil, err
 	}
-	return local, g.coordinators.poll(time.Now(), func() (servers []httprelay.Server, path string) {
+	return local, g.coordinators.poll(time.Now(), local.Cluster.Leader, func() (servers []httprelay.Server, path string) {
 		for _, c := range local.Cluster.Coordinators {
 			if isSelf := g.config.OwnReport != nil && c.ID == g.config.Self; !isSelf && c.HTTPAddr != "" {
 				servers = append(servers, httprelay.Server{Role: certs.Coordinator, ID: c.ID, Addr: c.HTTPAddr})
@@ -226,7 +235,7 @@ func (g *Gatherer) parts(ctx context.Context, part string) (*gatheredParts, erro
 		return nil, err
 	}
 	p := g.partPollers[part]
-	p.poll(time.Now(), func() ([]httprelay.Server, string) { return local.liveDataNodes(), "/v1/report?with=" + part }).wait(ctx, fullPatience)
+	p.poll(time.Now(), "", func() ([]httprelay.Server, string) { return local.liveDataNodes(), "/v1/report?with=" + part }).wait(ctx, fullPatience)
 	out, answers := &gatheredParts{Map: local.Map, Missing: []partition.NodeID{}}, p.answers()
 	for i := range local.Map.Nodes {
 		id := local.Map.Nodes[i].ID
@@ -238,9 +247,6 @@ func (g *Gatherer) parts(ctx context.Context, part string) (*gatheredParts, erro
 	}
 	return out, context.Cause(ctx)
 }
-
-// maxEvents is how many events a copy has, like the coordinators.
-const maxEvents = 2000
 
 // eventCopy has the events that coordinators have reported. It is safe for concurrent use.
 type eventCopy struct {
@@ -260,6 +266,6 @@ func (c *eventCopy) add(r *CoordinatorReport) {
 	defer c.mu.Unlock()
 	if added := r.Events.Filter(mapjson.EventFilter{After: c.events.LastEvent}).Events; len(added) > 0 {
 		all := slices.Concat(added, c.events.Events)
-		c.events = mapjson.Events{Events: all[:min(len(all), maxEvents)], LastEvent: all[0].ID}
+		c.events = mapjson.Events{Events: all[:min(len(all), state.MaxEvents)], LastEvent: all[0].ID}
 	}
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/go-chi/chi/v5"
 
+	"github.com/holdfast-io/holdfast/coordinator/state"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/transport/httpaccess"
@@ -123,10 +124,28 @@ func TestPagesShareOneRoundASecond(t *testing.T) {
 		}
 		pages.Wait()
 		pass(time.Hour)
-		for _, s := range append(g.servers, g.coordinator) {
-			if got := s.requests.Load(); got != 10 {
-				t.Errorf("8 pages looked for 10 s: a server got %d requests, want 10", got)
+		if leader, node := g.coordinator.requests.Load(), g.servers[3].requests.Load(); leader != 10 || node != 4 {
+			t.Errorf("8 pages looked for 10 s: the leader got %d requests, and a node %d; want 10 and 4", leader, node)
+		}
+	})
+}
+
+func TestNoServerRestsForFreshOrDegradedStatus(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := newGathering(t, 4)
+		for i, step := range []struct {
+			query    string
+			diskFull bool
+			want     float64 // the figures are those of this step
+		}{{"", false, 0}, {"", false, 0}, {"?fresh=true", false, 2}, {"", true, 2}, {"", true, 4}, {"", false, 5}, {"", false, 5}} {
+			g.node(3).DiskFull = step.diskFull
+			g.coordinator.value.Store(*g.leader)
+			g.servers[1].value.Store(Report{Node: "n2", Figures: Figures{Requests: float64(i)}})
+			if s, _ := g.status(step.query); s.Nodes[1].Figures.Requests != step.want || s.IsDegraded() != step.diskFull {
+				t.Errorf("step %d, %+v: got %+v and %+v", i, step, s.Nodes[1].Figures, s.Faults)
 			}
+			pass(time.Second)
 		}
 	})
 }
@@ -255,7 +274,7 @@ func TestNodeKeepsEventsWithoutCoordinators(t *testing.T) {
 		pass(time.Hour)
 		var got mapjson.Events
 		json.Unmarshal(g.get("/v1/events", "").Body.Bytes(), &got)
-		if n := len(got.Events); n != maxEvents || got.LastEvent != 2100 || got.Events[0].ID != 2100 || got.Events[n-1].ID != 101 {
+		if n := len(got.Events); n != state.MaxEvents || got.LastEvent != 2100 || got.Events[0].ID != 2100 || got.Events[n-1].ID != 101 {
 			t.Errorf("got %d events up to %d, want 2100 down to 101", n, got.LastEvent)
 		}
 		if w := g.get("/v1/events?kind=typo", ""); w.Code != http.StatusBadRequest {

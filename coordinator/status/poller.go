@@ -20,6 +20,9 @@ const (
 	// requestRate is how many requests one poller sends in a second, after the first requestBurst.
 	requestRate  = 100
 	requestBurst = 1000
+	// restTime is how long a server that has answered is left alone: for two rounds of a status. With six servers, that
+	// saves 10 of the 18 requests that three gatherers would send in a second.
+	restTime = 2500 * time.Millisecond
 )
 
 // poller asks servers the same question in rounds, and keeps their last answers. A round begins only when a
@@ -54,6 +57,7 @@ type answer[T any] struct {
 	at           time.Time // the request ended at this time
 	failingSince time.Time
 	askedAt      time.Time
+	restsUntil   time.Time
 	isPending    bool
 }
 
@@ -65,8 +69,8 @@ func newPoller[T any](w *workers, client *httprelay.Client, interval time.Durati
 }
 
 // poll returns the current round. It begins one if the last began an interval before now, or earlier. It
-// calls question only then, and does not block.
-func (p *poller[T]) poll(now time.Time, question func() (servers []httprelay.Server, path string)) *round {
+// calls question only then, and does not block. The server with the ID restless is asked in every round.
+func (p *poller[T]) poll(now time.Time, restless string, question func() (servers []httprelay.Server, path string)) *round {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if r := p.mu.round; r != nil && now.Sub(r.began) < p.interval {
@@ -84,14 +88,15 @@ func (p *poller[T]) poll(now time.Time, question func() (servers []httprelay.Ser
 	var awaited sync.WaitGroup
 	for _, s := range servers {
 		a, ended := known[s], func() {}
-		if a.isPending || p.client == nil || !p.limiter.AllowN(now, 1) {
+		isResting := a.value != nil && s.ID != restless && now.Before(a.restsUntil)
+		if isResting || a.isPending || p.client == nil || !p.limiter.AllowN(now, 1) {
 			continue
 		}
 		if !errors.Is(a.err, context.DeadlineExceeded) {
 			awaited.Add(1)
 			ended = awaited.Done
 		}
-		a.askedAt, a.isPending = now, true
+		a.askedAt, a.restsUntil, a.isPending = now, now.Add(restTime), true
 		if !p.workers.start(func() { defer ended(); p.ask(s, path, a) }) {
 			ended()
 		}
@@ -102,6 +107,15 @@ func (p *poller[T]) poll(now time.Time, question func() (servers []httprelay.Ser
 	p.mu.round, p.mu.servers = r, known
 	p.forgetAfter(r)
 	return r
+}
+
+// endRests makes all servers due in the next round.
+func (p *poller[T]) endRests() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, a := range p.mu.servers {
+		a.restsUntil = time.Time{}
+	}
 }
 
 // ask sends one request, and stores its result.

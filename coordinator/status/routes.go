@@ -39,6 +39,7 @@ func (g *Gatherer) getStatus(w http.ResponseWriter, r *http.Request) {
 	case "", "false":
 	case "true":
 		maxAge, patience = 0, fullPatience
+		g.endRests()
 	default:
 		writeBadQuery(w, "fresh: want true or false")
 		return

@@ -135,8 +135,8 @@ func (r *Recorder) mark(now reading) {
 	}
 }
 
-// RequestRate returns the requests per second: of the last 2 to 4 s for a caller that asks every second, and of
-// at most two steps otherwise.
+// RequestRate returns the requests per second: of the last 2 to 6 s while a console looks, and of at most two
+// steps otherwise.
 func (r *Recorder) RequestRate() float64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()
