@@ -50,12 +50,15 @@ func (s content) agrees(o *Operation) bool {
 
 // written returns the state after a write. The TTL begins when the write is applied, which
 // is at its call or later. Clocks may be 10 % fast.
-func written(o *Operation) content {
-	s := content{exists: true, value: o.Value, etag: o.ETag}
+func (s content) written(o *Operation) content {
+	next := content{exists: true, value: o.Value, etag: o.ETag}
+	foundNothing := o.Kind == Put && o.Outcome != Unknown && !o.Blind && !o.Found
 	if o.TTL > 0 {
-		s.mayEnd = o.Call + o.TTL*9/10
+		next.mayEnd = o.Call + o.TTL*9/10
+	} else if o.KeepTTL && !foundNothing {
+		next.mayEnd = s.mayEnd
 	}
-	return s
+	return next
 }
 
 // step returns the state after an operation. It returns false if the operation's answer does not fit the
@@ -75,7 +78,7 @@ func (s content) step(o *Operation) (bool, content) {
 		}
 		return true, content{}
 	case Put:
-		return !known || s.agrees(o), written(o)
+		return !known || s.agrees(o), s.written(o)
 	case Delete:
 		return !known || s.agrees(o), content{}
 	case Touch:
@@ -87,7 +90,7 @@ func (s content) step(o *Operation) (bool, content) {
 		case !s.exists:
 			return false, s
 		}
-		next := content{exists: true, value: s.value, etag: o.ETag, touched: !known, mayEnd: written(o).mayEnd}
+		next := content{exists: true, value: s.value, etag: o.ETag, touched: !known, mayEnd: s.written(o).mayEnd}
 		if !known && s.mayEnd != never && (next.mayEnd == never || s.mayEnd < next.mayEnd) {
 			next.mayEnd = s.mayEnd // the touch may have come too late
 		}
@@ -127,7 +130,7 @@ func conditional(o *Operation, s content, mayHold, mayFail bool) (bool, content)
 	case o.Outcome == Applied && !mayHold:
 		return false, s
 	case mayHold:
-		return true, written(o)
+		return true, s.written(o)
 	}
 	return true, s // the outcome is unknown, and the condition did not hold
 }

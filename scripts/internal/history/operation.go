@@ -46,6 +46,7 @@ type Operation struct {
 	Value    string        `json:"value,omitempty"`    // the written value
 	Size     int           `json:"size,omitempty"`     // the value was padded to this many bytes; 0: not padded
 	TTL      time.Duration `json:"ttl,omitempty"`      // the TTL of the written or touched value, if it has one
+	KeepTTL  bool          `json:"keep_ttl,omitempty"` // put and swap: the value expires when the replaced one would have
 	Expected string        `json:"expected,omitempty"` // swap: the value that the key must have
 	IfMatch  string        `json:"if_match,omitempty"` // swap: the ETag of that value, as the client knows it
 	Call     time.Duration `json:"call"`               // the times count from the start of the run
@@ -127,6 +128,8 @@ func (o *Operation) request() string {
 	}
 	if o.TTL > 0 {
 		text += fmt.Sprintf(" (ttl %v)", o.TTL)
+	} else if o.KeepTTL {
+		text += " (keep ttl)"
 	}
 	return text
 }

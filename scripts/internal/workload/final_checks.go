@@ -38,7 +38,7 @@ func (w *Workload) ReadKeys(ctx context.Context, number int, keys []string) erro
 }
 
 // CheckNode checks one node with a new client of that number. The node must list all keys, and read and write
-// the keys in use. A value with a TTL must expire there.
+// the keys in use. A value with a TTL must expire there, also after a write that keeps the TTL.
 func (w *Workload) CheckNode(ctx context.Context, number int, m *cluster.Member) error {
 	c, err := w.newClientOf(m, number, 0)
 	if err != nil {
@@ -46,7 +46,15 @@ func (w *Workload) CheckNode(ctx context.Context, number int, m *cluster.Member)
 	}
 	defer c.Close()
 	expiring := history.Operation{Kind: history.Put, Key: "expires-" + m.Name, Value: c.NewValue(), TTL: 200 * time.Millisecond}
-	operations := []history.Operation{expiring}
+	if err := c.mustApply(&expiring); err != nil {
+		return fmt.Errorf("at %s: %w", m.Name, err)
+	}
+	// The condition fails if the value has expired already.
+	keeping := history.Operation{Client: c.Number, Kind: history.Swap, Key: expiring.Key, Expected: expiring.Value, IfMatch: expiring.ETag, Value: c.NewValue(), KeepTTL: true}
+	if err := c.execute(&keeping, false); err != nil {
+		return fmt.Errorf("at %s: %w", m.Name, err)
+	}
+	var operations []history.Operation
 	for _, key := range w.keys(time.Since(w.Start)).Keys {
 		operations = append(operations, history.Operation{Kind: history.Get, Key: key}, history.Operation{Kind: history.Put, Key: key, Value: c.NewValue()})
 	}

@@ -23,6 +23,7 @@ type jsonOperation struct {
 	Key         string  `json:"key"`
 	Value       *string `json:"value,omitempty"`
 	TTL         string  `json:"ttl,omitempty"`
+	KeepTTL     bool    `json:"keep_ttl,omitempty"`
 	IfMatch     string  `json:"if_match,omitempty"`
 	IfNoneMatch string  `json:"if_none_match,omitempty"`
 	Delta       *int64  `json:"delta,omitempty"`
@@ -47,7 +48,7 @@ func (r *jsonResult) value() string {
 
 // newJSONOperation returns what asks for an operation.
 func newJSONOperation(o *history.Operation) jsonOperation {
-	out := jsonOperation{Op: string(o.Kind), Key: o.Key}
+	out := jsonOperation{Op: string(o.Kind), Key: o.Key, KeepTTL: o.KeepTTL}
 	switch o.Kind {
 	case history.Create:
 		out.Op, out.IfNoneMatch = "put", "*"

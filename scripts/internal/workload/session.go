@@ -51,6 +51,8 @@ func (s *Session) Choose(key string) history.Operation {
 	}
 	if o.WritesValue() && s.Random.IntN(6) == 0 || o.Kind == history.Touch && s.Random.IntN(2) == 0 {
 		o.TTL = Between(s.Random, 50*time.Millisecond, 3*time.Second)
+	} else if o.Kind == history.Put || o.Kind == history.Swap {
+		o.KeepTTL = s.Random.IntN(4) == 0
 	}
 	return o
 }
@@ -75,6 +77,8 @@ func (s *Session) Do(o *history.Operation, timeout time.Duration, repeat bool) e
 	}
 	if o.TTL > 0 && o.WritesValue() {
 		options = append(options, client.TTL(o.TTL))
+	} else if o.KeepTTL {
+		options = append(options, client.KeepTTL())
 	}
 	err := s.send(o, timeout, options)
 	if err == nil && repeat {
