@@ -2708,6 +2708,7 @@ components:
         unavailable: { type: integer }
         unknown: { type: integer }
         disk_full: { type: integer }
+        refused_connections: { type: integer }
         read_latency: { type: array, items: { type: integer }, description: Requests in each bucket of holdfast_gateway_request_duration_seconds. }
         write_latency: { type: array, items: { type: integer } }
     NodeLoad:
@@ -2740,7 +2741,7 @@ components:
     Traffic:
       type: object
       description: Requests per second by outcome, and latencies in seconds.
-      required: [time, reads, writes, overloaded, unavailable, unknown, disk_full, read_p50, read_p99, write_p50, write_p99, missing_nodes]
+      required: [time, reads, writes, overloaded, unavailable, unknown, disk_full, refused_connections, read_p50, read_p99, write_p50, write_p99, missing_nodes]
       properties:
         time: { type: array, items: { type: integer, format: int64 }, description: "The end of each of 360 steps in Unix seconds, oldest first." }
         reads: { $ref: "#/components/schemas/Series" }
@@ -2749,6 +2750,7 @@ components:
         unavailable: { $ref: "#/components/schemas/Series" }
         unknown: { $ref: "#/components/schemas/Series" }
         disk_full: { $ref: "#/components/schemas/Series" }
+        refused_connections: { $ref: "#/components/schemas/Series" }
         read_p50: { $ref: "#/components/schemas/Series" }
         read_p99: { $ref: "#/components/schemas/Series" }
         write_p50: { $ref: "#/components/schemas/Series" }

@@ -107,6 +107,8 @@ type Counts struct {
 	Unavailable int64 `json:"unavailable,omitempty"` // status 503
 	Unknown     int64 `json:"unknown,omitempty"`     // status 504
 	DiskFull    int64 `json:"disk_full,omitempty"`   // status 507
+	// RefusedConnections were beyond the limit. They are no requests: they get status 429 whatever they ask for.
+	RefusedConnections int64 `json:"refused_connections,omitempty"`
 
 	ReadLatency  Buckets `json:"read_latency,omitzero"`
 	WriteLatency Buckets `json:"write_latency,omitzero"`
@@ -130,6 +132,7 @@ func (c *Counts) Add(other *Counts, sign int64) {
 	c.Unavailable += sign * other.Unavailable
 	c.Unknown += sign * other.Unknown
 	c.DiskFull += sign * other.DiskFull
+	c.RefusedConnections += sign * other.RefusedConnections
 	for i := range c.ReadLatency {
 		c.ReadLatency[i] += sign * other.ReadLatency[i]
 		c.WriteLatency[i] += sign * other.WriteLatency[i]

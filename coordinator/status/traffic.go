@@ -22,6 +22,7 @@ type Traffic struct {
 	Unavailable []*float64 `json:"unavailable"`
 	Unknown     []*float64 `json:"unknown"`
 	DiskFull    []*float64 `json:"disk_full"`
+	Refused     []*float64 `json:"refused_connections"`
 	ReadP50     []*float64 `json:"read_p50"`
 	ReadP99     []*float64 `json:"read_p99"`
 	WriteP50    []*float64 `json:"write_p50"`
@@ -139,6 +140,7 @@ func (t *Traffic) append(slot int64, c *Counts, isKnown bool) {
 	t.Reads, t.Writes = append(t.Reads, rate(c.Reads)), append(t.Writes, rate(c.Writes))
 	t.Overloaded, t.Unavailable = append(t.Overloaded, rate(c.Overloaded)), append(t.Unavailable, rate(c.Unavailable))
 	t.Unknown, t.DiskFull = append(t.Unknown, rate(c.Unknown)), append(t.DiskFull, rate(c.DiskFull))
+	t.Refused = append(t.Refused, rate(c.RefusedConnections))
 	t.ReadP50, t.ReadP99 = append(t.ReadP50, c.ReadLatency.quantile(0.5)), append(t.ReadP99, c.ReadLatency.quantile(0.99))
 	t.WriteP50, t.WriteP99 = append(t.WriteP50, c.WriteLatency.quantile(0.5)), append(t.WriteP99, c.WriteLatency.quantile(0.99))
 }

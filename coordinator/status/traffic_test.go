@@ -45,6 +45,15 @@ func wantNewestReads(t *testing.T, got *Traffic, end int64, count int, want stri
 	}
 }
 
+func TestTrafficHasRefusedConnections(t *testing.T) {
+	t.Parallel()
+	report := readsReport("n1", "A", 0, 3, 0)
+	report.Traffic.Steps[0].RefusedConnections = 30
+	if got := *newTestSums().after(0, report).Refused[TrafficSteps-1]; got != 3 {
+		t.Errorf("got %v refused connections per second, want 3", got)
+	}
+}
+
 func TestTrafficCountsEachStepOnce(t *testing.T) {
 	t.Parallel()
 	s := newTestSums()

@@ -28,13 +28,7 @@ type Config struct {
 	// Now reads a steady clock, which should run while the machine sleeps.
 	Now func() time.Duration
 	// Totals reads the node's counters. They never fall, and need not begin at zero.
-	Totals func() Totals
-}
-
-// Totals are the values of a node's counters.
-type Totals struct {
-	status.Counts
-	RefusedConnections int64
+	Totals func() status.Counts
 }
 
 // Recorder divides the time of a node into steps, and keeps what has happened in each. It is safe for concurrent use.
@@ -59,14 +53,13 @@ type Recorder struct {
 
 // reading has the totals at a time of the steady clock.
 type reading struct {
-	Totals
+	status.Counts
 	at time.Duration
 }
 
 // recentStep has the details of a step, which are kept for a minute.
 type recentStep struct {
 	number     int64
-	refused    int64
 	partitions []amount // is nil for a step without operations
 	keys       []keyCount
 }
@@ -118,7 +111,7 @@ func (r *Recorder) advance() (now time.Duration) {
 	if step.Add(&r.began.Counts, -1); step.Counts != (status.Counts{}) {
 		r.hour = append(r.hour, step)
 	}
-	details := recentStep{number: r.next, refused: ended.RefusedConnections - r.began.RefusedConnections, partitions: r.takePartitions(), keys: r.sampler.take()}
+	details := recentStep{number: r.next, partitions: r.takePartitions(), keys: r.sampler.take()}
 	// The first step may be short, and a short burst must not count as a high rate.
 	r.hot.Store(findHot(&details, max(status.TrafficStep, now-r.began.at), r.hot.Load()))
 
@@ -147,14 +140,14 @@ func (r *Recorder) RequestRate() float64 {
 }
 
 // RefusedConnections returns how many connections were refused in the last minute. total is the value that
-// Totals.RefusedConnections has now.
+// the counter has now.
 func (r *Recorder) RefusedConnections(total int64) int {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.advance()
 	refused := max(0, total-r.began.RefusedConnections)
-	for i := range r.recent {
-		refused += r.recent[i].refused
+	for i := len(r.hour) - 1; i >= 0 && r.hour[i].Number >= r.next-recentSteps; i-- {
+		refused += r.hour[i].RefusedConnections
 	}
 	return int(refused)
 }

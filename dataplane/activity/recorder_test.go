@@ -19,7 +19,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 type testNode struct {
 	*Recorder
 	mu     sync.Mutex
-	totals Totals
+	totals status.Counts
 	paused time.Duration
 }
 
@@ -32,7 +32,7 @@ func newTestNode() *testNode {
 			defer n.mu.Unlock()
 			return time.Hour + time.Since(began) + n.paused
 		},
-		Totals: func() Totals { n.mu.Lock(); defer n.mu.Unlock(); return n.totals },
+		Totals: func() status.Counts { n.mu.Lock(); defer n.mu.Unlock(); return n.totals },
 	})
 	return n
 }
@@ -154,6 +154,9 @@ func TestRefusedConnectionsCountForOneMinute(t *testing.T) {
 			if pass(c.after); n.RefusedConnections(3) != c.want {
 				t.Errorf("after %v more: got %d, want %d", c.after, n.RefusedConnections(3), c.want)
 			}
+		}
+		if steps := n.Traffic("", 0).Steps; len(steps) != 1 || steps[0].RefusedConnections != 3 || steps[0].Requests() != 0 {
+			t.Errorf("got %+v, want one step with the connections, and without requests", steps)
 		}
 	})
 }

@@ -117,8 +117,8 @@ var kindTraits = [kindCount]struct{ isWrite, isTimed bool }{
 }
 
 // totals reads the counters and histograms of requests. Only the node that has received a request counts it.
-func (m *gatewayMetrics) totals() activity.Totals {
-	t := activity.Totals{RefusedConnections: valueOf(m.connectionsRefused)}
+func (m *gatewayMetrics) totals() status.Counts {
+	t := status.Counts{RefusedConnections: valueOf(m.connectionsRefused)}
 	for kind := range kindCount {
 		served, latency := &t.Reads, &t.ReadLatency
 		if kindTraits[kind].isWrite {
@@ -127,13 +127,13 @@ func (m *gatewayMetrics) totals() activity.Totals {
 		if kind == kindBatch || kind == kindReadBatch {
 			served = new(int64) // the operations of a served batch count instead
 		}
-		addOutcomes(&t.Counts, served, &m.requests[kind])
+		addOutcomes(&t, served, &m.requests[kind])
 		if kindTraits[kind].isTimed {
 			addBuckets(latency, m.duration[kind])
 		}
 	}
-	addOutcomes(&t.Counts, &t.Reads, &m.batchReads)
-	addOutcomes(&t.Counts, &t.Writes, &m.batchWrites)
+	addOutcomes(&t, &t.Reads, &m.batchReads)
+	addOutcomes(&t, &t.Writes, &m.batchWrites)
 	return t
 }
 
