@@ -240,21 +240,28 @@ func TestRoutesAreGuarded(t *testing.T) {
 	})
 }
 
-// A coordinator accepts only some connections from one address.
+// A coordinator accepts only some connections from one address. The leader records that, also of another coordinator.
 func TestConnectionsAreLimited(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		g := coordinatortest.New(t, 1)
+		g := coordinatortest.New(t, 3)
 		g.Start()
+		leader := g.Leader()
+		follower := g.IDs[(slices.Index(g.IDs, leader.ID())+1)%len(g.IDs)]
 		const most = 500
 		for n := 1; n <= most+1; n++ {
-			c, err := memhttp.Dial(t.Context(), "tcp", g.Coordinator("c1").HTTPAddr())
+			c, err := memhttp.Dial(t.Context(), "tcp", g.Coordinator(follower).HTTPAddr())
 			if err != nil {
 				t.Fatal(err)
 			}
 			defer c.Close()
 			io.WriteString(c, "GET /v1/cluster HTTP/1.1\r\nHost: localhost\r\n\r\n")
 			if line, _ := bufio.NewReader(c).ReadString('\n'); strings.Contains(line, "429") {
+				if e := waitEvent(t, leader, "node="+follower, "Refuses connections"); e.Code != "too-many-connections" {
+					t.Errorf("got %+v, want the code too-many-connections", e)
+				}
+				pass(time.Minute)
+				waitEvent(t, leader, "node="+follower, "No longer refuses")
 				return
 			}
 		}

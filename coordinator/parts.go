@@ -31,7 +31,8 @@ func newCoordinator(config Config) (*Coordinator, error) {
 	c.member = c.newMember(detector, leases)
 	c.loops = loops.New(loops.Config{
 		ID: config.ID, TickInterval: t.TickInterval, ReplaceAfter: t.ReplaceAfter, LeaderTimeout: t.LeaderTimeout, ExpiringCertificate: c.expiringCertificate,
-		Scope: c.scope, FSM: c.fsm, Metrics: c.metrics, Member: c.member, Detector: detector, Leases: leases,
+		ReachedConnectionLimit: func() int { return c.http.ReachedConnectionLimit() },
+		Scope:                  c.scope, FSM: c.fsm, Metrics: c.metrics, Member: c.member, Detector: detector, Leases: leases,
 	})
 	c.streams = streams.New(streams.Config{
 		KeepaliveInterval: t.KeepaliveInterval, Scope: c.scope, FSM: c.fsm, Member: c.member, Detector: detector, Authorizer: authorizer,

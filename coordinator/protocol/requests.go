@@ -79,6 +79,7 @@ type CoordinatorReport struct {
 	// one coordinator.
 	Refusals           map[string]string
 	CertificateExpires int64 // in Unix seconds; 0 unless a certificate expires soon
+	ConnectionLimit    int64 // the limit of HTTP connections; 0 unless the coordinator has refused one in the last minute
 }
 
 // TimedRequest is a request with the time that its sender waits for the reply, counted

@@ -12,6 +12,7 @@ import (
 	"net"
 	"net/http"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/go-chi/chi/v5"
@@ -71,6 +72,7 @@ type Server struct {
 
 	responses cachedResponses
 	status    *status.Gatherer
+	refusal   atomic.Pointer[refusedConnection] // is the last one, or nil
 
 	// Listen sets the fields below, if an address is configured.
 	addr     string
@@ -98,7 +100,10 @@ func (s *Server) Listen() error {
 		return fmt.Errorf("listen for HTTP: %w", err)
 	}
 	limited := httpguard.NewListener(l, maxHTTPConns, s.Scope.Now, s.log)
-	limited.OnRefused = s.Metrics.ConnectionsRefused.Inc
+	limited.OnRefused = func() {
+		s.Metrics.ConnectionsRefused.Inc()
+		s.refusal.Store(&refusedConnection{s.Scope.Now(), limited.Limit()})
+	}
 	clients := httpguard.Secure(limited, httpguard.SecureOptions{
 		Certificates: s.Certificates, Timeout: 5 * time.Second, Header: "Holdfast-Coordinator: " + s.ID, Logger: s.log,
 	})
@@ -109,6 +114,20 @@ func (s *Server) Listen() error {
 		ErrorLog: slog.NewLogLogger(s.log.Handler(), slog.LevelDebug),
 	}
 	return s.Scope.CloseOnStop(s.close)
+}
+
+// refusedConnection says when a connection was beyond the limit.
+type refusedConnection struct {
+	at    time.Duration
+	limit int
+}
+
+// ReachedConnectionLimit returns the limit of connections if the server has refused one in the last minute, or else 0.
+func (s *Server) ReachedConnectionLimit() int {
+	if r := s.refusal.Load(); r != nil && s.Scope.Now()-r.at < time.Minute {
+		return r.limit
+	}
+	return 0
 }
 
 // Start answers requests until the coordinator stops, if Listen has opened an address.

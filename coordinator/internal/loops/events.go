@@ -81,7 +81,7 @@ func (l *Loops) eventsLoop() {
 
 // ownReport returns the faults that this coordinator knows of itself, and its refusals since the last call.
 func (l *Loops) ownReport() protocol.CoordinatorReport {
-	report := protocol.CoordinatorReport{Coordinator: l.ID, Refusals: l.Member.Discovery().TakeRefusals()}
+	report := protocol.CoordinatorReport{Coordinator: l.ID, Refusals: l.Member.Discovery().TakeRefusals(), ConnectionLimit: int64(l.ReachedConnectionLimit())}
 	if end := l.ExpiringCertificate(); !end.IsZero() {
 		report.CertificateExpires = end.Unix()
 	}
@@ -91,7 +91,7 @@ func (l *Loops) ownReport() protocol.CoordinatorReport {
 // sendReport tells the leader of this coordinator's faults, if there are any. It does not retry: a fault that
 // goes on is in the next report.
 func (l *Loops) sendReport() {
-	if report := l.ownReport(); len(report.Refusals) > 0 || report.CertificateExpires != 0 {
+	if report := l.ownReport(); len(report.Refusals) > 0 || report.CertificateExpires != 0 || report.ConnectionLimit != 0 {
 		ctx, cancel := context.WithTimeout(l.Scope.Context(), time.Second)
 		defer cancel()
 		l.Member.Forward(ctx, protocol.Encode(report), 0)

@@ -27,6 +27,8 @@ type Config struct {
 	LeaderTimeout time.Duration
 	// ExpiringCertificate returns the end of this coordinator's certificates if it is near, or else zero.
 	ExpiringCertificate func() time.Time
+	// ReachedConnectionLimit returns the limit of HTTP connections if one was refused lately, or else 0.
+	ReachedConnectionLimit func() int
 
 	Scope    *lifecycle.Scope
 	FSM      *fsm.FSM

@@ -102,6 +102,9 @@ func (v *survey) addCoordinator(r protocol.CoordinatorReport) {
 	if r.CertificateExpires != 0 {
 		v.addNotice(r.Coordinator, liveness.Notice{Kind: state.CertificateExpiring, Value: r.CertificateExpires})
 	}
+	if r.ConnectionLimit != 0 {
+		v.addNotice(r.Coordinator, liveness.Notice{Kind: state.TooManyConnections, Value: r.ConnectionLimit})
+	}
 }
 
 // addStuckMoves adds one condition for each node that stuck moves lead to.
