@@ -66,6 +66,7 @@ func shell(script string, args ...string) *exec.Cmd {
 }
 
 // eventually waits for up to two minutes until condition returns nil.
+// It is not transport/waittest, because the main module would raise the versions of compose-go's libraries.
 func eventually(t *testing.T, condition func() error) {
 	t.Helper()
 	deadline := time.Now().Add(2 * time.Minute)

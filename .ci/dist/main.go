@@ -101,7 +101,10 @@ func (b build) name() string { return fmt.Sprintf("holdfast_%s_%s_%s", b.version
 // compile writes the program and the licences of its parts to b.dir.
 func (b build) compile() error {
 	// The builder's own settings must not change the program. Go ignores an empty GOFLAGS.
-	env := []string{"GOOS=" + b.os, "GOARCH=" + b.arch, "CGO_ENABLED=0", "GOAMD64=v1", "GOARM64=v8.0", "GOWORK=off", "GOFLAGS=-buildvcs=false"}
+	env := []string{
+		"GOOS=" + b.os, "GOARCH=" + b.arch, "CGO_ENABLED=0", "GOAMD64=v1", "GOARM64=v8.0",
+		"GOWORK=off", "GOFLAGS=-buildvcs=false", "GOEXPERIMENT=", "GOFIPS140=off",
+	}
 	_, err := output(env, "go", "build", "-trimpath", "-ldflags", "-s -w -X main.version="+b.described, "-o", filepath.Join(b.dir, "holdfast"), "./cmd/holdfast")
 	if err != nil {
 		return err
