@@ -12,6 +12,8 @@ export class Problem extends Error {
   }
 }
 
+const noAnswer = () => new Problem(0, 'no-answer', 'The server does not answer.');
+
 async function problemOf(response) {
   const body = await response.json().catch(() => null); // a proxy answers with HTML
   const isFromHoldfast = response.headers.has('Holdfast-Node') || response.headers.has('Holdfast-Coordinator');
@@ -56,21 +58,22 @@ function useEvent(target, type, read) {
 }
 
 export const useQuestion = () => useEvent(session, 'change', () => question);
-export const useVisible = () => useEvent(document, 'visibilitychange', () => !document.hidden);
+const useVisible = () => useEvent(document, 'visibilitychange', () => !document.hidden);
 const darkScheme = matchMedia('(prefers-color-scheme: dark)');
 export const useDark = () => useEvent(darkScheme, 'change', () => darkScheme.matches);
 export const useHash = () => useEvent(window, 'hashchange', () => location.hash);
 
 // request returns the response, or throws a Problem. After 401 it asks for a token, and repeats the request.
-// timeout is in seconds, and includes the body.
+// body is sent as JSON. timeout is in seconds, and includes the body of the response.
 export async function request(method, path, { body, headers, signal, timeout } = {}) {
   for (;;) {
     const sent = token;
     const response = await fetch(path, {
-      method, body, cache: 'no-store', headers: { ...headers, ...(sent && { Authorization: `Bearer ${sent}` }) },
+      method, body: JSON.stringify(body), cache: 'no-store',
+      headers: { ...headers, ...(method === 'POST' && { 'Content-Type': 'application/json' }), ...(sent && { Authorization: `Bearer ${sent}` }) },
       signal: AbortSignal.any([signal, timeout && AbortSignal.timeout(timeout * 1000)].filter(Boolean)),
     }).catch((error) => {
-      throw signal?.aborted ? error : new Problem(0, 'no-answer', 'The server does not answer.');
+      throw signal?.aborted ? error : noAnswer();
     });
     if (response.status < 400) return response;
     const problem = await problemOf(response);
@@ -80,11 +83,6 @@ export async function request(method, path, { body, headers, signal, timeout } =
 }
 
 export const getJSON = async (path, options) => (await request('GET', path, options)).json();
-
-export async function postJSON(path, body, options = {}) {
-  const headers = { 'Content-Type': 'application/json', ...options.headers };
-  return (await request('POST', path, { ...options, headers, body: JSON.stringify(body) })).json();
-}
 
 // randomID names a request that may be repeated. crypto.randomUUID is missing on pages without TLS.
 export const randomID = () => crypto.getRandomValues(new BigUint64Array(2)).reduce((id, n) => id + n.toString(36), '');
@@ -97,42 +95,51 @@ async function loadIfChanged(path, last, options) {
   return response.status === 304 ? last : { data: await response.json(), etag: response.headers.get('ETag') };
 }
 
-async function refresh(path, load, version, signal) {
-  const last = answers.get(path) ?? {};
-  if (version !== undefined && version === last.version && !last.problem) return last;
-  try {
-    const { data, etag } = await load(path, last, { signal, timeout: POLL_TIMEOUT });
-    return { data, etag, version, received: Date.now() };
-  } catch (error) {
-    const problem = error instanceof Problem ? error : new Problem(0, 'no-answer', 'The server does not answer.');
-    return problem.status === 403 ? { problem } : { ...last, problem };
-  }
+export const pause = (seconds) => new Promise((resolve) => { setTimeout(resolve, seconds * 1000); });
+
+// isFinal tells whether the same request would be refused again.
+const isFinal = ({ status }) => status >= 400 && status < 500 && ![408, 409, 429].includes(status);
+
+// useRepeat calls step(signal) once a second while the tab is visible, one call at a time, until a refusal is final.
+// The first call comes after the delay, in seconds. It returns the last call's problem, or null.
+export function useRepeat(step, dependencies, delay = 0) {
+  const [problem, setProblem] = useState(null);
+  const visible = useVisible();
+  useEffect(() => {
+    const stop = new AbortController();
+    (async () => {
+      if (delay) await pause(delay);
+      for (let second; visible && !stop.signal.aborted; await second) {
+        second = pause(1);
+        const failure = document.hidden ? null : await step(stop.signal).then(() => null, (error) => error);
+        if (stop.signal.aborted) return;
+        setProblem(failure);
+        if (failure && isFinal(failure)) return;
+      }
+    })();
+    return () => stop.abort();
+  }, [visible, ...dependencies]);
+  return problem;
 }
 
-// usePoll asks for a path every so many seconds while the tab is visible, one request at a time. With a version, it
-// asks only after the version has changed. It returns { data, received, problem }; after a failure, the old data stays.
+// usePoll asks for a path every so many seconds, or with a version only after the version has changed. It returns
+// { data, received, problem }. After a failure, the old data stays, and the page asks again in a second.
 export function usePoll(path, { every = 1, version, load = loadIfChanged } = {}) {
-  const [, setAnswer] = useState();
-  const visible = useVisible();
+  const [, redraw] = useState();
   const sent = useEvent(session, 'change', () => token);
-  const wanted = useRef();
+  const wanted = useRef(); // a new version does not end the request under way, which may be for a large map
   wanted.current = version;
-  useEffect(() => {
-    if (!path || !visible) return undefined;
-    const stop = new AbortController();
-    let timer;
-    const poll = async () => {
-      const began = performance.now();
-      if (document.hidden) return;
-      const answer = await refresh(path, load, wanted.current, stop.signal);
-      if (stop.signal.aborted) return;
-      answers.set(path, answer);
-      setAnswer(answer);
-      timer = setTimeout(poll, (answer.problem ? 1 : every) * 1000 - (performance.now() - began));
-    };
-    poll();
-    return () => { stop.abort(); clearTimeout(timer); };
-  }, [path, visible, sent]);
+  useRepeat(async (signal) => {
+    const last = answers.get(path) ?? {}, now = { sent, version: wanted.current, asked: performance.now() };
+    const isCurrent = now.version === undefined ? now.asked - last.asked < (every - 0.5) * 1000 : now.version === last.version;
+    if (!path || (isCurrent && sent === last.sent && !last.problem)) return;
+    const answer = await load(path, last, { signal, timeout: POLL_TIMEOUT }).then(
+      (loaded) => ({ ...loaded, ...now, received: Date.now(), problem: null }),
+      (error) => ({ ...(error.status !== 403 && last), problem: error instanceof Problem ? error : noAnswer() }));
+    signal.throwIfAborted();
+    answers.set(path, answer);
+    redraw(answer);
+  }, [path, sent]);
   return answers.get(path) ?? {};
 }
 

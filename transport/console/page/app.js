@@ -1,7 +1,6 @@
 // The shell: navigation, the token, the state of the connection, and the view that the address names.
 import { askForToken, useHash, usePoll, useQuestion } from './api.js';
-import { Dialog, LEVELS, Prose, can, hasKeys, html, isLive, link, seconds, sentence, useEffect, useRef } from './ui.js';
-import { render } from './vendor/preact-htm.js';
+import { Dialog, LEVELS, Prose, can, hasKeys, html, isLive, link, render, seconds, sentence, useEffect, useLayoutEffect, useRef } from './ui.js';
 import { Data } from './views/data.js';
 import { Events } from './views/events.js';
 import { HotKeys } from './views/hot-keys.js';
@@ -40,12 +39,12 @@ function App() {
   const ready = caller && (status || !sees);
   return html`<header>
       <button class="skip button" onClick=${() => document.querySelector('main').focus()}>Skip to content</button>
-      <p class="brand"><b>Holdfast</b> ${library ? status.cluster.application : ''}</p>
+      <p class="brand muted"><b>Holdfast</b> ${library ? status.cluster.application : ''}</p>
       <nav aria-label="Views">${offered.map((v) => html`
         <a key=${v.id} href=${link(v.id)} aria-current=${v === view ? 'page' : null}>${v.title}
           ${v.id === 'overview' && html`<i class="dot ${level}" role="img" aria-label=${level ? 'has faults' : 'no faults'} />`}</a>`)}
       </nav>
-      <p class="connection">${status && html`<${MapAge} polled=${polled} />`}${caller && html`<${Caller} caller=${caller} />`}</p>
+      <p class="connection muted">${status && html`<${MapAge} polled=${polled} />`}${caller && html`<${Caller} caller=${caller} />`}</p>
     </header>
     <main tabindex="-1" class="${view?.id ?? ''} ${connection.problem ? 'stale' : ''}">
       ${ready && html`<${view.View} status=${status} caller=${caller} params=${Object.fromEntries(new URLSearchParams(query))} />`}
@@ -63,7 +62,7 @@ const isOptional = ({ problem }) => !problem || problem.code === 'token-required
 function SignIn({ question }) {
   const { problem } = question, refused = question.refused || problem?.code === 'certificate-refused';
   const field = useRef();
-  useEffect(() => { field.current.focus(); field.current.select(); }, [question]);
+  useLayoutEffect(() => { field.current.focus(); field.current.select(); }, [question]);
   const submit = (e) => {
     e.preventDefault();
     question.answer(field.current.value.trim());
@@ -94,7 +93,7 @@ function Caller({ caller }) {
   if (!caller.authorization) return null;
   const hasToken = caller.credential === 'token';
   return html`<span class="caller">${caller.subject}, ${caller.role || 'no role'}</span>
-    <button onClick=${() => (hasToken ? location.reload() : askForToken())}>${hasToken ? 'Sign out' : 'Use a token'}</button>`;
+    <button class="plain" onClick=${() => (hasToken ? location.reload() : askForToken())}>${hasToken ? 'Sign out' : 'Use a token'}</button>`;
 }
 
 // Lost says that the page's own server fails, how old the figures are, and where the console is served too.

@@ -1,6 +1,6 @@
 // The operator's commands. Each has a name for its button, the right it needs, what Confirm shows, and its request.
-import { postJSON } from '../api.js';
-import { Action, Confirm, bytes, duration, hasKeys, html, isLive, plural, sum, useEffect, useState } from '../ui.js';
+import { request } from '../api.js';
+import { Action, bytes, can, duration, hasKeys, html, isLive, plural, sum, useConfirm, useState } from '../ui.js';
 
 const MIB = 1 << 20;
 
@@ -9,20 +9,14 @@ const TIMEOUT = 15;
 
 // useCommands returns a function that makes the button of a command, and the dialog that the buttons open.
 export function useCommands(caller) {
-  const [asked, ask] = useState(null);
-  const [done, setDone] = useState('');
-  useEffect(() => {
-    const timer = setTimeout(() => setDone(''), 4000);
-    return () => clearTimeout(timer);
-  }, [done]);
-  const send = async (value, id) => {
-    await postJSON(asked.path, asked.body?.(value), { headers: { 'Holdfast-Operation-Id': id }, timeout: TIMEOUT });
-    setDone(typeof asked.command === 'function' ? asked.command(value) : asked.command);
-  };
-  const button = (c) => html`<${Action} caller=${caller} needs=${c.needs ?? 'operate'} kind=${c.needs ? 'dangerous' : ''}
-    onClick=${() => ask(c)}>${c.name}</${Action}>`;
-  return [button, html`${asked && html`<${Confirm} ...${asked} onDone=${send} onClose=${() => ask(null)} />`}
-    <p class="done" role="status">${done && html`<span>Accepted: <code>${done}</code></span>`}</p>`];
+  const [done, setDone] = useState(null);
+  const [ask, dialog] = useConfirm(async ({ path, body, command }, value, id) => {
+    await request('POST', path, { body: body?.(value), headers: { 'Holdfast-Operation-Id': id }, timeout: TIMEOUT });
+    setDone(html`<span key=${id}>Accepted: <code>${typeof command === 'function' ? command(value) : command}</code></span>`);
+  });
+  const button = ({ needs = 'operate', ...c }) => html`<${Action} needs=${!can(caller, needs) && needs}
+    kind=${needs === 'admin' ? 'dangerous' : ''} onClick=${() => ask(c)}>${c.name}</${Action}>`;
+  return [button, html`${dialog}<p class="done" role="status">${done}</p>`];
 }
 
 // effort says what it takes to move a node's replicas. Their primaries send them, each within the throttle.
@@ -54,7 +48,7 @@ export function nodeCommands(status, n, load) {
   };
   const weight = {
     ...of('Weight'), title: `Change the weight of ${n.id}`, short: 'Change its share of the replicas.',
-    field: { label: 'Weight', value: n.weight, input: { type: 'number', min: 1, max: 2 ** 32 - 1, required: true } },
+    field: { label: 'Weight', value: n.weight, type: 'number', min: 1, max: 2 ** 32 - 1, required: true },
     action: 'Set the weight', command: (w) => `holdfast weight ${n.id} ${Number(w)}`, body: (w) => ({ weight: Number(w) }),
     effects: ['A node with weight 2 gets twice the replicas of a node with weight 1.', 'Replicas move until the shares fit. Requests go on.'],
   };
@@ -90,7 +84,7 @@ export function rebalanceCommands({ paused, throttle }) {
   const kib = (v) => Math.ceil(v * 1024); // a tiny rate must not become 0, which means no limit
   const limit = {
     name: 'Throttle', title: 'Limit the rate of moves', action: 'Set the limit', path, body: (v) => ({ throttle: kib(v) * 1024 }),
-    field: { label: 'Each node sends at most', value: throttle / MIB, unit: 'MiB/s', input: { type: 'number', min: 0, step: 'any', required: true } },
+    field: { label: 'Each node sends at most', value: throttle / MIB, unit: 'MiB/s', type: 'number', min: 0, step: 'any', required: true },
     command: (v) => `holdfast throttle ${kib(v) % 1024 ? `${kib(v)}KiB` : `${kib(v) / 1024}${kib(v) ? 'MiB' : ''}`}`,
     effects: (v) => [
       v > 0 ? `A node sends 1 GiB in ${duration(1024e3 / v)}. 0 means no limit.` : 'Moves have no limit.',

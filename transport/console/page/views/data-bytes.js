@@ -18,14 +18,18 @@ export function fromArray(array) {
 
 export const fromText = (text) => fromArray(new TextEncoder().encode(text));
 
-// toText returns null if the bytes are not UTF-8.
-export function toText(binary) {
+// orNull returns the result of convert, or null if its input is not valid.
+export function orNull(convert) {
   try {
-    return strictDecoder.decode(toArray(binary));
+    return convert();
   } catch {
     return null;
   }
 }
+
+// toText returns null if the bytes are not UTF-8.
+export const toText = (binary) => orNull(() => strictDecoder.decode(toArray(binary)));
+export const isJSON = (text) => orNull(() => [JSON.parse(text)]) !== null;
 
 // member returns the bytes of an object's NAME or NAME_base64, or undefined.
 export function member(object, name) {
@@ -71,15 +75,6 @@ export function whyNotEditable({ data, text, encoding }) {
   if (text.includes('\r')) return 'it has carriage returns (CRLF), which browsers change';
   if (text.includes('\0')) return 'it has NUL bytes';
   return text.startsWith('\ufeff') ? 'it begins with a byte order mark' : '';
-}
-
-export function isJSON(text) {
-  try {
-    JSON.parse(text);
-    return text !== null;
-  } catch {
-    return false;
-  }
 }
 
 const JSON_TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|\{\s*\}|\[\s*\]|[{}[\],:]|[^\s"{}[\],:]+/g;

@@ -1,12 +1,8 @@
 // The forms of the Data view: the editor of a value, and the form for a new key.
 import { Problem, randomID } from '../api.js';
-import { Action, Prose, bytes, html, isUnknown, sentence, useEffect, useLayoutEffect, useMemo, useRef, useState } from '../ui.js';
+import { AS_TYPED, Action, Refusal, bytes, html, isUnknown, useEffect, useLayoutEffect, useMemo, useRef, useState, useSubmit } from '../ui.js';
 import { changedLines, fromArray, fromText, isJSON, label, parseLabel, shellWord, whyNotEditable } from './data-bytes.js';
-import { goTo, linkTo } from './data-place.js';
-import { TO_CHANGE, missing, put, write } from './data-requests.js';
-
-// AS_TYPED keeps a browser from correcting a field, and from sending it to a spelling service.
-export const AS_TYPED = { spellcheck: false, autocomplete: 'off', autocapitalize: 'off' };
+import { TO_CHANGE, goTo, linkTo, missing, put, write } from './data-model.js';
 
 const isCtrlEnter = (e) => e.key === 'Enter' && (e.ctrlKey || e.metaKey);
 
@@ -34,21 +30,6 @@ const isCurrent = (key, id) => drafts.get(key)?.id === id;
 // draftOf begins with the stored text, never with its JSON view.
 export const draftOf = (seen) => ({ seen, text: seen.text, type: seen.type });
 
-// useSubmit runs the request of a draft, one at a time. The problem that it returns belongs to the present draft.
-function useSubmit(draft, send) {
-  const [{ busy = false, problem, id }, setOutcome] = useState({});
-  const submit = async () => {
-    if (busy) return;
-    setOutcome({ busy: true });
-    setOutcome(await send().then(() => ({}), (error) => ({ problem: error, id: draft.id })));
-  };
-  return { busy, problem: id === draft.id ? problem : undefined, submit };
-}
-
-const Refusal = ({ problem, children }) => html`<p class="refusal" role="alert">
-  <b>${isUnknown(problem) ? 'Outcome unknown. It is safe to repeat.' : 'Not saved.'}</b>
-  ${' '}<${Prose} text=${sentence(problem.message)} /> ${children}</p>`;
-
 // Heading takes the focus if the focused element has gone: after each step, and when a phone hides the list.
 export function Heading({ step, children }) {
   const heading = useRef();
@@ -68,7 +49,7 @@ function useFocus() {
 // Editor saves only over the value that the visitor has seen. After another client's change, it shows that change first.
 export function Editor({ name, value, draft, setDraft, change }) {
   const { seen, text, type, id } = draft;
-  const { busy, problem, submit } = useSubmit(draft, async () => {
+  const { busy, problem, submit } = useSubmit(id, async () => {
     await change(() => write(name, seen, put(fromText(text), { type }), id), 'Saved.');
     if (isCurrent(name, id)) setDraft(null);
   });
@@ -130,7 +111,7 @@ export function FileButton({ needs, onFile, children }) {
     (atClick.current ?? onFile)({ name: file.name, size: file.size, type: file.type, data });
   };
   return html`<input ref=${input} type="file" hidden onChange=${chosen} />
-    <${Action} needs=${needs} allowed=${!needs} onClick=${choose}>${children}</${Action}>`;
+    <${Action} needs=${needs} onClick=${choose}>${children}</${Action}>`;
 }
 
 // commandLine returns a command for a key. rest is quoted already.
@@ -164,7 +145,7 @@ export function Create({ caller, place, onWrite }) {
   const key = parseLabel(name), options = { type: type.trim(), ttl: draft.ttl.trim() || 'none' };
   const isOpen = useRef(true); // a slow write must not bring back a visitor who has left
   useEffect(() => () => { isOpen.current = false; }, []);
-  const { busy, problem, submit } = useSubmit(draft, async () => {
+  const { busy, problem, submit } = useSubmit(id, async () => {
     await (file ? writeFile(key, null, file, options, id) : write(key, null, put(fromText(text), options), id));
     if (isCurrent(NEW_KEY, id)) setDraft(null);
     onWrite();

@@ -1,9 +1,9 @@
 // The left side of the Data view: the folders and keys below a prefix, and their changes.
-import { Action, Prose, bytes, clock, duration, html, list, plural, sentence, useEffect, useRef, useState } from '../ui.js';
+import { useRepeat } from '../api.js';
+import { AS_TYPED, Action, Prose, bytes, clock, html, list, plural, seconds, sentence, useEffect, useRef, useState } from '../ui.js';
 import { label, member, parseLabel } from './data-bytes.js';
-import { AS_TYPED, hasDraft } from './data-editor.js';
-import { folderOf, goTo, linkTo } from './data-place.js';
-import { TO_CHANGE, grantsOf, listPage, missing, useRepeat, watch } from './data-requests.js';
+import { hasDraft } from './data-editor.js';
+import { TO_CHANGE, folderOf, goTo, grantsOf, linkTo, listPage, missing, watch } from './data-model.js';
 
 // TYPING is how long the list waits for the next typed character, in seconds. A list asks every node.
 const TYPING = 0.2;
@@ -11,7 +11,7 @@ const TYPING = 0.2;
 export function Crumbs({ place: { prefix, follow } }) {
   const parts = [...prefix.matchAll(/[^/]*\/|[^/]+$/g)];
   return html`<nav class="crumbs" aria-label="Prefix"><a href=${linkTo({ follow })}>All keys</a>
-    ${parts.map(({ 0: part, index }) => html`<span aria-hidden="true">/</span>
+    ${parts.map(({ 0: part, index }) => html`<span class="muted" aria-hidden="true">/</span>
       <a href=${linkTo({ prefix: prefix.slice(0, index + part.length), follow })}>
         ${label(part.replace('/', '')) || html`<i>empty</i>`}</a>`)}</nav>`;
 }
@@ -29,11 +29,8 @@ export function Keys({ caller, place, writes, isListStale }) {
   return html`<form class="tools" onSubmit=${open}>
       <input ...${AS_TYPED} aria-label="Begins with" value=${place.begins} placeholder="Begins with…"
         onInput=${(e) => goTo({ ...place, begins: e.target.value, after: '' })} />
-      ${cannotFollow ? html`<${Action} needs=${cannotFollow} allowed=${false}>Follow</${Action}>`
-        : html`<button type="button" class="button" aria-pressed=${place.follow}
-          onClick=${() => goTo({ ...place, follow: !place.follow })}>Follow</button>`}
-      <${Action} needs=${cannotCreate} allowed=${!cannotCreate}
-        onClick=${() => { location.hash = linkTo({ ...place, key: '', create: true }); }}>New key</${Action}></form>
+      <${Action} needs=${cannotFollow} pressed=${place.follow} onClick=${() => goTo({ ...place, follow: !place.follow })}>Follow</${Action}>
+      <${Action} needs=${cannotCreate} onClick=${() => { location.hash = linkTo({ ...place, key: '', create: true }); }}>New key</${Action}></form>
     ${place.follow && !cannotFollow && html`<${Feed} key="feed ${scope}" scope=${scope} place=${place} isListStale=${isListStale} />`}
     ${missing(caller, ['list'], scope) ? html`<${Grants} caller=${caller} scope=${scope} place=${place} />`
       : html`<${Page} key="page ${place.prefix} ${place.after}" caller=${caller} scope=${scope} place=${place}
@@ -69,9 +66,9 @@ function Page({ caller, scope, place, writes, isListStale }) {
   return html`${page && html`<${Rows} page=${page} place=${place} />`}
     ${problem && html`<p class="state warn foot" role="alert"><${Prose} text=${sentence(problem.message)} /></p>`}
     ${page && html`<p class="muted foot pages"><span role="status">${summary}</span>
-      ${place.after && html`<a href=${linkTo({ ...place, after: '' })}>First page</a>`}
-      ${page.next && html`<a href=${linkTo({ ...place, after: page.next })}>Next page</a>`}
-      <button onClick=${() => setRefreshes(refreshes + 1)}>Refresh</button></p>`}`;
+      ${place.after && html`<a class="plain" href=${linkTo({ ...place, after: '' })}>First page</a>`}
+      ${page.next && html`<a class="plain" href=${linkTo({ ...place, after: page.next })}>Next page</a>`}
+      <button class="plain" onClick=${() => setRefreshes(refreshes + 1)}>Refresh</button></p>`}`;
 }
 
 // Rows is one stop for the Tab key, so that the value is near. The arrow keys move within it.
@@ -97,29 +94,21 @@ function Rows({ page: { folders, keys }, place }) {
     ${keys.map(({ key, size, expires }) => html`<li key=${key}>
       <a href=${linkTo({ ...place, key, create: false })} tabindex=${key === stop ? 0 : -1} aria-current=${key === place.key ? 'true' : null}>
         <span class="name" title=${label(key)}>${nameOf(key) || html`<i>the prefix itself</i>`}</span>
-        <span class="muted">${hasDraft(key) && key !== place.key ? 'not saved' : timeLeft(expires)}</span>
-        <span class="size">${bytes(size)}</span></a></li>`)}</ul>`;
+        <span class="muted">${hasDraft(key) && key !== place.key ? 'not saved' : expires && timeLeft(expires - Date.now())}</span>
+        <span class="size muted">${bytes(size)}</span></a></li>`)}</ul>`;
 }
 
-function timeLeft(expires) {
-  if (expires === null) return '';
-  const seconds = Math.round((expires - Date.now()) / 1000);
-  return seconds > 0 ? `${duration(seconds * 1000)} left` : 'expired';
-}
+const timeLeft = (ms) => (ms > 0 ? `${seconds(ms)} left` : 'expired');
 
 const FEED_LINES = 6;
 
-// lineOf returns what the feed says about an event of a watch, or null.
+// lineOf returns what the feed says about an event of a watch, if anything.
 function lineOf(event) {
-  const line = (what, key) => ({ time: Date.now(), what, key });
-  switch (event.type) {
-    case 'put': return line(event.refreshed ? 'new TTL' : event.created ? 'created' : 'changed', member(event, 'key'));
-    case 'delete': return line(event.reason, member(event, 'key'));
-    case 'synced': return line('Following from now on.');
-    case 'resync': return line('Some changes are missing here.');
-    case 'end': return line(`Interrupted: ${event.reason}.`);
-    default: return null;
-  }
+  const what = {
+    put: event.refreshed ? 'new TTL' : event.created ? 'created' : 'changed', delete: event.reason,
+    synced: 'Following from now on.', resync: 'Some changes are missing here.', end: `Interrupted: ${event.reason}.`,
+  }[event.type];
+  return what && { time: Date.now(), what, key: member(event, 'key') };
 }
 
 // Feed shows the newest changes. It has a fixed height, so the list below stays where it is. A new stream begins at
@@ -139,5 +128,5 @@ function Feed({ scope, place, isListStale }) {
   return html`<ul class="feed" aria-label="Changes">
     ${broken && html`<li class="state warn" role="alert">Not following. ${problem?.status ? sentence(problem.message) : 'No connection.'}</li>`}
     ${lines.slice(0, FEED_LINES - broken).map(({ time, what, key }) => html`<li><time>${clock(time)}</time><span>${what}</span>
-      ${key && html`<a href=${linkTo({ ...place, key, create: false })}>${label(key)}</a>`}</li>`)}</ul>`;
+      ${key && html`<a class="plain" href=${linkTo({ ...place, key, create: false })}>${label(key)}</a>`}</li>`)}</ul>`;
 }

@@ -1,10 +1,10 @@
 // Data: keys like folders, and the value of one. Every write is conditional, so it cannot undo an unseen change.
-import { html, useRef, useState } from '../ui.js';
-import { Create } from './data-editor.js';
+import { Problem, useRepeat } from '../api.js';
+import { Action, Choice, Facts, Prose, bytes, html, partitionLink, seconds, sentence, useConfirm, useMemo, useRef, useState } from '../ui.js';
+import { dump, indentJSON, isJSON, label, shellWord, toArray, whyNotEditable } from './data-bytes.js';
+import { Create, Editor, FileButton, Heading, commandLine, draftOf, useDraft, writeFile } from './data-editor.js';
 import { Crumbs, Keys } from './data-keys.js';
-import { readPlace } from './data-place.js';
-import { grantsOf } from './data-requests.js';
-import { Entry } from './data-value.js';
+import { TO_CHANGE, grantsOf, linkTo, missing, read, readPlace, write } from './data-model.js';
 
 export function Data({ status, caller, params }) {
   const [writes, setWrites] = useState(0); // the list is read again after each write of this page
@@ -23,8 +23,140 @@ export function Data({ status, caller, params }) {
 }
 
 function NoGrants({ caller }) {
-  return html`<section class="no-grants">
+  return html`<section class="waiting">
     <h1>${caller.role ? `The role ${caller.role} has no rights for keys` : `${caller.subject} has no role`}</h1>
     <p>To browse keys, you need the verbs list and read for a prefix. An administrator creates a role and a token:</p>
     <pre>${'holdfast role set NAME --grant list,read:PREFIX\nholdfast token create --role NAME'}</pre></section>`;
 }
+
+// useValue returns a key's value, which it checks once a second, or null before the first answer.
+function useValue(caller, key, isListStale) {
+  const [, redraw] = useState();
+  const state = useRef({ value: null, begun: 0, shown: 0 }).current;
+  const refresh = async (signal) => {
+    const number = ++state.begun;
+    const value = await read(key, state.value, signal);
+    if (number < state.shown) return; // a later read was faster
+    if (state.value && state.value.etag !== value.etag) isListStale.current = true;
+    Object.assign(state, { value, shown: number });
+    redraw(number);
+  };
+  const problem = useRepeat(refresh, [caller.subject]);
+  return { value: state.value, problem, refresh };
+}
+
+function Entry(props) {
+  const { caller, place: { key } } = props;
+  if (!missing(caller, ['read'], key)) return html`<${Value} ...${props} />`;
+  return html`<${Heading}><code>${label(key)}</code></${Heading}>
+    <p class="muted hint">The role ${caller.role} lacks the verb read for this key.</p>`;
+}
+
+function Value({ status, caller, place, onWrite, isListStale }) {
+  const { key } = place;
+  const { value, problem, refresh } = useValue(caller, key, isListStale);
+  const [draft, setDraft] = useDraft(key);
+  const [done, setDone] = useState('');
+
+  // change runs a write, and shows the key as it is afterwards. useValue reports a read that fails.
+  const change = async (run, report) => {
+    const failure = await run().then(() => { setDone(report); onWrite(); }, (error) => error);
+    if (!failure || failure.status === 412) await refresh().catch(() => {});
+    if (failure) throw failure;
+  };
+  const [ask, dialog] = useConfirm(({ run, report }, input, id) => change(() => run(input, id), report));
+  const needs = missing(caller, TO_CHANGE, key);
+  const button = (name, kind, onClick) => html`<${Action} needs=${needs} kind=${kind}
+    onClick=${() => { setDone(''); onClick(); }}>${name}</${Action}>`;
+
+  let body = null;
+  if (value && draft) body = html`<${Editor} name=${key} value=${value} draft=${draft} setDraft=${setDraft} change=${change} />`;
+  else if (value?.etag) body = html`<${Content} name=${key} value=${value} />`;
+  else if (value) body = html`<p class="muted hint">This key has no value.</p>`;
+  return html`<header><${Heading} step="${Boolean(draft)} ${Boolean(value?.etag)}"><code>${label(key)}</code></${Heading}>
+      <p class="muted report" role="status">${done}</p>
+      ${value && !draft && html`<div class="buttons">${value.etag ? html`
+        ${!whyNotEditable(value) && button('Edit', 'primary', () => setDraft(draftOf(value)))}
+        <${FileButton} needs=${needs} onFile=${(file) => { setDone(''); ask(replacement(key, value, file)); }}>
+          Replace</${FileButton}>
+        ${button('Time to live', '', () => ask(expiry(key, value)))}
+        ${button('Delete', 'dangerous', () => ask(removal(key, value)))}`
+        : button('Create', '', () => { location.hash = linkTo({ ...place, create: true }); })}</div>`}</header>
+    ${value?.etag && html`<${Facts} kind="facts inline" of=${[
+      ['Type', value.type ?? 'none'], value.encoding && ['Encoding', value.encoding], ['Size', bytes(value.data.length)],
+      ['ETag', html`<code>${value.etag}</code>`], status && value.partition && ['Stored in', partitionLink(value.partition)],
+      ['Expires', value.expires ? `in ${seconds(value.expires - Date.now())}` : 'never'],
+    ]} />`}
+    ${body}
+    ${problem && html`<p class="state warn hint" role="alert">${value ? 'This value may be out of date. ' : ''}
+      <${Prose} text=${sentence(problem.message)} /></p>`}
+    ${dialog}`;
+}
+
+// SHOWN is how much of a value each form shows, in characters or bytes. More would make the page slow.
+const SHOWN = { json: 256 << 10, text: 256 << 10, bytes: 16 << 10 };
+
+// formsOf returns the forms in which a value can be shown. The first one suits the value best.
+function formsOf({ text, type }) {
+  if (text === null) return ['bytes'];
+  const hasStructure = text.length <= SHOWN.json && /^\s*[{[]/.test(text) && isJSON(text);
+  if (hasStructure) return /json/i.test(type ?? '') ? ['json', 'text', 'bytes'] : ['text', 'json', 'bytes'];
+  return text.includes('\0') ? ['bytes', 'text'] : ['text', 'bytes'];
+}
+
+function Content({ name, value }) {
+  const [chosen, choose] = useState(null);
+  const forms = useMemo(() => formsOf(value), [value]);
+  const form = forms.includes(chosen) ? chosen : forms[0];
+  const whole = form === 'bytes' ? value.data : value.text;
+  const shown = useMemo(() => ({ json: indentJSON, text: String, bytes: dump })[form](whole.slice(0, SHOWN[form])), [value, form]);
+  const reason = whyNotEditable(value);
+  return html`<div class="tools">
+      <${Choice} label="Show as" value=${form} onChange=${choose}
+        options=${[['json', 'JSON'], ['text', 'Text'], ['bytes', 'Bytes']].filter(([id]) => forms.includes(id))} />
+      <button class="button" onClick=${() => download(name, value)}>Download</button></div>
+    ${reason && html`<p class="muted hint">You cannot edit this value here: ${reason}. Download it, and replace it with a file.</p>`}
+    <pre class="content ${form}" tabindex="0" role="region" aria-label="Content">${shown || html`<i>empty</i>`}</pre>
+    ${whole.length > SHOWN[form] && html`<p class="muted hint">This is the beginning. Download the value to see all of it.</p>`}`;
+}
+
+// download saves the stored bytes. The stored type is not used: a browser would run HTML with the page's origin.
+function download(key, { data, encoding }) {
+  const href = URL.createObjectURL(new Blob([toArray(data)], { type: 'application/octet-stream' }));
+  const name = (label(key).split('/').at(-1) || 'value') + (encoding === 'gzip' ? '.gz' : '');
+  Object.assign(document.createElement('a'), { href, download: name }).click();
+  setTimeout(() => URL.revokeObjectURL(href), 60_000);
+}
+
+// The questions for Confirm. Each keeps the value that the visitor saw when the dialog opened.
+
+const onlyIf = ({ etag }) => `Done only if the ETag is still ${etag}.`;
+
+const expiry = (key, seen) => ({
+  title: 'Change the time to live', report: 'The time to live is changed.', action: 'Set',
+  field: { label: 'The value expires in', value: '1h', unit: 'such as 30s, 15m, 24h or none', required: true },
+  effects: (ttl) => [ttl.trim() === 'none' ? 'The value does not expire.' : 'After this time the key has no value.', onlyIf(seen)],
+  command: (ttl) => commandLine('touch', ['--if-match', seen.etag], key, shellWord(ttl.trim())),
+  run: (ttl, id) => write(key, seen, { op: 'touch', ttl: ttl.trim() }, id),
+});
+
+const removal = (key, seen) => ({
+  title: 'Delete this key?', report: 'Deleted.', action: 'Delete', danger: true,
+  effects: [`${label(key)} has no value afterwards. This cannot be undone.`, onlyIf(seen)],
+  command: commandLine('delete', ['--if-match', seen.etag], key),
+  run: (_, id) => write(key, seen, { op: 'delete' }, id),
+});
+
+const replacement = (key, seen, file) => ({
+  title: 'Replace this value?', report: 'Replaced.', action: 'Replace',
+  effects: [
+    `${label(key)} gets the bytes of ${file.name}: ${bytes(file.size)}.`,
+    seen.encoding ? `Type and expiry stay. The file must have the encoding ${seen.encoding}.` : 'Type and expiry stay.', onlyIf(seen),
+  ],
+  run: async (_, id) => {
+    if (seen.encoding === 'gzip' && !file.data?.startsWith('\x1f\x8b')) {
+      throw new Problem(400, 'bad-format', 'Readers expect gzip, and this file is not compressed. Run `gzip` on it first.');
+    }
+    await writeFile(key, seen, file, seen, id);
+  },
+});

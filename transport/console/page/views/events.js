@@ -1,6 +1,6 @@
 // Events: what happened, newest first.
 import { useEvents } from '../api.js';
-import { Choice, Failure, LEVELS, Prose, count, duration, go, html, link, nodeLink, partitionLink } from '../ui.js';
+import { Choice, Failure, Find, LEVELS, Prose, count, duration, go, html, link, nodeLink, partitionLink } from '../ui.js';
 import { plural, sentence, useState, when } from '../ui.js';
 
 const PAGE = 100;
@@ -10,7 +10,7 @@ export function concerns(e, about, nodes) {
   const partition = /^(?:partition-)?(\d+)$/.exec(about);
   if (nodes.some((n) => n.id === about)) return e.subject === about || e.nodes.includes(about);
   if (partition) return e.partitions.includes(Number(partition[1]));
-  return `${e.subject} ${e.text}`.toLowerCase().includes(about.toLowerCase());
+  return `${e.subject} ${e.nodes.join(' ')} ${e.text}`.toLowerCase().includes(about.toLowerCase());
 }
 
 export function Events({ status, params }) {
@@ -24,8 +24,7 @@ export function Events({ status, params }) {
   const shown = kind || about ? of(kind) : fold(found);
   return html`<section><h1>Events <span class="muted">${events.data && `${count(all.length)} kept, newest first`}</span></h1>
     <div class="tools">
-      <label class="find">About <input value=${about} placeholder="a node, a partition, or a word" spellcheck=${false}
-        onInput=${(e) => set({ about: e.target.value })} /></label>
+      <${Find} label="About" value=${about} placeholder="a node, a partition, or a word" onText=${(text) => set({ about: text })} />
       <${Choice} label="Kind" value=${kind} onChange=${(k) => set({ kind: k })}
         options=${kinds.map((k) => [k, html`${k || 'all'} <small>${count(of(k).length)}</small>`])} />
     </div>
@@ -53,9 +52,10 @@ export function fold(events) {
 
 // EventList shows some of the events that useEvents has returned.
 export function EventList({ status, of, shown, kind = '' }) {
-  if (!shown.length) return html`<div class="empty">${of.data ? 'No events.' : html`<${Failure} of=${of} />`}</div>`;
+  const none = status.source || status.last_event ? 'No events.' : `No coordinator answers, and ${status.via} has no copy of the events.`;
+  if (!shown.length) return html`<div class="empty">${of.data ? none : html`<${Failure} of=${of} />`}</div>`;
   return html`<ul class="events ${kind}">${shown.map((e) => html`<li key=${e.id} class="event ${LEVELS[e.level] ?? ''}">
-    <time datetime=${e.time}>${when(Date.parse(e.time), Date.parse(status.time))}</time><span class="kind">${e.kind}</span>
+    <time class="muted" datetime=${e.time}>${when(Date.parse(e.time), Date.parse(status.time))}</time><span class="kind state">${e.kind}</span>
     <span class="subject"><${Subject} e=${e} /></span>
     <span class="what"><${Prose} text=${sentence(e.text)} />
       ${e.unsaid > 0 ? html` <a class="muted" href=${link('events', { kind: e.kind })}>And ${count(e.unsaid)} more.</a>`

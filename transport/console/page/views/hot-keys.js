@@ -1,7 +1,9 @@
 // Hot keys: the keys and partitions that take most of the cluster's work.
 import { useLoad, usePartitions, usePoll } from '../api.js';
-import { Bar, Choice, Failure, Prose, Table, bytes, duration, go, html, known, link, nodeLink } from '../ui.js';
-import { partitionLink, perSecond, percent, rate } from '../ui.js';
+import { Bar, Choice, Failure, Prose, Table, bytes, duration, go, html, known, nodeLink } from '../ui.js';
+import { partitionLink, perSecond, percent, rate, without } from '../ui.js';
+import { label, member } from './data-bytes.js';
+import { folderOf, linkTo } from './data-model.js';
 
 const ROWS = 15;
 
@@ -19,11 +21,12 @@ export function HotKeys({ status, params }) {
   return html`<section><${Summary} status=${status} hot=${hot} first=${keys[0]} by=${by} />
       <div class="tools"><${Choice} label="Order by" value=${by} onChange=${(v) => go('hot', { by: v })}
           options=${[['requests', 'Most requests'], ['traffic', 'Most bytes']]} />
-        ${hot.data?.window > 0 && html`<span class="muted">Estimated from samples of the last ${duration(hot.data.window * 1000)}.</span>`}
+        ${hot.data?.window > 0 && html`<span class="muted">
+          Estimated from samples of the last ${duration(hot.data.window * 1000)}${without(hot.data.missing_nodes)}.</span>`}
       </div></section>
     ${keys.length + partitions.length > 0 && html`<div class="columns">
       <section><h2>Keys</h2><${Table} rows=${keys} id=${(k) => keys.indexOf(k)} columns=${[
-        ['Key', (k) => html`<${KeyName} k=${k} />`, 'name'],
+        ['Key', (k) => keyLink(k) ?? html`<span class="muted">name hidden: needs list</span>`, 'name'],
         ...amount(keys),
         ['Reads', (k) => percent(k.read_share), 'number wide'],
         ['Partition', (k) => partitionLink(k.partition), 'wide'],
@@ -35,10 +38,10 @@ export function HotKeys({ status, params }) {
     </div>`}`;
 }
 
-function KeyName({ k }) {
-  if (k.key) return html`<a href=${link('data', { key: k.key })} title=${k.key}><code>${k.key}</code></a>`;
-  if (k.key_base64) return html`<code>${k.key_base64}</code> <span class="muted">base64</span>`;
-  return html`<span class="muted">name hidden: needs list</span>`;
+// keyLink shows a key as the Data view does. It returns undefined if the caller may not list the key.
+function keyLink(k) {
+  const key = member(k, 'key');
+  return key && html`<a href=${linkTo({ prefix: folderOf(key), key })} title=${label(key)}><code>${label(key)}</code></a>`;
 }
 
 // Summary names the first key. Whether that is a fault, and what to do then, is the server's word.
@@ -48,7 +51,7 @@ function Summary({ status, hot, first, by }) {
   const fault = status.faults.find((f) => f.code === 'hot-key');
   const share = Math.min(1, first[by] / hot.data[by]);
   return html`<h1>The busiest key gets ${share < 0.01 ? 'less than 1 %' : percent(share)} of all ${by === 'requests' ? by : 'bytes'}</h1>
-    <p class="lead">${first.key ? html`<code>${first.key}</code>` : 'It'} is in ${partitionLink(first.partition)}.
+    <p class="lead">${keyLink(first) ?? 'It'} is in ${partitionLink(first.partition)}.
       ${` It gets ${rate(first.requests)} requests and ${bytes(first.traffic)} per second; ${percent(first.read_share)} are reads.`}
       ${fault && html` <b><${Prose} text=${fault.title} /></b> <${Prose} text=${fault.todo} />`}</p>`;
 }

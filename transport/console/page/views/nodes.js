@@ -1,10 +1,9 @@
 // Nodes and moves: the nodes' figures, and what an operator does with them.
 import { useEvents, useLoad } from '../api.js';
-import { Bar, Facts, LEVELS, Prose, Table, bytes, count, hasKeys, html, isLive, known, link } from '../ui.js';
-import { perSecond, plural, seconds, useState } from '../ui.js';
-import { nodeCommands, useCommands } from './commands.js';
+import { Bar, Facts, Find, LEVELS, Prose, Table, bytes, count, hasKeys, html, isLive, known, link } from '../ui.js';
+import { partitionLink, perSecond, plural, seconds, useState } from '../ui.js';
+import { cancelCommand, nodeCommands, rebalanceCommands, useCommands } from './commands.js';
 import { EventList, concerns, fold } from './events.js';
-import { Moves } from './moves.js';
 
 // MANY_NODES is the number of nodes above which the views show less of each.
 export const MANY_NODES = 12;
@@ -42,8 +41,7 @@ export function Nodes({ status, caller, params }) {
   return html`<div class="with-panel">
       <section><div class="heading">
           <h1>${plural(all.length, 'node')} <span class="muted">${zones > 0 && `in ${plural(zones, 'zone')}`}</span></h1>
-          ${many && html`<label class="find">Find <input value=${filter} placeholder="a name, zone or state"
-            onInput=${(e) => setFilter(e.target.value)} /></label>`}</div>
+          ${many && html`<${Find} label="Find" value=${filter} placeholder="a name, zone or state" onText=${setFilter} />`}</div>
         <${NodeTable} status=${status} rows=${rows} selected=${selected} zones=${zones} />
         <${Coordinators} cluster=${status.cluster} /></section>
       <aside aria-label="Selected node">${selected ? html`<${Details} status=${status} n=${selected} button=${button} />`
@@ -75,7 +73,7 @@ function NodeTable({ status, rows, selected, zones }) {
 
 function Coordinators({ cluster }) {
   const level = (c) => (['leader', 'follower'].includes(c.state) ? '' : 'warn');
-  return html`<p class="coordinators"><span class="muted">Coordinators</span>${cluster.coordinators.map((c) => html`
+  return html`<p class="legend muted">Coordinators${cluster.coordinators.map((c) => html`
     <span key=${c.id} title=${c.http_addr}><b>${c.id}</b> <span class="state ${level(c)}">${c.state}</span></span>`)}</p>`;
 }
 
@@ -103,4 +101,57 @@ function Details({ status, n, button }) {
       <b><${Prose} text=${fault.title} /></b> <${Prose} text=${fault.todo ?? ''} /></p>`)}
     <h3><a href=${link('events', { about: n.id })}>Events</a></h3>
     <${EventList} status=${status} of=${events} shown=${own.slice(0, 4)} kind="narrow" />`;
+}
+
+// routeOf says in few words what moves where.
+export function routeOf(m) {
+  if (m.primary) return `primary → ${m.primary}`;
+  return m.to ? `${m.from ?? 'new'} → ${m.to}` : `off ${m.from}`;
+}
+
+// copiedOf returns the copied part of a replica. The total is an estimate, and 0 unless the content is being copied.
+function copiedOf({ step, progress: p }) {
+  if (step !== 'copy') return 1;
+  if (p.total_bytes) return Math.min(0.99, p.copied_bytes / p.total_bytes);
+  return p.committed_sequence ? Math.min(0.99, p.durable_sequence / p.committed_sequence) : 0;
+}
+
+const Progress = ({ m }) => html`<span class="progress"><${Bar} part=${copiedOf(m)} level=${m.stuck_reason ? 'warn' : 'on'} />
+  <span>${Math.floor(100 * copiedOf(m))} %</span></span>`;
+
+function TimeLeft({ m }) {
+  if (m.stuck_reason) return html`<span class="state warn">stuck</span>`;
+  if (m.step !== 'copy') return m.step === 'end' ? 'ending' : 'handing over';
+  return m.progress.wait_reason ? 'waiting' : known(m.time_left, (s) => `${seconds(s * 1000)} left`);
+}
+
+export function MovesHeading({ status: { moves, planned_moves: planned, rebalance } }) {
+  return html`<span class="muted">${moves.length ? count(moves.length) : 'none'} under way${planned > 0 && `, ${count(planned)} planned`}
+    ${rebalance.paused && html`, <span class="old">paused</span>`}</span>`;
+}
+
+// MoveTable shows moves. With button, it also has their reasons, rates and commands.
+export function MoveTable({ moves, button }) {
+  if (!moves.length) return html`<p class="empty">Replicas move when a node joins, is drained or stays away.</p>`;
+  const reason = (m) => html`${m.reason}${(m.stuck_reason || m.progress.wait_reason)
+    && html`<br /><span class="state ${m.stuck_reason ? 'warn' : ''}">${m.stuck_reason || m.progress.wait_reason}</span>`}`;
+  return html`<${Table} kind=${button && 'move-table'} rows=${moves} id=${(m) => m.partition} columns=${[
+    ['Partition', (m) => partitionLink(m.partition)],
+    ['Move', routeOf],
+    button && ['Reason', reason, 'prose'],
+    ['Copied', (m) => html`<${Progress} m=${m} />`],
+    button && ['Rate', (m) => known(m.rate, (n) => `${bytes(n)}/s`), 'number steady'],
+    ['Time', (m) => html`<${TimeLeft} m=${m} />`, 'number steady'],
+    button && ['-Command', (m) => button(cancelCommand(m)), 'number'],
+  ].filter(Boolean)} />`;
+}
+
+// Moves has its limits above the table, so that their buttons stay in place while moves come and go.
+function Moves({ status, button }) {
+  const r = status.rebalance;
+  return html`<h2>Moves <${MovesHeading} status=${status} /></h2>
+    <p class="buttons limits">${rebalanceCommands(r).map(button)}
+      <span class="muted">At most ${count(r.max_concurrent_moves)} at a time, ${count(r.max_concurrent_moves_per_node)} for each node.
+        ${r.throttle ? ` Each node sends at most ${bytes(r.throttle)}/s.` : ' Their rate has no limit.'}</span></p>
+    <${MoveTable} moves=${status.moves} button=${button} />`;
 }

@@ -2,8 +2,7 @@
 import { useEvents } from '../api.js';
 import { Bar, Facts, LEVELS, Prose, count, hasKeys, html, isLive, known, link, perSecond, percent, sentence } from '../ui.js';
 import { EventList, fold } from './events.js';
-import { MoveList, MovesHeading } from './moves.js';
-import { MANY_NODES, levelOf, sorted, stateOf } from './nodes.js';
+import { MANY_NODES, MoveTable, MovesHeading, levelOf, sorted, stateOf } from './nodes.js';
 import { Traffic } from './traffic.js';
 
 const ROWS = 6; // of events, and of moves
@@ -21,9 +20,14 @@ export function Overview({ status }) {
       <section><h2><a href=${link('events')}>Events</a></h2>
         <${EventList} status=${status} of=${events} shown=${fold(events.data ?? []).slice(0, ROWS)} /></section>
       <section><h2><a href=${link('nodes')}>Moves</a> <${MovesHeading} status=${status} /></h2>
-        <${MoveList} moves=${status.moves.slice(0, ROWS)} /></section>
+        <${MoveTable} moves=${status.moves.slice(0, ROWS)} /></section>
     </div>`;
 }
+
+// The page itself asks no other host, and the link tells that host nothing of the cluster.
+const RUNBOOKS = 'https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md';
+const runbookLink = (title) => html`<a class="runbook" target="_blank" rel="noreferrer"
+  href="${RUNBOOKS}#${title.toLowerCase().replace(/[^\w -]/g, '').replaceAll(' ', '-')}">${title}</a>`;
 
 // Advice has the labelled lines of a fault. The details come last: their length changes, and must not move the rest.
 function Advice({ fault: { todo, wait, risk, detail, runbook } }) {
@@ -33,7 +37,7 @@ function Advice({ fault: { todo, wait, risk, detail, runbook } }) {
     todo && ['Do now', html`<b>${prose(first)}</b>${prose(rest)}`],
     wait && ['If you wait', prose(wait)],
     risk && ['Risk', prose(risk)],
-    (detail || runbook) && ['Details', html`${prose(detail)}${runbook && ` Runbook: “${runbook}”.`}`, 'muted'],
+    (detail || runbook) && ['Details', html`${prose(detail)}${runbook && html` Runbook: ${runbookLink(runbook)}.`}`, 'muted'],
   ]} />`;
 }
 
@@ -59,7 +63,7 @@ const SECURITY = { tls: 'TLS', loopback: 'no TLS; only this machine can connect'
 // Identity stands where the advice stands during a fault, so that the page below keeps its place.
 function Identity({ status: { cluster, nodes } }) {
   const versions = [...new Set(nodes.map((n) => n.figures?.version).filter(Boolean))];
-  return html`<${Facts} kind="facts identity" of=${[
+  return html`<${Facts} kind="facts identity muted wide" of=${[
     ['Cluster', html`<code>${cluster.id}</code>`],
     versions.length ? ['Version', versions.join(', ')] : ['Application', cluster.application],
     ['Security', SECURITY[cluster.security] ?? cluster.security],
@@ -72,9 +76,8 @@ function Served({ status: { served, nodes, cluster } }) {
   const row = (name, n, of, unit, to, level = 'warn') => [
     name, html`<a href=${to}><b>${count(n)}</b> of ${count(of)} ${unit}</a>`, n < of ? level : '',
   ];
-  const partitions = (n, of, show) => link('partitions', n < of ? { show } : {});
-  return html`<${Facts} kind="facts works" of=${[
-    row('Reads', served.readable, served.partitions, 'partitions', partitions(served.readable, served.partitions, 'none'), 'bad'),
+  return html`<${Facts} kind="facts works muted" of=${[
+    row('Reads', served.readable, served.partitions, 'partitions', link('partitions', { show: served.readable < served.partitions ? 'none' : '' }), 'bad'),
     row('Writes', served.writable, served.partitions, 'partitions', link('partitions'), 'bad'),
     row('Replicas', served.replicas_in_sync, served.replicas, 'in sync', link('partitions')),
     row('Nodes', nodes.filter(isLive).length, nodes.length, 'live', link('nodes')),

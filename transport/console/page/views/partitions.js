@@ -1,16 +1,29 @@
 // Partitions: one cell for each, and the path of a request for a key.
 import { useLoad, usePartitions } from '../api.js';
-import { Choice, Facts, Failure, Table, bytes, count, go, hasKeys, html, isLive, known, link, list } from '../ui.js';
+import { Choice, Facts, Failure, Find, Table, bytes, count, go, hasKeys, html, isLive, known, link, list } from '../ui.js';
 import { nodeLink, perSecond, plural, useMemo, useState } from '../ui.js';
-import { routeOf } from './moves.js';
-import { Grid } from './partition-grid.js';
-import { RequestPath, SLOTS, locate } from './request-path.js';
+import { label, parseLabel } from './data-bytes.js';
+import { routeOf } from './nodes.js';
+import { Grid, RequestPath } from './partition-drawings.js';
 
 // The states of a partition, the worst first.
 const STATES = { none: 'no primary', blocked: 'no writes', few: 'fewer replicas', moving: 'moving', sync: 'in sync' };
 const SHADES = [0, 1, 2, 3, 4, 5, 6];
 const MEASURES = { requests: perSecond, bytes };
 const PAGE = 12;
+const SLOTS = 16384;
+
+// locate returns the hash tag, the slot and the partition of a key's bytes, as partition.Of does in the servers.
+function locate(key, partitions) {
+  const tag = /^[^{]*\{([^}]+)\}/.exec(key)?.[1];
+  let crc = 0;
+  for (const byte of tag ?? key) {
+    crc ^= byte.charCodeAt(0) << 8;
+    for (let i = 0; i < 8; i++) crc = (crc & 0x8000 ? (crc << 1) ^ 0x1021 : crc << 1) & 0xffff;
+  }
+  const slot = crc % SLOTS;
+  return { tag, slot, partition: Math.floor((slot * partitions) / SLOTS) };
+}
 
 // rowsOf joins the map, the nodes' states, the moves and the load. A replica on a dead node does not count, even if the map
 // still has it: without coordinators, the map cannot change.
@@ -45,7 +58,7 @@ function Placed({ status, params, rows, live, heading }) {
   const set = (change) => go('partitions', { ...params, ...change });
   const { ordered, kinds, top } = useMemo(() => arrange(rows, by, show), [rows, by, show]);
   const [first] = useState((ordered[0] ?? rows[0]).id);
-  const located = key && locate(key, rows.length);
+  const located = key && locate(parseLabel(key), rows.length);
   const selected = rows[located ? located.partition : Number(params.id ?? first)] ?? rows[0];
   const select = (id) => set({ id, key: '' });
   const describe = (id) => [`partition-${id}: ${STATES[rows[id].state]}`, rows[id].primary && `primary ${rows[id].primary}`,
@@ -53,14 +66,13 @@ function Placed({ status, params, rows, live, heading }) {
   return html`<div class="with-panel">
     <section>${heading}
       <div class="tools">
-        <label class="find">Find a key <input value=${key} placeholder="any key, stored or not" spellcheck=${false}
-          autocomplete="off" autocapitalize="off" onInput=${(e) => set({ key: e.target.value, id: '' })} /></label>
+        <${Find} label="Find a key" value=${key} placeholder="any key, stored or not" onText=${(text) => set({ key: text, id: '' })} />
         ${hasKeys(status) && html`<${Choice} label="Colour by" value=${by} onChange=${(v) => set({ by: v })}
           options=${[['state', 'State'], ['requests', 'Requests'], ['bytes', 'Size']]} />`}
       </div>
       <${Grid} kinds=${kinds} selected=${selected.id} found=${located} describe=${describe} onSelect=${select} />
       ${by === 'state' ? html`<${States} rows=${rows} show=${show} onShow=${(v) => set({ show: v })} />`
-        : html`<p class="legend scale"><span>0</span>${SHADES.map((n) => html`<i class="cell shade${n}" />`)}
+        : html`<p class="legend scale muted"><span>0</span>${SHADES.map((n) => html`<i class="cell shade${n}" />`)}
           <span>${MEASURES[by](top)}</span></p>`}
     </section>
     <aside aria-label="Selected partition"><${Details} status=${status} p=${selected} live=${live} located=${located} name=${key} /></aside>
@@ -82,37 +94,37 @@ function arrange(rows, by, show) {
 // States is the legend of the grid. A click shows only the partitions in one state.
 function States({ rows, show, onShow }) {
   const counts = Object.keys(STATES).map((id) => [id, rows.filter((p) => p.state === id).length]);
-  return html`<p class="legend">${counts.reverse().filter(([id, n]) => n || id === show).map(([id, n]) => html`
+  return html`<p class="legend muted">${counts.reverse().filter(([id, n]) => n || id === show).map(([id, n]) => html`
     <button key=${id} aria-pressed=${show === id} onClick=${() => onShow(show === id ? '' : id)}>
       <i class="cell ${id}" /> ${STATES[id]} <b>${count(n)}</b></button>`)}</p>`;
 }
 
 const secondariesOf = (p) => p.inSync.filter((id) => id !== p.primary);
 const laggardsOf = (p) => [...p.replicas.filter((id) => id !== p.primary && !p.inSync.includes(id)), ...p.learners];
+const nodeLinks = (ids) => (ids.length ? ids.map((id, i) => html`${i ? ', ' : ''}${nodeLink(id)}`) : '–');
+
+// columnsOf returns what both the list and the panel tell of a partition.
+const columnsOf = (status) => [
+  ['Primary', (p) => (p.primary ? html`${nodeLink(p.primary)}${p.state === 'none' && html` <span class="muted">down</span>`}` : '–')],
+  ['Secondaries', (p) => nodeLinks(secondariesOf(p)), 'wide'],
+  ['Not in sync', (p) => nodeLinks(laggardsOf(p)), 'wide'],
+  ['Epoch', (p) => p.epoch, 'number wide'],
+  hasKeys(status) && ['Keys', (p) => known(p.keys, count), 'number wide steady'],
+  hasKeys(status) && ['Size', (p) => known(p.bytes, bytes), 'number wide steady'],
+  hasKeys(status) && ['Requests', (p) => known(p.requests, perSecond), 'number steady'],
+].filter(Boolean);
 
 function List({ status, rows, params, selected }) {
   const [limit, setLimit] = useState(PAGE);
-  const figures = [
-    ['Keys', (p) => known(p.keys, count), 'number wide steady'],
-    ['Size', (p) => known(p.bytes, bytes), 'number wide steady'],
-    ['Requests', (p) => known(p.requests, perSecond), 'number steady'],
-  ];
-  return html`<${Table} rows=${rows.slice(0, limit)} id=${(p) => p.id} mark=${(p) => (p === selected ? 'selected' : '')} columns=${[
-      ['Partition', (p) => html`<a href=${link('partitions', { ...params, id: p.id, key: '' })}>partition-${p.id}</a>`],
-      ['State', (p) => STATES[p.state]],
-      ['Primary', (p) => (p.primary ? html`${p.primary}${p.state === 'none' && html` <span class="muted">down</span>`}` : '–')],
-      ['Secondaries', (p) => secondariesOf(p).join(', ') || '–', 'wide'],
-      ['Not in sync', (p) => laggardsOf(p).join(', ') || '–', 'wide'],
-      ['Epoch', (p) => p.epoch, 'number wide'],
-      ...(hasKeys(status) ? figures : []),
-    ]} />
+  const name = (p) => html`<a href=${link('partitions', { ...params, id: p.id, key: '' })}>partition-${p.id}</a>`;
+  return html`<${Table} rows=${rows.slice(0, limit)} id=${(p) => p.id} mark=${(p) => (p === selected ? 'selected' : '')}
+      columns=${[['Partition', name], ['State', (p) => STATES[p.state]], ...columnsOf(status)]} />
     ${rows.length > limit && html`<p class="more"><button class="button" onClick=${() => setLimit(limit + 256)}>Show more</button>
       <span class="muted">${count(limit)} of ${count(rows.length)}</span></p>`}`;
 }
 
 function Details({ status, p, live, located, name }) {
   const { partitions, replication_factor: wanted } = status.cluster.settings, slots = SLOTS / partitions;
-  const links = (ids) => (ids.length ? ids.map((id, i) => html`${i ? ', ' : ''}${nodeLink(id)}`) : '–');
   const [level, text] = {
     none: ['bad', 'No live primary. Reads and writes fail.'],
     blocked: ['bad', `${p.inSync.length} of ${wanted} replicas in sync. Writes fail.`],
@@ -125,17 +137,13 @@ function Details({ status, p, live, located, name }) {
   return html`<h2>partition-${p.id}</h2>
     <p class="state ${level}">${text}</p>
     <${Facts} of=${[
-      ['Primary', links(p.primary ? [p.primary] : [])],
-      ['Secondaries', links(secondariesOf(p))],
-      ['Not in sync', links(laggardsOf(p))],
-      ['Epoch', p.epoch],
+      ...columnsOf(status).map(([heading, cell]) => [heading, cell(p)]),
       ['Hash slots', slots > 1 ? `${count(p.id * slots)} to ${count((p.id + 1) * slots - 1)}` : count(p.id)],
-      ...(hasKeys(status) ? [['Keys', known(p.keys, count)], ['Size', known(p.bytes, bytes)], ['Requests', known(p.requests, perSecond)]] : []),
     ]} />
     <h3>${located ? html`A request for <code>${name}</code>` : 'A request for one of its keys'}</h3>
     <${RequestPath} entry=${live.has(status.via) ? status.via : 'any node'} p=${p} live=${live} />
-    <ul class="steps" aria-live=${located ? 'polite' : 'off'}>
-      ${located && html`<li>${located.tag ? html`The hash tag <code>${located.tag}</code>` : 'The key'} has slot ${count(located.slot)},
+    <ul class="steps muted" aria-live=${located ? 'polite' : 'off'}>
+      ${located && html`<li>${located.tag ? html`The hash tag <code>${label(located.tag)}</code>` : 'The key'} has slot ${count(located.slot)},
         ${' '}in partition-${p.id}.</li>`}
       ${hasKeys(status) && p.state !== 'none' && html`<li>${reader}</li>
         <li>A write ${p.state === 'blocked' ? 'gets 503' : `is acknowledged when it is on the disk of ${list(p.inSync)}`}.</li>`}

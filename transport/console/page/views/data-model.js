@@ -1,13 +1,11 @@
-// The requests of the Data view, and the rights that they need. Keys travel in bodies and queries, never in paths:
-// browsers change the paths . and .., and proxies change more.
-import { Problem, getJSON, request, useVisible } from '../api.js';
-import { isUnknown, useEffect, useState } from '../ui.js';
-import { fromText, member, toText } from './data-bytes.js';
+// What the parts of the Data view share: rights, the place, and requests. Keys travel in bodies and queries, never in
+// paths: browsers change the paths . and .., and proxies change more.
+import { Problem, getJSON, pause, request } from '../api.js';
+import { go, isUnknown, link } from '../ui.js';
+import { asMember, fromText, member, orNull, toText } from './data-bytes.js';
 
 // TIMEOUT is in seconds. It leaves a slow link time for a value of 8 MiB.
 const TIMEOUT = 60;
-
-const pause = (seconds) => new Promise((resolve) => { setTimeout(resolve, seconds * 1000); });
 
 // grantsOf returns the caller's grants, with the prefixes as bytes.
 export const grantsOf = (caller) => (caller.grants ?? []).map((g) => ({ prefix: member(g, 'prefix') ?? '', verbs: g.verbs }));
@@ -21,29 +19,38 @@ export function missing(caller, verbs, key) {
 // TO_CHANGE has the verbs for any write of this view, because a condition reads the key.
 export const TO_CHANGE = ['read', 'write'];
 
-// isFinal tells whether the same request would be refused again.
-const isFinal = ({ status }) => status >= 400 && status < 500 && ![408, 409, 429].includes(status);
+export const folderOf = (key) => key.slice(0, key.lastIndexOf('/') + 1);
 
-// useRepeat calls step(signal) while the tab is visible, with a second between the calls, until a refusal is final.
-// The first call comes after the delay, in seconds. It returns the last call's problem, or null.
-export function useRepeat(step, dependencies, delay = 0) {
-  const [problem, setProblem] = useState(null);
-  const visible = useVisible();
-  useEffect(() => {
-    if (!visible) return undefined;
-    const stop = new AbortController();
-    (async () => {
-      for (await pause(delay); !stop.signal.aborted; await pause(1)) {
-        const failure = await step(stop.signal).then(() => null, (error) => error);
-        if (stop.signal.aborted) return;
-        setProblem(failure);
-        if (failure && isFinal(failure)) return;
-      }
-    })();
-    return () => stop.abort();
-  }, [visible, ...dependencies]);
-  return problem;
+// readPlace returns the place: the state of the Data view that its address holds:
+//
+//   prefix  the open folder                     key     the open key, or ''
+//   begins  typed text that follows the prefix  create  the form for a new key is open
+//   after   the page begins behind this key     follow  the changes of the listed keys are shown
+export function readPlace(params, caller) {
+  const bytesOf = (name) => orNull(() => member(params, name)); // the address may have no valid base64
+  const key = bytesOf('key') ?? '';
+  return {
+    prefix: params.top ? '' : bytesOf('prefix') ?? firstPrefix(caller, key), begins: params.begins ?? '',
+    after: bytesOf('after') ?? '', key, create: Boolean(params.create), follow: Boolean(params.follow),
+  };
 }
+
+// firstPrefix returns the folder of a key. If the caller may not list that folder, it returns the caller's only grant.
+function firstPrefix(caller, key) {
+  const folder = folderOf(key);
+  if (!missing(caller, ['list'], folder)) return folder;
+  const prefixes = new Set(grantsOf(caller).map((g) => g.prefix).filter((prefix) => !key || key.startsWith(prefix)));
+  return prefixes.size === 1 ? [...prefixes][0] : folder;
+}
+
+// paramsOf is the reverse of readPlace. An address has no empty parameters, so top stands for the empty prefix.
+const paramsOf = ({ prefix = '', begins, after = '', key = '', create, follow }) => ({
+  ...asMember('prefix', prefix), top: !prefix && key.includes('/') ? 1 : '', begins, ...asMember('after', after),
+  ...asMember('key', key), create: create ? 1 : '', follow: follow ? 1 : '',
+});
+
+export const linkTo = (place) => link('data', paramsOf(place));
+export const goTo = (place) => go('data', paramsOf(place));
 
 // describe returns what lists and transactions say about a value. expires is by the browser's clock, or null.
 const describe = (json) => ({
@@ -55,10 +62,7 @@ const describe = (json) => ({
 // stands for an absent key.
 async function transact(key, seen, members, { headers, signal }) {
   const check = { key_base64: btoa(key), ...(seen?.etag ? { etag: seen.etag } : { absent: true }) };
-  const response = await request('POST', '/v1/txn', {
-    body: JSON.stringify({ checks: [check], ...members }),
-    headers: { 'Content-Type': 'application/json', ...headers }, signal, timeout: TIMEOUT,
-  });
+  const response = await request('POST', '/v1/txn', { body: { checks: [check], ...members }, headers, signal, timeout: TIMEOUT });
   return { ...(await response.json()), partition: response.headers.get('Holdfast-Partition')?.replace('partition-', '') };
 }
 
