@@ -44,6 +44,7 @@ func newBrowser(t *testing.T, options ...chromedp.ExecAllocatorOption) *browser 
 	options = slices.Concat(chromedp.DefaultExecAllocatorOptions[:], options, []chromedp.ExecAllocatorOption{
 		chromedp.ExecPath(program), chromedp.DisableGPU, chromedp.IgnoreCertErrors, chromedp.WindowSize(wide, 900),
 		chromedp.Flag("disable-component-update", true), chromedp.Flag("disable-quic", true),
+		chromedp.WSURLReadTimeout(2 * time.Minute), // the first start on a new machine reads all fonts
 	})
 	allocator, free := chromedp.NewExecAllocator(context.WithoutCancel(t.Context()), options...)
 	t.Cleanup(free)
@@ -186,20 +187,33 @@ func (p *tab) waitForText(selector, text string) {
 // text waits for an element, and returns what it shows.
 func (p *tab) text(selector string) string {
 	p.t.Helper()
-	p.waitForText(selector, "")
-	return evaluate[string](p, element(selector, "")+".innerText")
+	p.waitFor(`(window.shownText = ` + element(selector, "") + `?.innerText) !== undefined`)
+	return evaluate[string](p, "shownText")
 }
 
-// click waits for an element with a text, and clicks its middle with the mouse.
+// click waits for an element with a text, and clicks its middle with the mouse. The page may move or cover the element
+// before the click arrives. Such a click has no effect, and is repeated.
 func (p *tab) click(selector, text string) {
 	p.t.Helper()
-	p.waitForText(selector, text)
-	at := evaluate[[2]float64](p, `((e) => {
-		e.scrollIntoView({ block: 'nearest' });
-		const box = e.getClientRects()[0];
-		return [box.x + box.width / 2, box.y + box.height / 2];
-	})(`+element(selector, text)+`)`)
-	p.do(chromedp.MouseClickXY(at[0], at[1]))
+	waitUntil(p.t, browserTimeout, fmt.Sprintf("a click hits %s with %q", selector, text), func() error {
+		p.waitFor(`((e) => {
+			if (!e?.getClientRects().length) return false;
+			e.scrollIntoView({ block: 'nearest' });
+			const box = e.getClientRects()[0];
+			return window.aim = { e, at: [box.x + box.width / 2, box.y + box.height / 2] };
+		})(` + element(selector, text) + `)`)
+		at := evaluate[[2]float64](p, `addEventListener('click', window.checkAim ??= (click) => {
+			if (aim.e.contains(click.target)) return window.aim = null;
+			click.preventDefault();
+			click.stopPropagation();
+		}, { capture: true, once: true }), aim.at`)
+		p.do(chromedp.MouseClickXY(at[0], at[1]))
+		// An error means that the click has made the page load again.
+		if isMissed, _ := chromedp.Run(p.ctx, chromedp.Evaluate[bool]("Boolean(window.aim)")); isMissed {
+			return fmt.Errorf("it has hit another element at %v", at)
+		}
+		return nil
+	})
 }
 
 // fill waits for a field, and types a text over what it has. "\r" is the Enter key.

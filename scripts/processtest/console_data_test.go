@@ -67,6 +67,7 @@ func (p *tab) replaceWith(data string) {
 	p.t.Helper()
 	file := filepath.Join(p.t.TempDir(), "new")
 	must(p.t, os.WriteFile(file, []byte(data), 0o600))
+	p.waitFor("!document.querySelector('dialog')") // the last one stays until the page has read the new value
 	p.do(chromedp.SetUploadFiles("input[type=file]", []string{file}))
 	p.click("dialog button", "Replace")
 }
@@ -201,10 +202,10 @@ func TestConsoleKeepsBytes(t *testing.T) {
 	if v := d.want("order", "{ "+order[1:]); v.ContentType != "application/json" || v.ExpiresIn <= 0 || v.ExpiresIn >= before.ExpiresIn {
 		t.Errorf("got type %q and %v left, want JSON and less than %v", v.ContentType, v.ExpiresIn, before.ExpiresIn)
 	}
-	for _, step := range [][2]string{{"none", "never"}, {"48h", "in 2 days"}} {
+	for _, step := range [][2]string{{"none", "never"}, {"48h", "in 2 days"}, {"30h", "in 1 day"}} {
 		p.click("button", "Time to live")
 		p.fill("dialog input", step[0]+"\r")
-		p.waitForText(".facts", step[1])
+		p.waitFor(fmt.Sprintf("document.querySelector('.facts > :last-child dd').innerText === %q", step[1]))
 		p.waitFor("!document.querySelector('dialog')")
 	}
 	d.want("order", "{ "+order[1:])

@@ -53,4 +53,18 @@ func TestConsoleLosesNothingWhileItWaits(t *testing.T) {
 		t.Errorf("got %q, want the text that was typed after the save began", got)
 	}
 	p.click("button", "Discard my text")
+
+	// The end of a slow command does not close the dialog that the visitor has opened since.
+	evaluate[bool](p, "delete window.deliver")
+	p.click("button", "Time to live")
+	p.click("dialog button", "Set")
+	p.waitFor("window.deliver")
+	p.click("dialog button", "Cancel")
+	p.click("button", "Delete")
+	evaluate[bool](p, "deliver(), true")
+	for _, value := range []string{"one", "two"} {
+		d.put("a", value)
+		p.waitForText(".content", value)
+	}
+	p.waitForText("dialog", "Delete this key?")
 }

@@ -28,6 +28,8 @@ func TestConsoleShowsFailures(t *testing.T) {
 	server, victim := c.Nodes[0], c.Nodes[2]
 	waitForExitCode(t, c.Nodes[:1], 0, []string{"Healthy"}, "status")
 
+	// The browser's first page starts its helper processes, and reads the fonts. That is not the console's time.
+	b.openForeign(`data:text/html,<h1 style="font-family: sans-serif">a <code>b`).setLook(wide, "light")
 	p := b.open(server.URL(), "")
 	p.waitForText(verdict, "Healthy")
 	loaded := evaluate[float64](p, "performance.now()")
@@ -54,7 +56,9 @@ func TestConsoleShowsFailures(t *testing.T) {
 	}
 	t.Logf("the page has loaded in %.0f ms, and shown the killed node after %v", loaded, time.Since(killed))
 	p.waitForText(".advice", victim.Name)
-	p.waitForText(".event", "failover")
+	p.waitForText(`.advice a[href$="/docs/runbooks.md#a-process-died"]`, "A process died")
+	tabs[1].show("#/events?kind=failover") // the overview has only the newest events
+	tabs[1].waitForText(".event", "failover")
 
 	// From here on, only the first tab is visible.
 	var asked []int
@@ -76,10 +80,13 @@ func TestConsoleShowsFailures(t *testing.T) {
 	}
 	tabs[1].setHidden(false)
 	tabs[1].waitForText(".connection .old", "s old")
+	tabs[1].do(chromedp.Reload())
+	tabs[1].waitForText(".connection .old", "s old")
+	tabs[1].waitForText(".event", "failover")
 	tabs[1].setHidden(true)
-	p.do(chromedp.Reload())
-	p.waitForText(".connection .old", "s old")
-	p.waitForText(".event", "failover")
+	unasked := b.open(c.Nodes[1].URL(), "#/events")
+	unasked.waitForText(".empty", "has no copy of the events")
+	unasked.setHidden(true)
 
 	must(t, server.Kill())
 	p.waitForText(".lost", server.Name+" does not answer")

@@ -62,6 +62,7 @@ func TestConsoleCommandsAndViews(t *testing.T) {
 	}
 	_, err := keys.Put(t.Context(), "{sale}:stock", []byte("7"))
 	must(t, err)
+	readOften(t, keys, "odd\xff\u202e")
 	readOften(t, keys, "{sale}:stock")
 	done := func(p *tab, button, commandLine string, value ...string) {
 		t.Helper()
@@ -92,25 +93,22 @@ func TestConsoleCommandsAndViews(t *testing.T) {
 		const percent = parseInt(row.querySelector('.progress').innerText);
 		return percent > (row.firstSeen ||= percent) && percent < 99;
 	})`)
-	done(p, "Throttle", "holdfast throttle 64KiB", "0.0625") // so the moves last until the test ends
+	done(p, "Throttle", "holdfast throttle 64KiB", "0.0625") // so the moves last until they are cancelled
 	p.inspect("nodes")
 
 	p.show("#/partitions")
 	p.waitForText(".legend", "moving")
-	var want mapjson.Location
-	must(t, c.Get(t.Context(), "/v1/locate/"+url.PathEscape("{sale}:stock"), &want))
 	p.fill(".find input", "{sale}:stock")
-	p.waitForText(".steps", "in "+want.Partition.String())
-	p.waitForText(".path .primary", string(want.Primary))
+	waitUntil(t, browserTimeout, "the page draws the key's primary", func() error { // a move may change the primary
+		var want mapjson.Location
+		must(t, c.Get(t.Context(), "/v1/locate/"+url.PathEscape("{sale}:stock"), &want))
+		p.waitForText(".steps", "in "+want.Partition.String())
+		if !evaluate[bool](p, "Boolean("+element(".path .primary", string(want.Primary))+")") {
+			return fmt.Errorf("it does not show %s", want.Primary)
+		}
+		return nil
+	})
 	p.inspect("partitions")
-	p.show("#/events?kind=setting")
-	p.waitForText(".event .kind", "setting")
-	p.show("#/events")
-	p.waitForText(".event .kind", "node")
-	p.inspect("events")
-	p.show("#/hot")
-	p.waitForText("tbody tr:first-child", "{sale}:stock")
-	p.inspect("hot-keys")
 	p.show("#/overview")
 	p.waitFor(`parseFloat(` + element(".reading", "reads") + `?.querySelector('b').innerText) > 0`)
 	p.inspect("overview")
@@ -133,6 +131,17 @@ func TestConsoleCommandsAndViews(t *testing.T) {
 	if n := nodes.Nodes[3]; n.Weight != 2 || n.Membership != partition.Active {
 		t.Errorf("got %+v, want an active node with weight 2", n)
 	}
+
+	// These views need no moves, so they come last.
+	p.show("#/events?kind=setting")
+	p.waitForText(".event .kind", "setting")
+	p.show("#/events")
+	p.waitForText(".event .kind", "node")
+	p.inspect("events")
+	p.show("#/hot")
+	p.waitForText("tbody tr:nth-child(-n+2) a", "{sale}:stock")
+	p.waitForText("tbody tr:nth-child(-n+2) a", `odd\xff\xe2\x80\xae`)
+	p.inspect("hot-keys")
 }
 
 // enlarged serves the console of a real node, with the status and the map of a cluster of the library that has
@@ -194,10 +203,10 @@ func TestConsoleOfLargeLibraryCluster(t *testing.T) {
 		p.do(chromedp.KeyEvent(step.key))
 		p.waitFor(fmt.Sprintf("document.activeElement.ariaValueText === %q", step.want))
 	}
-	for _, key := range []string{"carts/4821", "{}{a}", "a{ü}{b}", "}{x", "{{a}}"} {
+	for _, key := range []string{"carts/4821", "{}{a}", "a{ü}{b}", "}{x", "{{a}}", `\xff`} {
 		p.fill(".find input", key)
 		p.waitForText("aside h3", key)
-		if got, want := p.text("aside h2"), partition.OfString(key, partition.MaxPartitions); got != want.String() {
+		if got, want := p.text("aside h2"), partition.OfString(strings.ReplaceAll(key, `\xff`, "\xff"), partition.MaxPartitions); got != want.String() {
 			t.Errorf("%s: the page has found %s, and the servers find %v", key, got, want)
 		}
 	}
