@@ -19,8 +19,11 @@ func TestForwardedColdReadDoesNotBlockConnection(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1)
 		n := c.node("n1")
-		if status, _ := c.do("n1", http.MethodPut, "key", []byte("the value")); status/100 != 2 {
-			t.Fatalf("put: got %d, want 2xx", status)
+		// A small file would count as being in the page cache after its flush.
+		for key, value := range map[string][]byte{"key": []byte("the value"), "filler": make([]byte, 512<<10)} {
+			if status, _ := c.do("n1", http.MethodPut, key, value); status/100 != 2 {
+				t.Fatalf("put %s: got %d, want 2xx", key, status)
+			}
 		}
 		blocksConnection := func() bool {
 			op := replica.Operation{
