@@ -2,7 +2,8 @@
 // can follow them and continue after a break. Package storage adds the entries that it applies.
 //
 // The entries are kept in their encoding, in blocks without pointers. A node has up to a million of
-// them, and the garbage collector would follow the pointers of each in every cycle.
+// them, and the garbage collector would follow the pointers of each in every cycle. Only large entries
+// are kept as they are.
 package history
 
 import (
@@ -108,7 +109,12 @@ func (h *History) Add(entries []*entry.Entry) {
 	size := 0
 	h.mu.Lock()
 	for _, e := range entries {
-		if n := len(h.blocks); n == 0 || len(h.blocks[n-1].data) >= fullBlock {
+		if len(e.Value) >= largeValue {
+			h.blocks = append(h.blocks, block{first: e.Sequence, ends: []uint32{0}, large: e})
+			size += e.Size()
+			continue
+		}
+		if n := len(h.blocks); n == 0 || len(h.blocks[n-1].data) >= fullBlock || h.blocks[n-1].large != nil {
 			h.blocks = append(h.blocks, newBlock(e.Sequence, n > 0))
 		}
 		size += h.blocks[len(h.blocks)-1].add(e)
@@ -157,13 +163,16 @@ func (h *History) dropUpTo(sequence uint64) {
 // them, and at least one if there is any. It returns false if the history no longer has all of them, or
 // if the replica has not applied that sequence yet.
 func (h *History) After(sequence uint64, maxBytes int) ([]*entry.Entry, bool) {
-	encoded, ok := h.encodedAfter(sequence, maxBytes)
+	kept, ok := h.keptAfter(sequence, maxBytes)
 	if !ok {
 		return nil, false
 	}
-	entries := make([]*entry.Entry, len(encoded))
-	for i := range encoded {
-		e, _, err := entry.DecodeEntry(encoded[i])
+	entries := make([]*entry.Entry, len(kept))
+	for i := range kept {
+		if entries[i] = kept[i].large; entries[i] != nil {
+			continue
+		}
+		e, _, err := entry.DecodeEntry(kept[i].encoded)
 		if err != nil {
 			return nil, false // a bit has changed in memory
 		}
@@ -172,7 +181,7 @@ func (h *History) After(sequence uint64, maxBytes int) ([]*entry.Entry, bool) {
 	return entries, true
 }
 
-func (h *History) encodedAfter(sequence uint64, maxBytes int) (encoded [][]byte, ok bool) {
+func (h *History) keptAfter(sequence uint64, maxBytes int) (kept []keptEntry, ok bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	last := h.last.Load()
@@ -188,14 +197,31 @@ func (h *History) encodedAfter(sequence uint64, maxBytes int) (encoded [][]byte,
 		if next == h.blocks[i].end() {
 			i++
 		}
-		one := h.blocks[i].get(next)
-		if size += len(one); size > maxBytes && len(encoded) > 0 {
+		one := keptEntry{h.blocks[i].get(next), h.blocks[i].large}
+		if size += one.size(); size > maxBytes && len(kept) > 0 {
 			break
 		}
-		encoded = append(encoded, one)
+		kept = append(kept, one)
 	}
-	return encoded, true
+	return kept, true
 }
+
+// keptEntry is an entry of a block. One of its fields is set.
+type keptEntry struct {
+	encoded []byte
+	large   *entry.Entry
+}
+
+func (k keptEntry) size() int {
+	if k.large != nil {
+		return k.large.Size()
+	}
+	return len(k.encoded)
+}
+
+// largeValue is the size of a value, in bytes, from which the history shares the entry with the memtable. Copies of
+// values of 8 MiB took 16 % of a node's processor time, and blocked the executor.
+const largeValue = 1 << 20
 
 // fullBlock is the size, in bytes, from which a block gets no more entries. A node with many quiet
 // partitions has a block for each, and the entries that Log has dropped take memory until their whole
@@ -208,6 +234,7 @@ type block struct {
 	first uint64   // the sequence of the first entry
 	ends  []uint32 // where each entry ends in data
 	data  []byte
+	large *entry.Entry // the only entry of the block, in place of data; or nil
 }
 
 // newBlock returns an empty block. The block of a busy replica has room from the start, so that it need

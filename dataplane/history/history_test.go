@@ -25,6 +25,25 @@ func sequences(list []*entry.Entry) (first, last uint64) {
 	return list[0].Sequence, list[len(list)-1].Sequence
 }
 
+// TestLargeEntryIsShared adds a large entry between small ones. The history must count it, and must not copy it.
+func TestLargeEntryIsShared(t *testing.T) {
+	t.Parallel()
+	l, list := NewLog(2*largeValue), entries(1, 4)
+	list[1].Value, list[3].Value = make([]byte, largeValue), make([]byte, largeValue)
+	h := l.Begin(0)
+	h.Add(list[:3])
+	if got, ok := h.After(0, 2*largeValue); !ok || len(got) != 3 || got[0].Sequence != 1 || got[1] != list[1] || got[2].Sequence != 3 {
+		t.Errorf("got %d entries, %v, want 3, with the large entry itself", len(got), ok)
+	}
+	if got, _ := h.After(0, largeValue); len(got) != 1 {
+		t.Errorf("got %d entries within %d bytes, want 1", len(got), largeValue)
+	}
+	h.Add(list[3:])
+	if _, ok := h.After(1, largeValue); ok || l.Bytes() > 2*largeValue {
+		t.Errorf("the history keeps %d bytes, want only the last entry", l.Bytes())
+	}
+}
+
 func TestAfter(t *testing.T) {
 	t.Parallel()
 	size := sizeOf(entries(1, 1)[0])
