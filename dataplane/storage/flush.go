@@ -126,7 +126,7 @@ func (e *Engine) notifyFlushDone(n flushDone) {
 func (e *Engine) createFile(h *partitionHandle, id partition.ID) (*partitionfile.File, error) {
 	// The record that replaced the earlier replica must be synced before that replica's file is
 	// removed.
-	if !e.writer.barrier() {
+	if !e.writer.barrier(id) {
 		return nil, ErrClosed
 	}
 	path := partitionPath(e.partitionsDir(), id)

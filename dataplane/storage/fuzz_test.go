@@ -19,6 +19,7 @@ func exampleRecords() []record {
 		{kind: installedRecord, partition: 3, lineage: 1, generation: 2, applied: entry.Position{Sequence: 5, Epoch: 6}},
 		{kind: droppedRecord, partition: 3, generation: 3},
 		{kind: flushedRecord, partition: 3, generation: 3, applied: entry.Position{Sequence: 5, Epoch: 6}},
+		{kind: partRecord, offset: 300, part: []byte("part")},
 		{kind: checkpointRecord, replicas: []replicaMeta{
 			{partition: 1, generation: 1, exists: true, lineage: 5, adoptedEpoch: 6, configuration: exampleConfiguration(1, 6)},
 			{partition: 2, generation: 7, hasFile: true, flushed: entry.Position{Sequence: 1 << 40, Epoch: 3}},
@@ -52,7 +53,9 @@ func FuzzReplay(f *testing.F) {
 	for _, e := range puts(1, 3, 5) {
 		all = appendRecord(all, &record{kind: entryRecord, partition: 1, lineage: lineage, entry: e})
 	}
-	f.Add(all)
+	whole := appendRecord(nil, &record{kind: entryRecord, partition: 1, lineage: lineage, entry: put(4, "key", "value")})
+	all = appendRecord(all, &record{kind: partRecord, part: whole[:10]})
+	f.Add(appendRecord(all, &record{kind: partRecord, offset: 10, part: whole[10:]}))
 	f.Fuzz(func(_ *testing.T, b []byte) {
 		r := &replay{manifest: newManifest(), retention: newRetention(), logs: map[partition.ID]*recoveredLog{},
 			applied: func(partition.ID, uint64) uint64 { return 1 }}

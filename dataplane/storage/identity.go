@@ -173,7 +173,7 @@ func (e *Engine) AccessTable() ([]byte, error) {
 
 // formatVersion is the version of all formats in the data directory. A change that an earlier
 // program could not read, or would misread, increments the version.
-const formatVersion = 12
+const formatVersion = 13
 
 const storeFile = "store.json"
 

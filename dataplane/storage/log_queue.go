@@ -11,10 +11,10 @@ import (
 // appendRequest is what one call of append writes: either records or internal.
 type appendRequest struct {
 	records     []entry.Record
-	valueBytes  int              // size of the records' values
 	large       bool             // small appends of other partitions may overtake this request
 	internal    *record          // a record of storage itself
 	rewrite     *rewriteProgress // instead of internal, the writer copies the next entries of this rewrite
+	after       []partition.ID   // instead of internal, the request only follows the earlier ones of these partitions
 	fillsBlock  bool             // instead of internal, the writer adds idle records of diskBlockSize bytes
 	newBatch    bool             // internal begins a batch
 	newInterval bool             // internal begins a log interval
@@ -25,8 +25,7 @@ type appendRequest struct {
 // append queues a request. The writer's goroutine calls done once the request is synced, for
 // each partition in the order of the calls. After a failure, or after stop, done is never called.
 func (w *logWriter) append(r appendRequest) {
-	r.valueBytes = valueBytes(r.records)
-	r.large = r.valueBytes >= w.largeBytes
+	r.large = valueBytes(r.records) >= w.largeBytes
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.closing {
@@ -46,10 +45,11 @@ func (w *logWriter) append(r appendRequest) {
 	}
 }
 
-// barrier waits until all earlier appends are synced. It returns false if the writer has ended before.
-func (w *logWriter) barrier() bool {
+// barrier waits until the earlier appends of some partitions are synced, or all earlier appends if it gets
+// no partition. It returns false if the writer has ended before.
+func (w *logWriter) barrier(of ...partition.ID) bool {
 	done := make(chan struct{})
-	w.append(appendRequest{done: func() { close(done) }})
+	w.append(appendRequest{after: of, done: func() { close(done) }})
 	return w.waitSynced(done)
 }
 
@@ -85,8 +85,9 @@ func (w *logWriter) takeQueue(spare []appendRequest) []appendRequest {
 	}
 	batch, deferred := nextCommit(w.queue)
 	w.queue = append(spare[:0], deferred...)
+	clear(deferred) // the memory of batch becomes the next spare, and must keep no values
 	if len(batch) > 0 {
-		w.commitStart, w.oldestAppend = time.Now(), oldestAppend(batch, deferred)
+		w.commitStart, w.oldestAppend = time.Now(), batch[0].queuedAt
 	}
 	return batch
 }
@@ -100,72 +101,22 @@ func (w *logWriter) stop() {
 	<-w.done
 }
 
-// largeAppendBytes is the size of an append's values, in bytes, from which small appends may
-// overtake the append.
-const largeAppendBytes = 1 << 20
-
-// valueBytes returns the size of the records' values.
-func valueBytes(records []entry.Record) (n int) {
-	for i := range records {
-		if e := records[i].Entry; e != nil {
-			n += len(e.Value)
-		}
-	}
-	return n
-}
-
-// nextCommit splits the queue into what is written now and what is deferred. Otherwise a small
-// write would wait for all earlier large values, of any partition.
-//
-//   - All small appends are written now, and then large ones, up to groupCommitBytes
-//     together.
-//   - Appends of one partition keep their order.
-//   - Nothing overtakes an append that belongs to no partition, and such an append overtakes
-//     nothing.
+// nextCommit splits the queue into what is written now and what is deferred. A large request is written
+// alone, after the requests before it.
 func nextCommit(queue []appendRequest) (next, deferred []appendRequest) {
 	first := slices.IndexFunc(queue, func(r appendRequest) bool { return r.large })
 	if first < 0 {
 		return queue, nil
 	}
-	next = slices.Clone(queue[:first])
-	var large []appendRequest
-	largePartitions, deferredPartitions := map[partition.ID]bool{}, map[partition.ID]bool{}
-	bytes := 0
-	for i := first; i < len(queue); i++ {
-		r := &queue[i]
-		ids := r.partitions()
-		if len(ids) == 0 {
-			deferred = append(deferred, queue[i:]...)
-			break
-		}
-		conflicts := func(of map[partition.ID]bool) bool {
-			return slices.ContainsFunc(ids, func(id partition.ID) bool { return of[id] })
-		}
-		switch {
-		case !r.large && !conflicts(largePartitions) && !conflicts(deferredPartitions):
-			next = append(next, *r)
-		case r.large && !conflicts(deferredPartitions) && (bytes == 0 || bytes+r.valueBytes <= groupCommitBytes):
-			large = append(large, *r)
-			bytes += r.valueBytes
-			addAll(largePartitions, ids)
-		default:
-			deferred = append(deferred, *r)
-			addAll(deferredPartitions, ids)
-		}
-	}
-	return append(next, large...), deferred
-}
-
-func addAll(set map[partition.ID]bool, ids []partition.ID) {
-	for _, id := range ids {
-		set[id] = true
-	}
+	return queue[:max(first, 1)], queue[max(first, 1):]
 }
 
 // partitions returns the partitions of a request; none if the request concerns the whole log.
 func (r *appendRequest) partitions() (ids []partition.ID) {
 	switch {
 	case r.rewrite != nil || r.newInterval:
+	case r.after != nil:
+		return r.after
 	case r.internal != nil && r.internal.kind.hasPartition():
 		return []partition.ID{r.internal.partition}
 	}
@@ -173,19 +124,6 @@ func (r *appendRequest) partitions() (ids []partition.ID) {
 		ids = append(ids, r.records[i].Partition)
 	}
 	return ids
-}
-
-// oldestAppend returns when the oldest request of nextCommit's results was queued. Three runs are
-// in order of time: the small requests of next, its large ones, and the deferred ones.
-func oldestAppend(next, deferred []appendRequest) time.Time {
-	at := next[0].queuedAt
-	if i := slices.IndexFunc(next, func(r appendRequest) bool { return r.large }); i >= 0 && next[i].queuedAt.Before(at) {
-		at = next[i].queuedAt
-	}
-	if len(deferred) > 0 && deferred[0].queuedAt.Before(at) {
-		at = deferred[0].queuedAt
-	}
-	return at
 }
 
 // queueAllowance is how long an append may wait in the queue before the wait counts as a stall. A

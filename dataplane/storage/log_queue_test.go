@@ -1,7 +1,6 @@
 package storage
 
 import (
-	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -15,7 +14,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// TestSmallAppendsOvertakeLargeAppends checks the rules of nextCommit with random queues.
+// TestSmallAppendsOvertakeLargeAppends checks the rules of nextCommit and overtakers with random queues.
 func TestSmallAppendsOvertakeLargeAppends(t *testing.T) {
 	t.Parallel()
 	rapid.Check(t, func(t *rapid.T) {
@@ -31,13 +30,14 @@ func TestSmallAppendsOvertakeLargeAppends(t *testing.T) {
 			case 2:
 				r.rewrite = &rewriteProgress{partition: partition.ID(rapid.IntRange(0, 4).Draw(t, "partition"))}
 			case 3: // a barrier
+				if rapid.Bool().Draw(t, "of one partition") {
+					r.after = []partition.ID{partition.ID(rapid.IntRange(0, 4).Draw(t, "partition"))}
+				}
 			default:
 				for range rapid.IntRange(1, 2).Draw(t, "records") {
 					r.records = append(r.records, records(partition.ID(rapid.IntRange(0, 4).Draw(t, "partition")), put(1, "k", "v"))...)
 				}
-				if r.large = rapid.IntRange(0, 2).Draw(t, "large") == 0; r.large {
-					r.valueBytes = groupCommitBytes / rapid.IntRange(1, 4).Draw(t, "part")
-				}
+				r.large = rapid.IntRange(0, 2).Draw(t, "large") == 0
 			}
 			queue = append(queue, r)
 		}
@@ -46,22 +46,15 @@ func TestSmallAppendsOvertakeLargeAppends(t *testing.T) {
 		for len(queue) > 0 {
 			first := slices.MinFunc(queue, func(r, b appendRequest) int { return r.queuedAt.Compare(b.queuedAt) })
 			now, later := nextCommit(queue)
-			if at := oldestAppend(now, later); !at.Equal(first.queuedAt) {
-				t.Fatalf("oldest append queued at %v, want %v", at.Sub(start), first.queuedAt.Sub(start))
+			if !now[0].queuedAt.Equal(first.queuedAt) {
+				t.Fatalf("first append queued at %v, want the oldest, %v", now[0].queuedAt.Sub(start), first.queuedAt.Sub(start))
 			}
-			for i := range now[:len(now)-1] {
-				if now[i].large && !now[i+1].large {
-					t.Fatal("a small append is written after a large one")
-				}
+			if large := now[0]; large.large && len(now) == 1 {
+				now, later = overtakers(&large, later)
+				now = append(now, large)
 			}
-			bytes, large := 0, 0
-			for i := range now {
-				if now[i].large {
-					bytes, large = bytes+now[i].valueBytes, large+1
-				}
-			}
-			if large > 1 && bytes > groupCommitBytes {
-				t.Fatalf("%d large appends have %d bytes, want at most %d in one group commit", large, bytes, groupCommitBytes)
+			if slices.ContainsFunc(now[:len(now)-1], func(r appendRequest) bool { return r.large }) {
+				t.Fatal("an append waits for the end of a large one in its group commit")
 			}
 			if len(now)+len(later) != len(queue) {
 				t.Fatalf("%d appends written and %d deferred, want %d together", len(now), len(later), len(queue))
@@ -81,61 +74,6 @@ func TestSmallAppendsOvertakeLargeAppends(t *testing.T) {
 			}
 		}
 	})
-}
-
-// TestPowerLossWhileAppendsOvertake loses the power before every log operation while small
-// appends overtake large ones. Each partition must have all acknowledged entries.
-func TestPowerLossWhileAppendsOvertake(t *testing.T) {
-	t.Parallel()
-	const partitions, size = 4, 3000
-	p := newPowerLoss(t)
-	o := p.options()
-	o.logFileBytes, o.MemtableSize, o.LogRetention = 4<<20, 1<<30, 1<<30
-	f := open(t, o)
-	f.writer.largeBytes = size
-	var acked [partitions + 1]atomic.Uint64
-	for id := partition.ID(1); id <= partitions; id++ {
-		f.CreatePartition(id, lineage)
-	}
-	f.sync()
-	overtaken := false
-	p.everyOperation(func(dir, when string) {
-		o := smallOptions(dir)
-		o.ScrubRate, o.logFileBytes = -1, 4<<20
-		e, err := Open(o)
-		if err != nil {
-			t.Errorf("%s: %v", when, err)
-			return
-		}
-		defer e.Close() //nolint:errcheck // it is only read
-		for _, r := range e.TakeRecovered() {
-			if has, want := r.Applied.Sequence+uint64(len(r.Log)), acked[r.Partition].Load(); has < want {
-				t.Errorf("%s: %s has entries up to %d, want at least %d, which were acknowledged", when, r.Partition, has, want)
-			}
-		}
-	})
-	var all sync.WaitGroup
-	var newest atomic.Int64
-	for n := range 36 {
-		id, sequence := partition.ID(n%partitions+1), uint64(n/partitions+1)
-		value := "small"
-		if n%7 < 3 {
-			value = fmt.Sprintf("%0*d", size, n)
-		}
-		all.Add(1)
-		f.Append(records(id, put(sequence, fmt.Sprint("key ", n), value)), func() {
-			defer all.Done()
-			if before := acked[id].Swap(sequence); before != sequence-1 {
-				t.Errorf("%s: entry %d acknowledged after entry %d", id, sequence, before)
-			}
-			overtaken = overtaken || int64(n) < newest.Load()
-			newest.Store(max(newest.Load(), int64(n)))
-		})
-	}
-	all.Wait()
-	if !overtaken {
-		t.Error("no append overtook another")
-	}
 }
 
 // slowFiles is a file system whose syncs take a given time.

@@ -27,7 +27,7 @@ type logWriter struct {
 	metrics    *storageMetrics
 	onFailure  func(error)
 	onBlocked  func(wait time.Duration, fault error) // the writer calls onBlocked before each wait for disk space
-	largeBytes int                                   // size of an append that small ones may overtake
+	largeBytes int                                   // size of an append that small ones may overtake, and of its parts
 
 	lastIdle atomic.Uint64 // index of the last batch that has only idle records
 	idle     idleTimer     // writeIdleRecord owns the timer
@@ -43,8 +43,12 @@ type logWriter struct {
 	// The writer's goroutine uses these fields: the batch that is being gathered.
 	buf            []byte
 	recordCount    int
-	hasContent     bool // the batch has more than idle records
-	beginsInterval bool // the batch begins a log interval
+	hasContent     bool            // the batch has more than idle records
+	beginsInterval bool            // the batch begins a log interval
+	isInParts      bool            // a record lacks its last part, so no log interval may begin
+	whole          []byte          // the encoding of the record that is written in parts
+	added          []appendRequest // the large requests that end in the batch, without their records
+	lastSmall      time.Time       // when the last small append with records was queued
 
 	stopped chan struct{} // Engine.Close closes this channel first, and the writer stops waiting for disk space
 	done    chan struct{} // the writer closes this channel when it ends
@@ -86,6 +90,9 @@ func (w *logWriter) run() {
 // write writes the requests, as one batch unless the batch would be too large. write calls each request's
 // done once its last record is synced.
 func (w *logWriter) write(batch []appendRequest) error {
+	if len(batch) == 1 && batch[0].large {
+		return w.writeLarge(batch[0])
+	}
 	reported := 0
 	// commitUpTo commits what was gathered. Then the requests before batch[i] are synced.
 	commitUpTo := func(i int) error {
@@ -95,15 +102,13 @@ func (w *logWriter) write(batch []appendRequest) error {
 		notifySynced(batch[reported:i])
 		reported = i
 		w.mu.Lock()
-		w.oldestAppend = oldestAppend(batch[i:], w.queue)
+		w.oldestAppend = batch[i].queuedAt
 		w.mu.Unlock()
 		return nil
 	}
 	for i := range batch {
-		if i > 0 && batch[i].large && !batch[i-1].large {
-			if err := commitUpTo(i); err != nil {
-				return err
-			}
+		if len(batch[i].records) > 0 {
+			w.lastSmall = batch[i].queuedAt
 		}
 		for j := range batch[i].records {
 			w.add(newRecord(&batch[i].records[j]))
@@ -145,7 +150,7 @@ const (
 func (w *logWriter) add(r record) {
 	if len(w.buf) == 0 {
 		w.buf = beginBatch(w.buf)
-		if w.beginsInterval = w.beginsInterval || w.log.IsFileFull(); w.beginsInterval {
+		if w.beginsInterval = w.beginsInterval || w.log.IsFileFull() && !w.isInParts; w.beginsInterval {
 			w.retention.beginInterval(w.log.LastIndex() + 1)
 			w.buf = appendRecord(w.buf, &record{kind: checkpointRecord, replicas: w.manifest.sorted()})
 		}
@@ -153,7 +158,12 @@ func (w *logWriter) add(r record) {
 	w.buf = appendRecord(w.buf, &r)
 	w.recordCount++
 	w.hasContent = w.hasContent || r.kind != idleRecord
-	switch w.manifest.apply(&r) {
+	w.apply(&r)
+}
+
+// apply applies a record of the batch that is being gathered to manifest and retention.
+func (w *logWriter) apply(r *record) {
+	switch w.manifest.apply(r) {
 	case noEffect:
 	case addsEntry:
 		if r.kind != copyRecord { // retention learns of copies when their rewrite has finished

@@ -133,7 +133,7 @@ func (m *manifest) apply(r *record) effect {
 		for _, f := range r.replicas {
 			m.replicas[f.partition] = f
 		}
-	case idleRecord:
+	case idleRecord, partRecord:
 	}
 	return noEffect
 }

@@ -46,6 +46,9 @@ const (
 	// idleRecord has no fields. The writer appends it to an idle log. An earlier corrupt batch is
 	// then not mistaken for an unfinished write.
 	idleRecord
+	// partRecord is a part of an entryRecord with its header. The entry counts from its last part on. Other
+	// records may be between the parts. Fields: offset in the whole uvarint, length uvarint, bytes.
+	partRecord
 )
 
 func (k recordKind) hasPartition() bool { return k < checkpointRecord }
@@ -61,6 +64,8 @@ type record struct {
 	applied       entry.Position
 	entry         *entry.Entry
 	replicas      []replicaMeta
+	offset        uint64 // where part begins in the whole record
+	part          []byte
 }
 
 // beginBatch appends space for the header of a batch.
@@ -105,6 +110,8 @@ func (r *record) appendBody(dst []byte) []byte {
 		for i := range r.replicas {
 			dst = r.replicas[i].appendTo(dst)
 		}
+	case partRecord:
+		dst = codec.AppendString(binary.AppendUvarint(dst, r.offset), r.part)
 	case idleRecord:
 	}
 	return dst
@@ -158,6 +165,9 @@ func (r *record) decodeBody(body []byte) error {
 		for range b.Count(minReplicaMetaSize, "replicas") {
 			r.replicas = append(r.replicas, decodeReplicaMeta(&b))
 		}
+	case partRecord:
+		r.offset = b.Uvarint("offset")
+		r.part = b.Bytes(b.Uvarint("part"), "part")
 	case idleRecord:
 	default:
 		b.Fail("kind") // a later version would have another formatVersion in store.json

@@ -120,6 +120,7 @@ type replay struct {
 	// applied returns the last sequence in a replica's file. Entries up to that sequence are not collected.
 	applied func(id partition.ID, generation uint64) uint64
 	logs    map[partition.ID]*recoveredLog
+	parts   partJoiner
 }
 
 // recoveredLog is the part of a replica's log that its file does not have.
@@ -135,9 +136,13 @@ func (r *replay) batch(batch sharedlog.StoredBatch) error {
 	}
 	if batch.BeginsFile {
 		r.retention.beginInterval(batch.Index)
+		r.parts.reset() // the parts of an entry are in one file
 	}
 	for b, wantCheckpoint := batch.Payload, batch.BeginsFile; len(b) > 0; wantCheckpoint = false {
 		rec, rest, err := decodeRecord(b)
+		if err == nil && rec.kind == partRecord {
+			rec, err = r.parts.join(&rec)
+		}
 		if err != nil {
 			return err
 		}
