@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"bytes"
 	"maps"
 	"net/http"
 	"slices"
@@ -18,6 +19,10 @@ const (
 	firstReadSize = 4 << 10
 	// maxLargeValues limits these larger values together, in bytes.
 	maxLargeValues = 16 << 20
+	// maxRunningOperations limits the operations of all batches that a node decodes and runs at a time. A small
+	// body is much work. Without the limit, five times the load that three nodes can take delayed their
+	// heartbeats until two were suspected, and writes were back only 19 s after the load had ended.
+	maxRunningOperations = 16 << 10
 )
 
 // batchRequest is a request for several operations, each for itself.
@@ -41,24 +46,19 @@ func (g *Gateway) batch(w http.ResponseWriter, r *http.Request) {
 
 // serve responds, or returns a problem.
 func (req *batchRequest) serve() *problem {
-	if p := req.parse(); p != nil {
+	if p := req.read(); p != nil {
 		return p
 	}
-	req.results = make([]batchResult, len(req.operations))
-	if len(req.operations) > 0 {
-		if p := req.prepare(); p != nil {
-			return p
-		}
-		req.run()
-		req.countResults()
+	if p := req.execute(); p != nil {
+		return p
 	}
 	defer req.stopWithRight(req.valuesRight)()
 	req.respondJSON(batchResponse{Results: req.results})
 	return nil
 }
 
-// parse reads and parses the request.
-func (req *batchRequest) parse() *problem {
+// read checks the header, and reads the body.
+func (req *batchRequest) read() *problem {
 	idempotencyKey, p := req.parseJSONHeader()
 	if p != nil {
 		return p
@@ -66,12 +66,34 @@ func (req *batchRequest) parse() *problem {
 	if idempotencyKey != noIdempotencyKey {
 		return badIdempotencyKey.with("a batch has no Idempotency-Key; make its operations safe to repeat with conditions. Nothing was applied")
 	}
-	if p = req.readBody(maxJSONBytes); p != nil {
+	return req.readBody(maxJSONBytes)
+}
+
+// execute waits until the node may run more operations. Then it decodes the batch, and gets its results.
+func (req *batchRequest) execute() (p *problem) {
+	// Decoding is too costly for a batch that is refused. The braces count at least each operation.
+	count := int64(min(max(1, bytes.Count(req.body.bytes, []byte("{"))), maxBatchOperations))
+	running := &req.gateway.runningOperations
+	req.w.expectLongWait()
+	t := running.add(nil)
+	isAdmitted := running.reserve(req.r.Context(), t, count)
+	if running.remove(t); !isAdmitted {
+		return overloaded.with("this node runs too many operations of batches; try again after Retry-After. Nothing was applied")
+	}
+	defer running.release(count)
+	if req.operations, p = parseBatch(req.body.bytes); p != nil {
 		return p
 	}
-	req.operations, p = parseBatch(req.body.bytes)
-	if p == nil && !slices.ContainsFunc(req.operations, func(op replica.Operation) bool { return op.Action != replica.Get }) {
+	if !slices.ContainsFunc(req.operations, func(op replica.Operation) bool { return op.Action != replica.Get }) {
 		req.kind = kindReadBatch
+	}
+	req.results = make([]batchResult, len(req.operations))
+	if len(req.operations) == 0 {
+		return nil
+	}
+	if p = req.prepare(); p == nil {
+		req.run()
+		req.countResults()
 	}
 	return p
 }

@@ -214,6 +214,37 @@ func TestBatchResponseIsLimited(t *testing.T) {
 	})
 }
 
+func TestRunningOperationsAreLimited(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFakeBackend("n4")
+		n := serve(t, f, Limits{})
+		f.setMap(newFakeMap(100, 100, "")) // batches wait for a primary
+		operations := make([]string, maxBatchOperations)
+		for i := range operations {
+			operations[i] = fmt.Sprintf(`{"op":"delete","key":"%d"}`, i)
+		}
+		post := func() response { return n.post("/v1/batch", `{"operations":[`+strings.Join(operations, ",")+`]}`) }
+		var admitted []func() response
+		for range maxRunningOperations / maxBatchOperations {
+			admitted = append(admitted, inBackground(t, post))
+		}
+		synctest.Wait()
+		post().want(t, 429, "overloaded")
+		admitted = append(admitted, inBackground(t, post)) // this batch waits until another ends
+		synctest.Wait()
+		f.setMap(newFakeMap(101, 101, "n1"))
+		for _, wait := range admitted {
+			if r := wait().want(t, 200, ""); strings.Count(string(r.body), `"status":200`) != maxBatchOperations {
+				t.Errorf("got %.300s, want 200 for each operation", r.body)
+			}
+		}
+		if used := n.gateway.runningOperations.inUse(); used != 0 {
+			t.Errorf("%d operations count as running after the last response", used)
+		}
+	})
+}
+
 // Values that would take much more room as text come in base64.
 func TestValueInJSON(t *testing.T) {
 	t.Parallel()

@@ -95,26 +95,27 @@ type Backend interface {
 
 // Gateway serves the HTTP interface of a node. It is safe for concurrent use.
 type Gateway struct {
-	backend        Backend
-	storage        StorageAdmin // may be nil
-	version        string
-	limits         Limits
-	log            *slog.Logger
-	certificates   *certs.Store // is nil for plain HTTP
-	insecure       bool
-	guard          *httpguard.Guard
-	authorizer     *httpaccess.Authorizer // is nil if authorization is off
-	metrics        *gatewayMetrics
-	router         *chi.Mux
-	status         *status.Gatherer
-	keyRoutes      map[string]http.HandlerFunc // has a handler for each method; the router has these routes too
-	server         *server
-	requestMemory  memoryBudget // limits request bodies
-	responseMemory memoryBudget // limits large responses
-	initialReads   memoryBudget // counts reads, not bytes
-	watches        watches
-	activity       *activity.Recorder
-	listener       atomic.Pointer[httpguard.Listener] // is nil before Serve
+	backend           Backend
+	storage           StorageAdmin // may be nil
+	version           string
+	limits            Limits
+	log               *slog.Logger
+	certificates      *certs.Store // is nil for plain HTTP
+	insecure          bool
+	guard             *httpguard.Guard
+	authorizer        *httpaccess.Authorizer // is nil if authorization is off
+	metrics           *gatewayMetrics
+	router            *chi.Mux
+	status            *status.Gatherer
+	keyRoutes         map[string]http.HandlerFunc // has a handler for each method; the router has these routes too
+	server            *server
+	requestMemory     memoryBudget // limits request bodies
+	responseMemory    memoryBudget // limits large responses
+	initialReads      memoryBudget // counts reads, not bytes
+	runningOperations memoryBudget // counts the operations of batches
+	watches           watches
+	activity          *activity.Recorder
+	listener          atomic.Pointer[httpguard.Listener] // is nil before Serve
 
 	forwarders         sync.Pool // has *forwarder
 	nodeHeader         []string  // is the value of Holdfast-Node
@@ -153,6 +154,7 @@ func New(o Options) (*Gateway, error) {
 	g.requestMemory = memoryBudget{size: limits.RequestMemory, largeLimit: limits.RequestMemory - limits.RequestMemory/8, oldestExtra: max(limits.MaxValueBytes, maxJSONBytes),
 		usedGauge: g.metrics.requestMemory, rejected: g.metrics.bodiesRejected}
 	g.responseMemory = memoryBudget{size: limits.ResponseMemory, largeLimit: limits.ResponseMemory, usedGauge: g.metrics.responseMemory, rejected: g.metrics.responsesRejected}
+	g.runningOperations = memoryBudget{size: maxRunningOperations, usedGauge: g.metrics.runningOperations, rejected: g.metrics.batchesRejected}
 	g.initialReads = memoryBudget{size: int64(limits.MaxInitialReads), usedGauge: g.metrics.initialReads, rejected: g.metrics.readsRejected}
 	g.watches = watches{gauge: g.metrics.watches, open: map[context.Context]context.CancelCauseFunc{}}
 	g.watches.setLimit(limits.MaxWatches)

@@ -84,6 +84,8 @@ type gatewayMetrics struct {
 	watchMessages           prometheus.Counter
 	watchBytes              prometheus.Counter
 	slowWatches             prometheus.Counter
+	runningOperations       prometheus.Gauge
+	batchesRejected         prometheus.Counter
 	initialReads            prometheus.Gauge
 	readsRejected           prometheus.Counter
 }
@@ -106,6 +108,8 @@ func newMetrics(to prometheus.Registerer) (*gatewayMetrics, error) {
 		watchMessages:      r.Counter("gateway_watch_messages_total", "Messages sent to watches."),
 		watchBytes:         r.Counter("gateway_watch_bytes_total", "Bytes of messages sent to watches."),
 		slowWatches:        r.Counter("gateway_slow_watches_total", "Watches ended because their clients read too slowly."),
+		runningOperations:  r.Gauge("gateway_batch_operations_running", "Operations of the batches that this node runs."),
+		batchesRejected:    r.Counter("gateway_batches_rejected_total", "Batches rejected because too many operations of other batches were running."),
 		initialReads:       r.Gauge("gateway_watch_initial_reads", "Watches that read their initial contents, or many changes that they have missed."),
 		readsRejected:      r.Counter("gateway_watch_initial_reads_rejected_total", "Watches ended because too many others read their initial contents or missed changes."),
 	}
