@@ -18,7 +18,7 @@ ETCD_VERSION := $(shell sed -n 's|.*go.etcd.io/etcd/server/v3 \(v[^ ]*\).*|\1|p'
 ETCD_SERVER  := bin/tools/etcd-$(ETCD_VERSION)-$(shell go env GOVERSION)
 COMPARE      := go build -C .ci/compare -o ../../bin/tools/compare . && bin/tools/compare
 
-.PHONY: build dist install-test run test ci nightly soak fuzz-test process-test bench etcd batches listing watches consoles memory elastic routing largevalues idle failover chaos examples powerloss simulate rules lint vulncheck fmt clean
+.PHONY: build dist install-test run test ci nightly soak fuzz-test process-test bench etcd growth recovery batches listing watches consoles memory elastic routing largevalues idle failover chaos examples powerloss simulate rules lint vulncheck fmt clean
 
 build: ## bin/holdfast
 	@mkdir -p bin
@@ -64,6 +64,12 @@ etcd: build $(ETCD_SERVER) ## transactions, ranges of keys and watches, compared
 $(ETCD_SERVER):
 	@echo "building etcd $(ETCD_VERSION); this takes a few minutes, once"
 	go build -C .ci/etcd -o ../../$(ETCD_SERVER) go.etcd.io/etcd/server/v3
+
+growth: build ## the cost of a request with more keys, nodes, partitions, and larger values: make growth GROWTH="-axes keys"
+	@go run ./scripts/measure growth $(GROWTH)
+
+recovery: build ## is the throughput back within 10 s after an overload, and after slow disks? (root)
+	@go run ./scripts/measure recovery $(RECOVERY)
 
 batches: build ## PUTs in batches, compared with single ones
 	@go run ./scripts/measure batches $(BATCHES)

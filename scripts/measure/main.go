@@ -1,6 +1,6 @@
 // Command measure starts clusters on this machine, sends requests to them, and prints
 // what it measured. Each kind of measurement is a subcommand; the Makefile has a target
-// for each. It fails only if a measurement could not be made.
+// for each. Only recovery judges its figures; the others fail only if a measurement could not be made.
 package main
 
 import (
@@ -10,6 +10,8 @@ import (
 
 func main() {
 	cli.Main("Measure clusters on this machine.", &struct {
+		Growth      growthCommand      `cmd:"" help:"CPU time and p99 of PUTs and GETs with more keys, nodes, partitions, and larger values."`
+		Recovery    recoveryCommand    `cmd:"" help:"How soon the throughput is back after an overload, and after slow disks."`
 		Memory      memoryCommand      `cmd:"" help:"Memory of the nodes under writes, and the time until a killed node is in sync."`
 		Elastic     elasticCommand     `cmd:"" help:"Latency and time while a node joins, is drained, and comes back."`
 		Routing     routingCommand     `cmd:"" help:"Compare the Go client's server-side and direct routing."`

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"time"
 
 	"github.com/holdfast-io/holdfast/partition/mapjson"
@@ -171,28 +172,34 @@ func incarnation(ctx context.Context, c *cluster.Cluster, n *cluster.Member) (ui
 
 func printDiskUsage(c *cluster.Cluster) error {
 	for _, n := range c.Nodes {
-		var all, log int64
-		err := filepath.WalkDir(n.Data, func(path string, d fs.DirEntry, err error) error {
-			if err != nil || d.IsDir() {
-				return err
-			}
-			info, err := d.Info()
-			if errors.Is(err, fs.ErrNotExist) {
-				return nil // the node removed a file of its log meanwhile
-			}
-			if err != nil {
-				return err
-			}
-			all += info.Size()
-			if strings.HasPrefix(path, filepath.Join(n.Data, "log")) {
-				log += info.Size()
-			}
-			return nil
-		})
+		all, log, err := diskUsage(n)
 		if err != nil {
 			return err
 		}
 		fmt.Printf("%s uses %d MiB of disk, %d MiB of them for the log\n", n.Name, all>>20, log>>20)
 	}
 	return nil
+}
+
+// diskUsage returns the bytes of all files of a node, and those of its log.
+func diskUsage(n *cluster.Member) (all, log int64, err error) {
+	err = filepath.WalkDir(n.Data, func(path string, d fs.DirEntry, err error) error {
+		if err != nil || d.IsDir() {
+			return err
+		}
+		info, err := d.Info()
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil // the node removed a file of its log meanwhile
+		}
+		if err != nil {
+			return err
+		}
+		size := 512 * info.Sys().(*syscall.Stat_t).Blocks // files have holes
+		all += size
+		if strings.HasPrefix(path, filepath.Join(n.Data, "log")) {
+			log += size
+		}
+		return nil
+	})
+	return all, log, err
 }

@@ -98,13 +98,7 @@ func (s *HoldfastStore) Put(_ context.Context, key string, value []byte) error {
 
 // PutAll implements Store with a batch.
 func (s *HoldfastStore) PutAll(_ context.Context, keys []string, value []byte) error {
-	body := []byte(`{"operations":[`)
-	for i, key := range keys {
-		if i > 0 {
-			body = append(body, ',')
-		}
-		body = appendPut(body, key, value)
-	}
+	body := appendPuts([]byte(`{"operations":[`), value, keys...)
 	response, err := s.Conn.Do(&load.Request{Method: http.MethodPost, Path: "/v1/batch?timeout=30s", Header: "Content-Type: application/json\r\n", Body: append(body, "]}"...)})
 	if err != nil {
 		return err
@@ -115,11 +109,21 @@ func (s *HoldfastStore) PutAll(_ context.Context, keys []string, value []byte) e
 	return nil
 }
 
-// appendPut appends an operation. Neither the key nor the value needs an escape sequence.
-func appendPut(to []byte, key string, value []byte) []byte {
-	to = append(append(to, `{"op":"put","key":"`...), key...)
-	to = append(append(to, `","value":"`...), value...)
-	return append(to, `"}`...)
+// PutTogether sets up to 128 keys of one hash slot with a transaction.
+func (s *HoldfastStore) PutTogether(keys []string, value []byte) error {
+	return Post(&s.Conn, "/v1/txn", append(appendPuts([]byte(`{"then":[`), value, keys...), "]}"...), nil)
+}
+
+// appendPuts appends an operation for each key. Neither the keys nor the value need an escape sequence.
+func appendPuts(to, value []byte, keys ...string) []byte {
+	for i, key := range keys {
+		if i > 0 {
+			to = append(to, ',')
+		}
+		to = append(append(to, `{"op":"put","key":"`...), key...)
+		to = append(append(append(to, `","value":"`...), value...), `"}`...)
+	}
+	return to
 }
 
 // Replace implements Store.
@@ -128,7 +132,7 @@ func (s *HoldfastStore) Replace(_ context.Context, key, version string, value []
 	if version != "" {
 		check = `"etag":` + strconv.Quote(version)
 	}
-	body := appendPut([]byte(`{"checks":[{"key":"`+key+`",`+check+`}],"then":[`), key, value)
+	body := appendPuts([]byte(`{"checks":[{"key":"`+key+`",`+check+`}],"then":[`), value, key)
 	var response struct {
 		Succeeded bool
 		Results   []struct{ ETag string }

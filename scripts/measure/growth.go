@@ -1,0 +1,172 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/scripts/internal/bench"
+	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+	"github.com/holdfast-io/holdfast/scripts/internal/load"
+)
+
+// growthCommand measures random PUTs and GETs while one size grows, in a new cluster for each line.
+//
+// Nodes flush late and in bursts, so some seconds of PUTs may cause no flush, or those of a minute. The PUTs
+// therefore last for a cycle, in which each replica is flushed once. A cycle of batches comes first: it
+// replaces the keys that the fill has left in the memtables, which are in order and cheap to flush.
+type growthCommand struct {
+	Axes        []string      `default:"keys,nodes,values,partitions" enum:"keys,nodes,values,partitions" help:"Sizes that grow, one at a time. The others keep their first value."`
+	Keys        []int         `default:"100000,10000000" help:"Numbers of keys. Lines with larger values have at most 256 MiB of them."`
+	Nodes       []int         `default:"3,12" help:"Numbers of nodes."`
+	Values      []int         `default:"100,32768,8388608" help:"Bytes of a value."`
+	Partitions  []int         `default:"256,4096" help:"Numbers of partitions."`
+	Connections int           `default:"256" help:"Connections, spread over all nodes. There are fewer if their values exceed 32 MiB."`
+	Duration    time.Duration `default:"3s" help:"Duration of the GETs, and least duration of the PUTs."`
+	Memtables   int           `default:"192" help:"MiB of --memtable-size and of --log-retention, of all nodes together. Less makes the run shorter, and flushes more costly. 0: the nodes' defaults."`
+	bench.ClusterFlags
+}
+
+// sizes returns the first size, and then those of each axis.
+func (g *growthCommand) sizes() []workSize {
+	all := []workSize{{g.Keys[0], g.Nodes[0], g.Values[0], g.Partitions[0]}}
+	for _, axis := range g.Axes {
+		for _, n := range map[string][]int{"keys": g.Keys, "nodes": g.Nodes, "values": g.Values, "partitions": g.Partitions}[axis][1:] {
+			w := all[0]
+			*map[string]*int{"keys": &w.keys, "nodes": &w.nodes, "values": &w.valueSize, "partitions": &w.partitions}[axis] = n
+			if axis == "values" {
+				w.keys = min(w.keys, 256<<20/n)
+			}
+			all = append(all, w)
+		}
+	}
+	return all
+}
+
+// Run prints a line for each size.
+func (g *growthCommand) Run(ctx context.Context) error {
+	for _, numbers := range [][]int{g.Keys, g.Nodes, g.Values, g.Partitions, {g.Connections}} {
+		if len(numbers) == 0 || slices.Min(numbers) < 1 {
+			return errors.New("keys, nodes, values, partitions, connections: want at least one number each, all above 0")
+		}
+	}
+	if g.Memtables > 0 {
+		fmt.Printf("All nodes together have %d MiB for memtables and for the log; -memtables 0 gives each node its defaults.\n", g.Memtables)
+	}
+	fmt.Println("CPU is that of all servers; a PUT's includes its flushes. Memory and disk are sums, too. x: against the first line.")
+	fmt.Println("\n                               | PUT                                  flushed | GET                                  |   memory, MiB      disk")
+	fmt.Println("    keys nodes    value  parts.|    /s   CPU µs       x  p99 ms      x    keys |    /s   CPU µs       x  p99 ms      x | resident  anon.     MiB   took")
+	var first *cost
+	for _, w := range g.sizes() {
+		o, start := g.Options(w.nodes), time.Now()
+		o.Partitions = w.partitions
+		if g.Memtables > 0 {
+			size := fmt.Sprintf("%dMiB", g.Memtables/w.nodes)
+			o.NodeFlags = append([]string{"--memtable-size", size, "--log-retention", size}, o.NodeFlags...)
+		}
+		var c cost
+		if err := cluster.Run(ctx, o, func(running *cluster.Cluster) error { return g.measure(ctx, running, w, &c) }); err != nil {
+			return fmt.Errorf("%+v: %w", w, err)
+		}
+		first = cmp.Or(first, &c)
+		fmt.Printf("%8d %5d %8d %6d |%s %7.2f |%s | %8d %6d %7d %5.0f s", w.keys, w.nodes, w.valueSize, w.partitions,
+			costColumns(&c.puts, &first.puts), c.flushedKeys/float64(c.puts.Latencies.Count()), costColumns(&c.gets, &first.gets),
+			max(c.puts.Memory, c.gets.Memory)>>20, max(c.puts.Anonymous, c.gets.Anonymous)>>20, c.disk>>20, time.Since(start).Seconds())
+		if c.refused > 0 {
+			fmt.Printf("; %d PUTs got 429", c.refused)
+		}
+		fmt.Println()
+	}
+	return nil
+}
+
+// cost is what the requests of a line took.
+type cost struct {
+	puts, gets  bench.Figures
+	refused     uint64  // PUTs that got status 429
+	flushedKeys float64 // keys that all nodes wrote to their files during the PUTs
+	disk        int64   // bytes
+}
+
+// costColumns returns the mean rate, and the CPU time and p99 with their ratios to those of the first line.
+func costColumns(f, first *bench.Figures) string {
+	p99 := f.Latencies.Milliseconds(99)
+	return fmt.Sprintf("%6.0f %8.0f %7.2f %7.1f %6.2f", mean(f.Rates), f.CPUEach().Seconds()*1e6, f.CPUEach().Seconds()/first.CPUEach().Seconds(),
+		p99, p99/first.Latencies.Milliseconds(99))
+}
+
+// measure fills a cluster, and sends the PUTs and GETs.
+func (g *growthCommand) measure(ctx context.Context, c *cluster.Cluster, w workSize, into *cost) error {
+	if err := w.fill(ctx, c); err != nil {
+		return fmt.Errorf("fill: %w", err)
+	}
+	connections := min(g.Connections, max(1, 32<<20/w.valueSize))
+	if _, err := w.writeCycle(ctx, c, min(connections, 32)); err != nil {
+		return err
+	}
+	requests := w.requests(c, connections)
+	if err := g.measurePuts(ctx, c, w, requests, into); err != nil {
+		return err
+	}
+	requests.Reads, requests.Duration = 1, g.Duration
+	for range 2 { // the first round maps the pages of the files
+		into.gets = bench.Figures{}
+		err := into.gets.Add(c.Processes(), func() (*load.Round, error) {
+			r, err := bench.RunLoad(ctx, requests)
+			if err != nil {
+				return nil, err
+			}
+			if r.Misses > 0 {
+				return nil, fmt.Errorf("%d reads found no value", r.Misses)
+			}
+			return &r.Round, nil
+		})
+		if err != nil {
+			return err
+		}
+	}
+	for _, n := range c.Nodes {
+		all, _, err := diskUsage(n)
+		if err != nil {
+			return err
+		}
+		into.disk += all
+	}
+	return nil
+}
+
+// measurePuts sends PUTs for a cycle. No flush is due before the PUTs, and none when the CPU time is read.
+func (g *growthCommand) measurePuts(ctx context.Context, c *cluster.Cluster, w workSize, requests load.Config, into *cost) error {
+	const flushedKeys = "holdfast_storage_flushed_keys_total"
+	if err := bench.WaitFlushed(ctx, c, time.Second); err != nil {
+		return err
+	}
+	before, err := bench.SumMetric(ctx, c, flushedKeys)
+	if err != nil {
+		return err
+	}
+	round := func() (*load.Round, error) {
+		r, err := load.Run(ctx, requests)
+		if err != nil {
+			return nil, err
+		}
+		if into.refused += r.Errors["status 429"]; r.Failed() > r.Errors["status 429"] {
+			return nil, fmt.Errorf("PUTs failed: %v", r.Errors)
+		}
+		return &r.Round, nil
+	}
+	into.puts.CPU, err = bench.CPUDuring(c.Processes, func() error {
+		for start := time.Now(); time.Since(start) < g.Duration; {
+			if err := w.repeatForCycle(ctx, c, func() error { return into.puts.Add(c.Processes(), round) }); err != nil {
+				return err
+			}
+		}
+		return bench.WaitFlushed(ctx, c, time.Second)
+	})
+	after, errAfter := bench.SumMetric(ctx, c, flushedKeys)
+	into.flushedKeys = after - before
+	return errors.Join(err, errAfter)
+}
