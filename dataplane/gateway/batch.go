@@ -5,6 +5,7 @@ import (
 	"maps"
 	"net/http"
 	"slices"
+	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/activity"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
@@ -22,7 +23,10 @@ const (
 	// maxRunningOperations limits the operations of all batches that a node decodes and runs at a time. A small
 	// body is much work. Without the limit, five times the load that three nodes can take delayed their
 	// heartbeats until two were suspected, and writes were back only 19 s after the load had ended.
-	maxRunningOperations = 16 << 10
+	maxRunningOperations = 8 << 10
+	// abandonedTime is how long the operations of a batch still count after its client has left. They are in the
+	// executors' inboxes, and impatient clients would otherwise fill those. Their end may never be reported.
+	abandonedTime = 2 * time.Second
 )
 
 // batchRequest is a request for several operations, each for itself.
@@ -80,7 +84,13 @@ func (req *batchRequest) execute() (p *problem) {
 	if running.remove(t); !isAdmitted {
 		return overloaded.with("this node runs too many operations of batches; try again after Retry-After. Nothing was applied")
 	}
-	defer running.release(count)
+	defer func() {
+		if req.r.Context().Err() != nil {
+			time.AfterFunc(abandonedTime, func() { running.release(count) })
+			return
+		}
+		running.release(count)
+	}()
 	if req.operations, p = parseBatch(req.body.bytes); p != nil {
 		return p
 	}

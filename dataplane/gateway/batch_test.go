@@ -1,9 +1,11 @@
 package gateway
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -14,6 +16,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/access"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
+	"github.com/holdfast-io/holdfast/transport/waittest"
 )
 
 const jsonHeader = "application/json"
@@ -224,7 +227,8 @@ func TestRunningOperationsAreLimited(t *testing.T) {
 		for i := range operations {
 			operations[i] = fmt.Sprintf(`{"op":"delete","key":"%d"}`, i)
 		}
-		post := func() response { return n.post("/v1/batch", `{"operations":[`+strings.Join(operations, ",")+`]}`) }
+		body := `{"operations":[` + strings.Join(operations, ",") + `]}`
+		post := func() response { return n.post("/v1/batch", body) }
 		var admitted []func() response
 		for range maxRunningOperations / maxBatchOperations {
 			admitted = append(admitted, inBackground(t, post))
@@ -239,9 +243,16 @@ func TestRunningOperationsAreLimited(t *testing.T) {
 				t.Errorf("got %.300s, want 200 for each operation", r.body)
 			}
 		}
-		if used := n.gateway.runningOperations.inUse(); used != 0 {
-			t.Errorf("%d operations count as running after the last response", used)
+		f.setMap(newFakeMap(102, 102, ""))
+		ctx, leave := context.WithTimeout(t.Context(), time.Second)
+		defer leave()
+		r := httptest.NewRequestWithContext(ctx, "POST", "http://localhost/v1/batch", strings.NewReader(body))
+		r.Header.Set("Content-Type", jsonHeader)
+		n.gateway.serveDirectly(httptest.NewRecorder(), r)
+		if used := n.gateway.runningOperations.inUse(); used != maxBatchOperations {
+			t.Errorf("%d operations count as running, want those of the batch whose client has left", used)
 		}
+		waittest.Within(t, 2*abandonedTime, "no operation counts as running", func() bool { return n.gateway.runningOperations.inUse() == 0 })
 	})
 }
 

@@ -61,7 +61,7 @@ func (b *batchesCommand) Run(ctx context.Context) error {
 // measure adds a round to the figures.
 func (b *batchesCommand) measure(ctx context.Context, c *cluster.Cluster, size int, value []byte, f *bench.Figures) error {
 	calls, closeAll := bench.Calls(c.HTTPAddresses(), bench.NewHoldfastStore, b.Connections, func(s bench.Store) load.Call {
-		return func(ctx context.Context, _ int) error {
+		return patient(func(ctx context.Context, _ int) error {
 			if size == 1 {
 				return s.Put(ctx, bench.KeyName(bench.SpreadPrefix, rand.IntN(b.Keys)), value)
 			}
@@ -70,7 +70,7 @@ func (b *batchesCommand) measure(ctx context.Context, c *cluster.Cluster, size i
 				keys[bench.KeyName(bench.SpreadPrefix, rand.IntN(b.Keys))] = struct{}{}
 			}
 			return s.PutAll(ctx, slices.Collect(maps.Keys(keys)), value)
-		}
+		})
 	})
 	defer closeAll()
 	return f.Add(c.Processes(), func() (*load.Round, error) {

@@ -106,7 +106,7 @@ func (w workSize) randomBatch(s bench.Store) load.Call {
 	}
 }
 
-// patient repeats a call that fails, for up to a minute: nodes refuse writes while their flushes are behind.
+// patient repeats a call that fails, for up to a minute: nodes refuse writes while they are behind.
 func patient(call load.Call) load.Call {
 	return func(ctx context.Context, number int) error {
 		ctx, cancel := context.WithTimeout(ctx, time.Minute)
