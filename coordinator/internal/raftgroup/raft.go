@@ -59,7 +59,7 @@ func (mb *Member) startRaft() (*runningRaft, error) {
 		// This turns Raft's pipeline off. After a refused request, the pipeline stops reading responses, and may
 		// then block for ever in its next request. Raft's Shutdown would wait for it.
 		MaxRPCsInFlight: 1,
-	}), lastIndexes: map[string]uint64{}, pace: newHeartbeatPace(mb.scope, mb.config.LeaderTimeout)}
+	}), lastIndexes: map[string]uint64{}}
 	r, err := newRaft(func() (*raft.Raft, error) { return raft.NewRaft(conf, mb.fsm, disk, disk, stores.Snapshots, transport) })
 	if first := disk.firstError(); first != nil {
 		err = first // the cause

@@ -178,12 +178,11 @@ func (c *raftConn) Close() error {
 	return c.Conn.Close()
 }
 
-// raftTransport adds three things to Raft's network transport. It paces heartbeats. It remembers how far the followers are. And it
+// raftTransport adds two things to Raft's network transport. It remembers how far the followers are. And it
 // stops heartbeats before Raft's store is closed: Raft handles them on the connections' goroutines, which its
 // Shutdown does not wait for, and panics if the store is closed.
 type raftTransport struct {
 	*raft.NetworkTransport
-	pace *heartbeatPace
 
 	heartbeatMu sync.Mutex // heartbeatMu is held while a heartbeat is handled
 
@@ -228,9 +227,6 @@ func (t *raftTransport) followerIndexes() map[string]uint64 {
 
 // AppendEntries implements raft.Transport.
 func (t *raftTransport) AppendEntries(id raft.ServerID, target raft.ServerAddress, args *raft.AppendEntriesRequest, resp *raft.AppendEntriesResponse) error {
-	if args.PrevLogEntry == 0 && len(args.Entries) == 0 && args.LeaderCommitIndex == 0 {
-		t.pace.wait(id)
-	}
 	err := t.NetworkTransport.AppendEntries(id, target, args, resp)
 	if err == nil && resp.Success {
 		t.mu.Lock()
