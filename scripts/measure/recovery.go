@@ -147,7 +147,7 @@ func (r *recoveryCommand) observe(ctx context.Context, c *cluster.Cluster, fault
 		_, err := load.Repeat(ctx, load.Pace{Count: math.MaxInt}, calls)
 		return err
 	}
-	return bench.Beside(ctx, steady, func(ctx context.Context) error {
+	err := bench.Beside(ctx, steady, func(ctx context.Context) error {
 		rateDuring := func(d time.Duration) float64 {
 			before, start := written.Load(), time.Now()
 			wait.Sleep(ctx, d)
@@ -174,10 +174,11 @@ func (r *recoveryCommand) observe(ctx context.Context, c *cluster.Cluster, fault
 		if took > recoveryLimit {
 			return fmt.Errorf("%s: the recovery took %d s, want at most %d s", fault, took, recoveryLimit)
 		}
-		repairing, cancel := context.WithTimeout(ctx, time.Minute)
-		defer cancel()
-		return c.WaitFullyReplicated(repairing)
+		return nil
 	})
+	repairing, cancel := context.WithTimeout(ctx, 2*time.Minute) // the next fault needs a healthy cluster, also after a failure
+	defer cancel()
+	return errors.Join(err, c.WaitFullyReplicated(repairing))
 }
 
 // isRecovered reports whether the last meanSeconds rates have recoveredShare of the earlier rate: the first
