@@ -35,6 +35,8 @@ func valueBytes(records []entry.Record) (n int) {
 // writeLarge writes a large request, the following large ones that begin in its last batch, and the small ones
 // that overtake them.
 func (w *logWriter) writeLarge(r appendRequest) error {
+	w.isInLarge = true
+	defer func() { w.isInLarge = false }()
 	for {
 		for i := range r.records {
 			if err := w.addInParts(&r, newRecord(&r.records[i])); err != nil {
@@ -95,6 +97,9 @@ func (w *logWriter) makeRoom(large *appendRequest) error {
 
 // isBatchFull reports whether the batch that is being gathered must take no more of a large request.
 func (w *logWriter) isBatchFull(large *appendRequest) bool {
+	if len(w.buf) > 0 && !w.isInParts && !w.beginsInterval && w.log.IsFileFull() {
+		return true // the batch began between two parts; if all later ones did too, no file would ever begin
+	}
 	if max(time.Since(large.queuedAt), time.Since(w.lastSmall)) > maxPartsAge {
 		return len(w.buf) >= groupCommitBytes
 	}
@@ -107,6 +112,9 @@ func (w *logWriter) commitWithOvertakers(large *appendRequest) error {
 	w.mu.Lock()
 	small, rest := overtakers(large, w.queue)
 	w.queue, w.oldestAppend = rest, large.queuedAt
+	if len(w.added) > 0 {
+		w.oldestAppend = w.added[0].queuedAt
+	}
 	w.mu.Unlock()
 	batch := slices.Concat(w.added, small)
 	w.added = nil

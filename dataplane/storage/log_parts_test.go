@@ -135,6 +135,57 @@ func TestSmallAppendWaitsForOnePart(t *testing.T) {
 	})
 }
 
+// TestFilesBeginBetweenLargeValues queues values so that each full batch ends between two parts. Files must still
+// begin, because the log is truncated by whole files.
+func TestFilesBeginBetweenLargeValues(t *testing.T) {
+	t.Parallel()
+	f := open(t, smallOptions(t.TempDir()))
+	f.CreatePartition(1, lineage)
+	queued := make(chan struct{})
+	f.Append(nil, func() { <-queued })
+	f.Append(records(1, put(1, "odd", string(make([]byte, 3*largeAppendBytes)))), nil)
+	for _, e := range overwrites(groupCommitBytes/largeAppendBytes, make([]byte, 2*largeAppendBytes))[1:] {
+		f.Append(records(1, e), nil)
+	}
+	close(queued)
+	f.sync()
+	f.retention.mu.Lock()
+	defer f.retention.mu.Unlock()
+	for _, file := range f.retention.intervals {
+		if want := int64(groupCommitBytes + 2*largeAppendBytes); file.bytes > want {
+			t.Errorf("a file has %d bytes, want at most one batch and the rest of its last value, %d", file.bytes, want)
+		}
+	}
+}
+
+// TestQueueAgeCountsLargeAppends checks that later appends do not hide the age of a large one.
+func TestQueueAgeCountsLargeAppends(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const tenth = 40 * time.Millisecond // of a sync
+		files := &slowFiles{}
+		o := smallOptions(t.TempDir())
+		o.LogFiles, o.logFileBytes, o.ScrubRate = files, 32<<20, -1
+		f := open(t, o)
+		files.sync.Store(int64(10 * tenth))
+		f.CreatePartition(1, lineage)
+		<-time.After(tenth)
+		f.Append(records(2, put(1, "first", string(make([]byte, largeAppendBytes)))), nil)
+		<-time.After(tenth)
+		f.Append(records(1, overwrites(2, make([]byte, groupCommitBytes))...), nil)
+		<-time.After(13 * tenth)
+		if got := f.LogQueueAge(); got != 14*tenth {
+			t.Errorf("got %v while two large appends share a batch, want the age of the first, %v", got, 14*tenth)
+		}
+		f.Append(records(3, puts(1, 2, 10)...), nil) // the first entry ends a full batch
+		<-time.After(20 * tenth)
+		if got := f.LogQueueAge(); got != 33*tenth {
+			t.Errorf("got %v while a small append overtakes, want the age of the large one, %v", got, 33*tenth)
+		}
+		files.sync.Store(0)
+	})
+}
+
 func TestWrongPartsAreCorrupt(t *testing.T) {
 	t.Parallel()
 	whole := appendRecord(nil, &record{kind: entryRecord, partition: 1, lineage: lineage, entry: put(1, "key", "value")})

@@ -45,6 +45,7 @@ type logWriter struct {
 	recordCount    int
 	hasContent     bool            // the batch has more than idle records
 	beginsInterval bool            // the batch begins a log interval
+	isInLarge      bool            // writeLarge runs, so a large request is the oldest one that is not synced
 	isInParts      bool            // a record lacks its last part, so no log interval may begin
 	whole          []byte          // the encoding of the record that is written in parts
 	added          []appendRequest // the large requests that end in the batch, without their records
@@ -101,9 +102,11 @@ func (w *logWriter) write(batch []appendRequest) error {
 		}
 		notifySynced(batch[reported:i])
 		reported = i
-		w.mu.Lock()
-		w.oldestAppend = batch[i].queuedAt
-		w.mu.Unlock()
+		if !w.isInLarge {
+			w.mu.Lock()
+			w.oldestAppend = batch[i].queuedAt
+			w.mu.Unlock()
+		}
 		return nil
 	}
 	for i := range batch {
