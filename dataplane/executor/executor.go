@@ -216,7 +216,7 @@ func (e *Executor) scheduleTick(t replica.Time, ticked bool) {
 	}
 	if next = max(next, soonest); ticked || next < e.tickAt {
 		e.tickAt = next
-		e.ticker.Reset(next.Sub(t))
+		e.ticker.Reset(next.Sub(e.Now())) // a delay from t would add the duration of the batch
 	}
 	if !ticked {
 		return

@@ -3,6 +3,7 @@ package executor
 import (
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/clock"
@@ -213,6 +214,21 @@ func TestStatusCountsServedPartitions(t *testing.T) {
 		d.sync()
 		s := e.Status()
 		return s.Serving == 16 && s.NotServing == 0
+	})
+}
+
+func TestLongBatchDoesNotDelayNextTick(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		now := func() replica.Time { return replica.Time(time.Now().UnixNano()) }
+		e, began := New(Config{Now: now}), now()
+		e.AddShard(0, replica.NewShard(replica.Config{Timings: replica.DefaultTimings(), StartedAt: began}))
+		time.Sleep(TickInterval / 2) // the batch takes this long
+		e.scheduleTick(began, true)
+		<-e.ticker.C
+		if got := now().Sub(began); got != TickInterval {
+			t.Errorf("got %v between two ticks, want %v", got, TickInterval)
+		}
 	})
 }
 

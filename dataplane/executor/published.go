@@ -20,8 +20,8 @@ import (
 // length never changes, and all methods are safe for concurrent use.
 type Published []atomic.Pointer[publishedReplica]
 
-// publishedReplica is immutable, except for the end of its view's lease or grant. Both fields are replaced together, so a view never comes with the
-// state of another replica.
+// publishedReplica is immutable, except for the end of its view's lease or grant. Both fields are replaced
+// together, so a view never comes with the state of another replica.
 type publishedReplica struct {
 	state *storage.Partition
 	view  *replica.View // nil: only stale reads are allowed
