@@ -16,6 +16,7 @@ func (s *Shard) Trim(id partition.ID, sequence uint64) {
 	if r := s.replicas[id]; r != nil {
 		r.trim(sequence)
 		s.schedule.slots[r.slot].logBytes = r.logBytes()
+		s.schedule.earliest = NoTime // the driver publishes the size after a tick
 	}
 }
 

@@ -46,7 +46,8 @@ const (
 // NextTick returns when the shard needs its next tick. Any input may make that time earlier. While the time
 // has passed, the driver calls Tick every 10 to 50 ms.
 func (s *Shard) NextTick() Time {
-	if s.schedule.allDue || s.beacons.due || !s.registered {
+	// The driver reports the end of backpressure with a tick.
+	if s.schedule.allDue || s.beacons.due || !s.registered || s.backpressure != NoBackpressure {
 		return NoTime
 	}
 	return min(s.schedule.earliest, s.beacons.nextAt, s.schedule.lastTick.Add(maxRest))

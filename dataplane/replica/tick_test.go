@@ -83,3 +83,24 @@ func TestRepeatedListKeepsEarlierList(t *testing.T) {
 		}
 	}
 }
+
+func TestBackpressureNeedsFrequentTicks(t *testing.T) {
+	t.Parallel()
+	c := restingCluster(t)
+	s := c.nodes["n2"].shard
+	s.SetBackpressure(c.now, MemoryPressure)
+	s.Tick(c.now)
+	if next := s.NextTick(); next > c.now {
+		t.Errorf("got a tick in %v, want one at once: primaries refuse writes until a tick ends the backpressure", next.Sub(c.now))
+	}
+}
+
+func TestTrimAsksForTick(t *testing.T) {
+	t.Parallel()
+	c := restingCluster(t)
+	s := c.nodes["n2"].shard
+	s.Trim(0, c.status("n2").Applied)
+	if next := s.NextTick(); next > c.now {
+		t.Errorf("got a tick in %v, want one at once: the driver publishes the size of the logs after a tick", next.Sub(c.now))
+	}
+}
