@@ -74,6 +74,7 @@ const (
 
 // Poll implements peer.Handler.
 func (n peerNode) Poll(p *watch.Poll, done func(*watch.PollResult)) {
+	n.history.MarkWatched()
 	n.background.Go(func() {
 		ctx, cancel := context.WithTimeout(n.ctx, min(p.Wait, pollInterval))
 		defer cancel()

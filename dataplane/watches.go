@@ -10,7 +10,7 @@ import (
 )
 
 // watches feeds the watches of this node's clients with changes: the changes of this node's replicas,
-// and changes from other nodes. The goroutine of run owns sources and asked.
+// and changes from other nodes. The goroutine of run owns sources, asked and announced.
 type watches struct {
 	node      *DataNode
 	hub       *watch.Hub
@@ -18,6 +18,7 @@ type watches struct {
 	asked     []bool          // by partition: another node was asked, and has not answered
 	answers   chan pollAnswer // the channel has room for the answers to all polls
 	confirmed []atomic.Int64  // by partition: the replica.Time of the last answer from a serving replica
+	announced replica.Time    // when the other nodes were last told that this node has watches
 }
 
 // pollAnswer is the answer of a node to a poll; the result is nil if there is none.
@@ -41,6 +42,8 @@ const (
 	confirmedFor = time.Second
 	// confirmInterval is how often the hub looks at a replica without news.
 	confirmInterval = confirmedFor / 4
+	// announceInterval is how often a node with watches tells the other nodes, which may have restarted.
+	announceInterval = 5 * time.Second
 	// maxWatchBacklog limits the messages that wait for slow watches, in bytes.
 	maxWatchBacklog = 32 << 20
 )
@@ -110,6 +113,7 @@ func (w *watches) feed(followed []watch.Followed) {
 	}
 	polls := map[partition.NodeID]*watch.Poll{}
 	now := w.node.cfg.Clock()
+	w.announce(m, now)
 	for _, f := range followed {
 		confirmed := replica.Time(w.confirmed[f.Partition].Load())
 		if w.asked[f.Partition] || now.Sub(confirmed) < confirmInterval && !w.node.published.HasNews(&f) {
@@ -133,6 +137,19 @@ func (w *watches) feed(followed []watch.Followed) {
 	for node, p := range polls {
 		p.Wait = pollInterval - time.Duration(w.node.cfg.Clock())%pollInterval
 		w.node.links.Poll(node, p, func(r *watch.PollResult) { w.answers <- pollAnswer{p, r} })
+	}
+}
+
+// announce makes all nodes keep their whole history, because a watch may continue at any of them. A poll
+// without partitions says that.
+func (w *watches) announce(m *partition.Map, now replica.Time) {
+	if w.announced != replica.NoTime && now.Sub(w.announced) < announceInterval {
+		return
+	}
+	w.announced = now
+	w.node.history.MarkWatched()
+	for i := range m.Nodes {
+		w.node.links.Poll(m.Nodes[i].ID, &watch.Poll{}, func(*watch.PollResult) {})
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -157,4 +158,27 @@ func TestNodesOfReplicas(t *testing.T) {
 			t.Errorf("%s asks %s, want %s", self, got, want)
 		}
 	}
+}
+
+// A watch may continue at any node. So all nodes keep their whole history, also those that no watch reads from.
+func TestWatchMakesAllNodesKeepChanges(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, 8)
+		c.putAll(0, 20, "n1")
+		waittest.Eventually(t, "read grants at n1", func() bool {
+			n := c.node("n1")
+			return !slices.ContainsFunc(n.cluster.Map().Partitions, func(p partition.Configuration) bool { return !n.published.Serves(&p, "n1", c.now()) })
+		})
+		startWatch(t, c.node("n1"), "").awaitKeys(0, 20)
+		const values, size = 10, 1 << 20
+		for range values {
+			if status, body := c.do("n1", http.MethodPut, "other", make([]byte, size)); status/100 != 2 {
+				t.Fatalf("put: got %d %s", status, body)
+			}
+		}
+		for _, id := range []partition.NodeID{"n1", "n2", "n3"} {
+			waittest.Eventually(t, "all changes at "+string(id), func() bool { return c.node(id).history.Bytes() >= values*size })
+		}
+	})
 }

@@ -18,7 +18,7 @@ import (
 // oldest entries are dropped first. It is safe for concurrent use.
 type Log struct {
 	limit   int64       // the most bytes that are kept
-	watched atomic.Bool // a watch has read from the node, so all of limit is used
+	watched atomic.Bool // the cluster has had a watch, so all of limit is used
 
 	mu      sync.Mutex
 	bytes   int64
@@ -33,15 +33,18 @@ type chunk struct {
 	bytes   int64
 }
 
-// Until the first watch reads from a node, the node keeps 1/unwatchedShare of its limit, and at least
-// minUnwatched bytes. That is for watches that continue here because their node has ended.
+// Until a node learns of a watch in the cluster, it keeps 1/unwatchedShare of its limit, and at least
+// minUnwatched bytes. That covers the time until the node learns of one.
 const (
 	unwatchedShare = 32
 	minUnwatched   = 8 << 20
 )
 
-// NewLog returns an empty log. It uses only a part of the limit until History.MarkWatched is called.
+// NewLog returns an empty log. It uses only a part of the limit until MarkWatched is called.
 func NewLog(limit int64) *Log { return &Log{limit: limit} }
+
+// MarkWatched makes the log use its whole limit from now on.
+func (l *Log) MarkWatched() { l.watched.Store(true) }
 
 // currentLimit returns the most bytes that are kept now.
 func (l *Log) currentLimit() int64 {
@@ -84,13 +87,6 @@ func (l *Log) Begin(applied uint64) *History {
 	h := &History{log: l, first: applied + 1}
 	h.last.Store(applied)
 	return h
-}
-
-// MarkWatched makes the node use its whole limit from now on.
-func (h *History) MarkWatched() {
-	if h.log != nil {
-		h.log.watched.Store(true)
-	}
 }
 
 // Last returns the sequence of the last applied entry.

@@ -109,7 +109,7 @@ func TestUnwatchedNodeKeepsLess(t *testing.T) {
 		if got := l.Bytes(); got > want || got < want*9/10 {
 			t.Errorf("got %d bytes, want nearly %d", got, want)
 		}
-		h.MarkWatched()
+		l.MarkWatched()
 	}
 }
 
@@ -144,7 +144,7 @@ func BenchmarkGC(b *testing.B) {
 	l := NewLog(1 << 30)
 	for range 100 {
 		h := l.Begin(0)
-		h.MarkWatched()
+		l.MarkWatched()
 		for s := uint64(1); s <= 5000; s += 10 {
 			h.Add(entries(s, s+9))
 		}

@@ -42,7 +42,6 @@ func (b *Batch) IsNews(f *Followed) bool {
 
 // ReadBatch returns what a replica's history has after an offset.
 func ReadBatch(id partition.ID, lineage uint32, h *history.History, after Offset) Batch {
-	h.MarkWatched()
 	b := Batch{Partition: id, Lineage: lineage, Last: h.Last()}
 	if after.Lineage != lineage || after.Sequence >= b.Last {
 		return b
