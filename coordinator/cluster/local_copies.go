@@ -181,7 +181,7 @@ var (
 // The error wraps ErrStaleEpoch if this node knows a later epoch, ErrNotReplica if the node has
 // no replica of the partition or its hook of OnDrop still runs, ErrFenced if the node was fenced, and
 // ErrNotPlaced if its map has no placement yet. In an ephemeral cluster, a node whose
-// lease has run out has no replica.
+// lease has run out has no replica; the error then wraps ErrLeaseExpired too.
 func (c *Client) Accept(p *Partition, epoch partition.Epoch) error {
 	if p == nil {
 		return fmt.Errorf("accept: %w", ErrNotPlaced)
@@ -194,15 +194,18 @@ func (c *Client) Accept(p *Partition, epoch partition.Epoch) error {
 	if !placed {
 		return fmt.Errorf("accept for %s: %w", p.ID, ErrNotPlaced)
 	}
-	hasLease := c.lease.isValid()
+	var expired error
+	if !c.lease.isValid() { // the partition may have started empty elsewhere
+		expired = ErrLeaseExpired
+	}
 	c.copies.mu.Lock()
 	defer c.copies.mu.Unlock()
 	own := c.copies.get(p.Number)
 	if known := max(cur.Epoch, own.epoch); epoch < known {
-		return fmt.Errorf("accept for %s at epoch %d: %w, the current epoch is %d", p.ID, epoch, ErrStaleEpoch, known)
+		return errors.Join(fmt.Errorf("accept for %s at epoch %d: %w, the current epoch is %d", p.ID, epoch, ErrStaleEpoch, known), expired)
 	}
-	if !hasLease { // the partition may have started empty elsewhere
-		return fmt.Errorf("accept for %s at epoch %d: %w: %w", p.ID, epoch, ErrNotReplica, ErrLeaseExpired)
+	if expired != nil {
+		return fmt.Errorf("accept for %s at epoch %d: %w: %w", p.ID, epoch, ErrNotReplica, expired)
 	}
 	if !c.namesSelf(m) || !cur.InSync(c.config.NodeID) && !cur.IsLearner(c.config.NodeID) {
 		return fmt.Errorf("accept for %s at epoch %d: %w", p.ID, epoch, ErrNotReplica)

@@ -144,7 +144,7 @@ func TestAcceptNeedsLeaseInEphemeralCluster(t *testing.T) {
 	if err := c.Accept(p, 6); !errors.Is(err, ErrNotReplica) || !errors.Is(err, ErrLeaseExpired) {
 		t.Errorf("without a lease: got %v, want %v", err, ErrLeaseExpired)
 	}
-	if err := c.Accept(p, 5); !errors.Is(err, ErrStaleEpoch) {
+	if err := c.Accept(p, 5); !errors.Is(err, ErrStaleEpoch) || errors.Is(err, ErrNotReplica) {
 		t.Errorf("an old epoch without a lease: got %v, want %v", err, ErrStaleEpoch)
 	}
 	if c.lease.extend(c.config.Clock()); c.Accept(p, 6) != nil {

@@ -95,8 +95,12 @@ func (w *world) checkLeases(m *partition.Map) {
 	}
 }
 
-// mayAct reports whether the process has the lease of a node. Accept checks the lease before the epoch.
+// mayAct reports whether the process has the lease of a node. Accept with the oldest epoch changes nothing.
 func (p *process) mayAct() bool {
 	part, err := p.client.GetPartitionByID(0)
-	return err == nil && !p.hasEnded() && errors.Is(p.client.Accept(part, 0), cluster.ErrStaleEpoch)
+	if err != nil || p.hasEnded() {
+		return false
+	}
+	err = p.client.Accept(part, 0)
+	return errors.Is(err, cluster.ErrStaleEpoch) && !errors.Is(err, cluster.ErrLeaseExpired)
 }
