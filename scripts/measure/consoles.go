@@ -14,12 +14,12 @@ import (
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
-// consolesCommand compares the CPU time of requests with and without open consoles, in pairs of rounds.
+// consolesCommand compares the CPU time of requests with and without open consoles, in pairs of rounds on one
+// cluster. Two clusters of the same program differ by more than consoles cost.
 type consolesCommand struct {
-	Without     string        `default:"holdfast" help:"The system without consoles: holdfast, or the path of another holdfast program."`
 	Consoles    int           `default:"5" help:"Open consoles, spread over all nodes."`
 	Pairs       int           `default:"10" help:"Pairs of rounds."`
-	Duration    time.Duration `default:"10s" help:"Duration of a round."`
+	Duration    time.Duration `default:"3s" help:"Duration of a round."`
 	Connections int           `default:"64" help:"Connections of the load."`
 	bench.ClusterFlags
 }
@@ -29,33 +29,36 @@ var viewPaths = [][]string{{"/v1/caller", "/v1/traffic"}, {"/v1/caller", "/v1/lo
 
 // Run prints a line for PUT and one for GET.
 func (c *consolesCommand) Run(ctx context.Context) error {
-	b := &bench.Requests{Keys: 20000, ValueSize: 100, Duration: c.Duration, WarmUp: 500 * time.Millisecond}
-	return bench.WithSystems(ctx, []string{c.Without, "holdfast"}, c.Options(3), nil, func(systems []*bench.System) error {
+	b := &bench.Requests{Keys: 20000, ValueSize: 100, Duration: c.Duration, WarmUp: 300 * time.Millisecond}
+	return bench.WithSystems(ctx, []string{"holdfast"}, c.Options(3), nil, func(systems []*bench.System) error {
 		if err := b.Fill(ctx, systems); err != nil {
 			return err
 		}
 		fmt.Printf("CPU of all servers for a request, in %d pairs of rounds\n\n         without  %d consoles   median   lowest  highest\n", c.Pairs, c.Consoles)
-		for _, operation := range []string{"put", "get"} {
-			var cpu [2][]float64 // µs, without and with consoles
-			var excess []float64 // percent
-			for pair := range c.Pairs {
-				for _, i := range []int{pair % 2, 1 - pair%2} { // the order alternates
-					s, f := systems[i], new(bench.Figures)
-					err := s.WhileResumed(ctx, func() error {
-						return withConsoles(ctx, s.Targets, i*c.Consoles, func() error { _, err := b.Measure(ctx, s, operation, c.Connections, f); return err })
-					})
-					if err != nil {
-						return err
-					}
-					cpu[i] = append(cpu[i], float64(f.CPUEach().Nanoseconds())/1000)
-				}
-				excess = append(excess, 100*(cpu[1][pair]/cpu[0][pair]-1))
-			}
-			fmt.Printf("%-4s %8.1f µs %8.1f µs %+6.1f %% %+6.1f %% %+6.1f %%\n", operation, bench.Median(cpu[0]), bench.Median(cpu[1]),
-				bench.Median(excess), slices.Min(excess), slices.Max(excess))
-		}
-		return nil
+		return systems[0].WhileResumed(ctx, func() error {
+			return errors.Join(c.compare(ctx, b, systems[0], "put"), c.compare(ctx, b, systems[0], "get"))
+		})
 	})
+}
+
+// compare prints the line of an operation.
+func (c *consolesCommand) compare(ctx context.Context, b *bench.Requests, s *bench.System, operation string) error {
+	var cpu [2][]float64 // µs, without and with consoles
+	var excess []float64 // percent
+	for pair := range c.Pairs {
+		for _, i := range []int{pair % 2, 1 - pair%2} { // the order alternates
+			var f bench.Figures
+			err := withConsoles(ctx, s.Targets, i*c.Consoles, func() error { _, err := b.Measure(ctx, s, operation, c.Connections, &f); return err })
+			if err != nil {
+				return err
+			}
+			cpu[i] = append(cpu[i], float64(f.CPUEach().Nanoseconds())/1000)
+		}
+		excess = append(excess, 100*(cpu[1][pair]/cpu[0][pair]-1))
+	}
+	fmt.Printf("%-4s %8.1f µs %8.1f µs %+6.1f %% %+6.1f %% %+6.1f %%\n", operation, bench.Median(cpu[0]), bench.Median(cpu[1]),
+		bench.Median(excess), slices.Min(excess), slices.Max(excess))
+	return nil
 }
 
 // withConsoles calls do while n consoles send the requests that their pages send.

@@ -54,7 +54,10 @@ func (f *Figures) AddCalls(ctx context.Context, processes []*cluster.Process, wa
 func (f *Figures) MedianRate() float64 { return Median(f.Rates) }
 
 // Median returns the median of at least one value.
-func Median(values []float64) float64 { return slices.Sorted(slices.Values(values))[len(values)/2] }
+func Median(values []float64) float64 {
+	sorted := slices.Sorted(slices.Values(values))
+	return (sorted[(len(sorted)-1)/2] + sorted[len(sorted)/2]) / 2
+}
 
 // CPUEach returns the CPU time of the processes for each call.
 func (f *Figures) CPUEach() time.Duration { return f.CPU / time.Duration(max(1, f.Latencies.Count())) }
