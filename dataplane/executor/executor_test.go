@@ -223,7 +223,7 @@ func TestLongBatchDoesNotDelayNextTick(t *testing.T) {
 		now := func() replica.Time { return replica.Time(time.Now().UnixNano()) }
 		e, began := New(Config{Now: now}), now()
 		e.AddShard(0, replica.NewShard(replica.Config{Timings: replica.DefaultTimings(), StartedAt: began}))
-		time.Sleep(TickInterval / 2) // the batch takes this long
+		time.Sleep(TickInterval / 2) //nolint:forbidigo // the batch takes this long, in virtual time
 		e.scheduleTick(began, true)
 		<-e.ticker.C
 		if got := now().Sub(began); got != TickInterval {

@@ -175,10 +175,12 @@ func (s *Shard) AwakeStatuses(yield func(Status)) (sum Resting) {
 			continue
 		}
 		sum.LogBytes += int64(slot.logBytes)
-		if slot.role == Serving {
+		switch slot.role {
+		case Serving:
 			sum.Serving++
-		} else if slot.role == Secondary {
+		case Secondary:
 			sum.Secondaries++
+		default:
 		}
 	}
 	return sum

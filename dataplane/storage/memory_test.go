@@ -76,7 +76,7 @@ func TestOnlyRewrittenSmallFileIsInMemory(t *testing.T) {
 			if err := f.flush(0, false); err != nil {
 				t.Fatal(err)
 			}
-			time.Sleep(step.wait)
+			time.Sleep(step.wait) //nolint:forbidigo // virtual time
 			if got := p.IsInMemory([]byte("key-000001")); got != step.want {
 				t.Errorf("%s: got %v, want %v", step.name, got, step.want)
 			}
