@@ -30,9 +30,9 @@ var faultDefects = []defect{
 		`return s.fail(fmt.Errorf("write Raft's %s: %w", what, err))`, "return err")},
 	// These two leave out a half of rule R1 each.
 	{name: "dirty-reads", noticedBy: "delay", edits: edit("dataplane/replica/log.go",
-		"return d.counts[counterOf(key)].Load() == 0", "return len(key) >= 0")},
+		"return counts == nil || counts[counterOf(key)].Load() == 0", "return counts == nil || len(key) >= 0")},
 	{name: "expired-grants", noticedBy: "isolate", edits: edit("dataplane/replica/read.go",
-		"return v != nil && now < v.GrantUntil", "return v != nil && v.GrantUntil != 0")},
+		"return v != nil && now < v.GrantUntil()", "return v != nil && v.GrantUntil() != 0")},
 	{name: "data-race", noticedBy: "kill everything", isRace: true, edits: edit("cmd/holdfast/node.go",
 		"	config := dataplane.Config{\n", "	go func() { c.Zone = \"\" }()\n	config := dataplane.Config{\n")},
 	{name: "long-pause", noticedBy: "stale requests", edits: edit("transport/httpguard/pause.go",
