@@ -62,6 +62,18 @@ func (d *disk) stored() (out []cluster.StoredReplica) {
 	return out
 }
 
+// forgetIncompleteLineages is called at a start. The disk has no lineage for data that the hook has begun to
+// delete, so the next process may delete the rest, also if the cluster has lost the partition since.
+func (d *disk) forgetIncompleteLineages() {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, r := range d.replicas {
+		if r.incomplete {
+			r.lineage = 0
+		}
+	}
+}
+
 // process is a server that keeps the rules of cluster.Client.
 type process struct {
 	w      *world

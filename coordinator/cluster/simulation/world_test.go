@@ -125,6 +125,7 @@ func (w *world) start(id partition.NodeID) {
 		OnMap: p.handleMap, ManagesReplication: w.kind.replicate, Logger: coordinatortest.Logger(w.t).With("self", id),
 	}
 	if w.kind.hasStores {
+		d.forgetIncompleteLineages()
 		config.Store, config.Incarnation, config.AcceptedIncarnation = d.store, d.incarnation, d.accepted
 		config.StoredReplicas, config.CurrentReplicas = d.stored(), p.currentReplicas
 		config.LaterIncarnations = slices.Clone(d.later)
