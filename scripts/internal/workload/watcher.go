@@ -49,7 +49,8 @@ type Watcher struct {
 func (w *Watcher) Run(ctx context.Context) error {
 	defer closeIdleConnections()
 	for ctx.Err() == nil {
-		if w.Random.IntN(4) == 0 && float64(w.items) < maxItemRate*time.Since(w.Start).Seconds() {
+		// The second stream always continues the first, because a short test has few streams.
+		if len(w.streams) > 1 && w.Random.IntN(4) == 0 && float64(w.items) < maxItemRate*time.Since(w.Start).Seconds() {
 			w.mu.Lock()
 			w.cursor, w.seen = "", nil
 			w.mu.Unlock()
