@@ -207,6 +207,7 @@ type attempt struct {
 	sequence      uint64
 	lineage       uint32 // the primary's map has this lineage
 	newestLineage uint32 // the coordinators' map has this lineage
+	isAlone       bool   // the primary's map has no other in-sync replica
 }
 
 // write writes a key as the primary.
@@ -221,6 +222,7 @@ func (p *process) write(d dice, id partition.ID) (last attempt, err error) {
 	err = p.client.Write(ctx, part, func(ctx context.Context, w *cluster.Write) error {
 		defer p.use(id)()
 		last = attempt{began: time.Now(), key: key, sequence: w.Sequence, lineage: w.Partition.Configuration.Lineage}
+		last.isAlone = len(w.Partition.Configuration.Replicas) == 1
 		if newest, placed := p.w.c.currentMap().Partition(id); placed {
 			last.newestLineage = newest.Lineage
 		}
