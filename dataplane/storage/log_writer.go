@@ -272,10 +272,9 @@ type idleTimer struct {
 // whileIdle returns a channel that the next append closes, if the log ends with its idle records; otherwise nil.
 // Goroutines that watch the effects of writes then wake up only every restInterval.
 func (w *logWriter) whileIdle() <-chan struct{} {
-	last := w.log.LastIndex()
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if last != w.lastIdle.Load() || !w.commitStart.IsZero() {
+	if w.log.LastIndex() != w.lastIdle.Load() || !w.commitStart.IsZero() {
 		return nil
 	}
 	if w.idleEnded == nil {
