@@ -118,8 +118,9 @@ const (
 // DefaultRebalance are the settings of a new cluster. With this throttle, the clients' p99
 // latency stays below twice its normal value while a node joins a cluster with 1 GiB of
 // small values on two processors and one disk. At 16 MiB/s it rose up to threefold (`make
-// elastic`).
-var DefaultRebalance = RebalanceSettings{MaxConcurrentMoves: 16, MaxConcurrentMovesPerNode: 4, Throttle: 8 << 20}
+// elastic`). 1,000 nodes reach their own limits with 2,000 copies, so these decide, and the
+// limit of the cluster only bounds the size of a change of the map.
+var DefaultRebalance = RebalanceSettings{MaxConcurrentMoves: 4096, MaxConcurrentMovesPerNode: 4, Throttle: 8 << 20}
 
 // RebalanceChange changes some of the rebalance settings. A nil field keeps its setting, so
 // that concurrent changes of different settings do not undo each other.

@@ -10,9 +10,9 @@ import (
 // moveLimits decides how many more moves may begin.
 type moveLimits struct {
 	m           *partition.Map
-	remaining   int                      // the moves that may still begin in the cluster
-	movesOfNode map[partition.NodeID]int // the moves under way that each node works for
-	begun       map[partition.ID]bool    // the partitions that begin a move in this round
+	remaining   int                          // the moves that may still begin in the cluster
+	movesOfNode map[partition.NodeID]float64 // the weight of the moves under way that each node works for
+	begun       map[partition.ID]bool        // the partitions that begin a move in this round
 	throttle    *moveThrottle
 	room        room
 }
@@ -21,7 +21,7 @@ type moveLimits struct {
 // its place.
 func newMoveLimits(m *partition.Map, throttle *moveThrottle, isStuck func(*partition.Move) bool) *moveLimits {
 	r := &moveLimits{
-		m: m, remaining: m.Rebalance.MaxConcurrentMoves, movesOfNode: map[partition.NodeID]int{},
+		m: m, remaining: m.Rebalance.MaxConcurrentMoves, movesOfNode: map[partition.NodeID]float64{},
 		begun: map[partition.ID]bool{}, throttle: throttle,
 	}
 	for i := range m.Moves {
@@ -35,8 +35,21 @@ func newMoveLimits(m *partition.Map, throttle *moveThrottle, isStuck func(*parti
 
 func (r *moveLimits) countMove(v *partition.Move) {
 	for _, id := range r.busyNodes(v) {
-		r.movesOfNode[id]++
+		r.movesOfNode[id] += r.weight(v)
 	}
+}
+
+// allHandoversWeight is how many moves of replicas the handovers of all partitions count for together.
+// A handover copies nothing, and delays only the requests of its partition. So its weight falls with the
+// partition's share of the keys, and primaries return in the same time with any number of partitions.
+const allHandoversWeight = 128
+
+// weight returns what a move counts for against a node's limit and throttle: at most 1.
+func (r *moveLimits) weight(v *partition.Move) float64 {
+	if v.Primary == "" {
+		return 1
+	}
+	return min(1, allHandoversWeight/float64(len(r.m.Partitions)))
 }
 
 // busyNodes returns the nodes that work for a move: the primary sends the copy, the target
@@ -65,7 +78,7 @@ func (r *moveLimits) tryBegin(v *partition.Move) bool {
 		return false
 	}
 	for _, id := range r.busyNodes(v) {
-		if r.movesOfNode[id] >= r.m.Rebalance.MaxConcurrentMovesPerNode || !r.throttle.allows(id) {
+		if r.movesOfNode[id]+r.weight(v) > float64(r.m.Rebalance.MaxConcurrentMovesPerNode) || !r.throttle.allows(id) {
 			return false
 		}
 	}
@@ -74,7 +87,7 @@ func (r *moveLimits) tryBegin(v *partition.Move) bool {
 	r.room.take(v.To)
 	r.countMove(v)
 	for _, id := range r.busyNodes(v) {
-		r.throttle.charge(id)
+		r.throttle.charge(id, r.weight(v))
 	}
 	return true
 }
@@ -111,13 +124,13 @@ func (p *moveThrottle) advance(now time.Duration, r partition.RebalanceSettings)
 // allows reports whether another move of the node may begin.
 func (p *moveThrottle) allows(id partition.NodeID) bool { return p.rate == 0 || p.debt[id] <= 0 }
 
-// charge adds the cost of one move to the node's debt.
-func (p *moveThrottle) charge(id partition.NodeID) {
+// charge adds the cost of a move with that weight to the node's debt.
+func (p *moveThrottle) charge(id partition.NodeID, weight float64) {
 	owed, known := p.debt[id]
 	if !known {
 		owed = p.minDebt
 	}
-	p.debt[id] = owed + moveCost
+	p.debt[id] = owed + weight*moveCost
 }
 
 // room is the disk space that new copies may take on each node. Without this limit, the repair after a lost

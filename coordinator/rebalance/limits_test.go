@@ -65,9 +65,9 @@ func TestNewThrottleAppliesAtOnce(t *testing.T) {
 	slow.Throttle, fast.Throttle = 64<<10, moveCost
 	p.advance(time.Second, slow)
 	for range slow.MaxConcurrentMovesPerNode {
-		p.charge("n1")
+		p.charge("n1", 1)
 	}
-	p.charge("n1")
+	p.charge("n1", 1)
 	if p.allows("n1") {
 		t.Fatal("a move is allowed although the node's credit is used up")
 	}
@@ -79,8 +79,8 @@ func TestNewThrottleAppliesAtOnce(t *testing.T) {
 	if !p.allows("n1") {
 		t.Error("no move is allowed although 1 s at the higher throttle pays off its cost")
 	}
-	p.charge("n1")
-	p.charge("n1")
+	p.charge("n1", 1)
+	p.charge("n1", 1)
 	fast.Throttle = 0
 	if p.advance(12*time.Second, fast); !p.allows("n1") {
 		t.Error("no move is allowed without a throttle")
