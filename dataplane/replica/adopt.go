@@ -237,6 +237,7 @@ func (r *replica) stepDown() {
 	for _, w := range r.waiters {
 		r.answer(Answer{Tag: w.tag, Outcome: Unknown})
 	}
+	r.endHold()
 	r.resetPrimary()
 }
 

@@ -29,11 +29,14 @@ const (
 	WaitReplica
 	// WaitLearner means that a learner that is about to catch up has not acknowledged an entry (K2).
 	WaitLearner
+	// WaitHold means that a backup holds the primary (B1).
+	WaitHold
 )
 
 var waitCauseNames = [...]string{
 	NoWait: "nothing", WaitTakeover: "the takeover", WaitGrants: "the end of read grants", WaitMinInSync: "more in-sync replicas",
 	WaitEpoch: "the epoch on disk", WaitOwnDisk: "the primary's disk", WaitReplica: "a replica", WaitLearner: "a learner",
+	WaitHold: "the end of a hold",
 }
 
 // String returns what the primary waits for.
@@ -57,6 +60,8 @@ func (r *replica) commitLimit() (uint64, CommitWait) {
 		return r.committed, CommitWait{Cause: WaitMinInSync}
 	case r.adoptedDurable < r.conf.Epoch:
 		return r.committed, CommitWait{Cause: WaitEpoch}
+	case r.isHeld():
+		return r.committed, CommitWait{Cause: WaitHold}
 	}
 	upTo := r.durable
 	wait := CommitWait{Cause: WaitOwnDisk}

@@ -120,6 +120,7 @@ type primary struct {
 	removals     map[partition.NodeID]removals
 	move         moveTargets
 	hashCheck    hashCheck
+	hold         hold
 
 	commitsBlockedUntil Time // the end of the read grants that block commits (C3)
 	commitBlocked       bool // entries wait for commitsBlockedUntil
@@ -210,6 +211,7 @@ func (r *replica) tick() {
 		r.compareLogs()
 		r.maybeProposeChange()
 	case Committing, Serving:
+		r.expireHold()
 		r.unblockCommits()
 		r.checkProgress()
 		r.awaitLearners()

@@ -125,6 +125,8 @@ const (
 	LearnerPaused
 	// SlowNode means that the node Slow delays writes. The finding is about no partition.
 	SlowNode
+	// HoldEnded means that a primary has committed nothing for the time Pause, because of a backup (B1).
+	HoldEnded
 )
 
 // Finding is an observation that the driver counts and logs.
@@ -137,7 +139,7 @@ type Finding struct {
 	Reason      string           // CorruptReplica, LearnerPaused
 	Sender      partition.NodeID // InvalidEntries
 	Learner     partition.NodeID // LearnerPaused
-	Pause       time.Duration    // LearnerPaused
+	Pause       time.Duration    // LearnerPaused, HoldEnded
 	Slow        partition.NodeID // SlowNode
 	AckTime     time.Duration    // SlowNode: how long the node takes to write entries to disk
 }

@@ -136,7 +136,7 @@ func (r *replica) dueAt() Time {
 // any tick. Only a replica in a plain state rests: all of its operations, messages and changes have ended.
 func (r *replica) restsUntil() Time {
 	switch {
-	case len(r.queue)+len(r.waiters)+len(r.leaseWaiters) > 0, r.release.pending, r.isCorrupt():
+	case len(r.queue)+len(r.waiters)+len(r.leaseWaiters) > 0, r.release.pending, r.isCorrupt(), r.isHeld():
 		return NoTime
 	case r.role == Idle && r.state == nil, r.role == Secondary && r.ackDue == ackNone:
 		return never

@@ -1,0 +1,80 @@
+package replica
+
+import (
+	"testing"
+	"time"
+)
+
+// heldCluster returns a cluster whose primary n1 is held with the ID 7, and has a write "put" that waits.
+func heldCluster(t *testing.T) *cluster {
+	t.Helper()
+	c := newCluster(t, 3)
+	c.waitUntilServing("n1")
+	c.advance(time.Second) // the primary rests
+	point, result := c.nodes["n1"].shard.Hold(c.now, 7, 0)
+	if s := c.status("n1"); result != Held || point.Position.Sequence != s.Applied || point.Lineage != s.Lineage {
+		t.Fatalf("hold: got %+v and %q, want the state of %+v", point, result, s)
+	}
+	c.do("n1", c.operation("put", Put, "k", "v"))
+	c.wantNoAnswer("put")
+	return c
+}
+
+func (c *cluster) wantResume(id uint64, want HoldResult) {
+	c.t.Helper()
+	if got := c.nodes["n1"].shard.Resume(c.now, id, 0); got != want {
+		c.t.Errorf("resume %d: got %q, want %q", id, got, want)
+	}
+	c.settle()
+}
+
+func TestHoldStopsOnlyCommits(t *testing.T) { // B1
+	t.Parallel()
+	c := heldCluster(t)
+	if s := c.status("n2"); s.Durable != c.status("n1").Last || c.status("n1").CommitWait.Cause != WaitHold {
+		t.Errorf("got secondary %+v and primary %+v, want the write on disk, waiting for the hold", s, c.status("n1"))
+	}
+	c.do("n1", c.operation("get", Get, "k", ""))
+	c.want("get", NotFound)
+	if _, got := c.nodes["n1"].shard.Hold(c.now, 8, 0); got != HoldBusy {
+		t.Errorf("second hold: got %q, want %q", got, HoldBusy)
+	}
+	if _, got := c.nodes["n2"].shard.Hold(c.now, 7, 0); got != HoldNotServing {
+		t.Errorf("hold of a secondary: got %q, want %q", got, HoldNotServing)
+	}
+	c.wantResume(8, HoldOver)
+	c.wantNoAnswer("put")
+	c.wantResume(7, Held)
+	c.want("put", Done)
+}
+
+func TestHoldEndsWithoutResume(t *testing.T) { // B3
+	t.Parallel()
+	c := heldCluster(t)
+	c.advance(MaxHold / 2)
+	c.wantNoAnswer("put")
+	c.advance(MaxHold)
+	c.want("put", Done)
+	c.wantResume(7, HoldOver)
+}
+
+func TestPausedPrimaryDoesNotConfirmHold(t *testing.T) { // B2
+	t.Parallel()
+	c := heldCluster(t)
+	if got := c.nodes["n1"].shard.Resume(c.now.Add(DefaultTimings().Lease), 7, 0); got != HoldNoLease {
+		t.Errorf("got %q, want %q", got, HoldNoLease)
+	}
+}
+
+func TestHoldLastsAsLongAsPrimary(t *testing.T) { // B3, C6
+	t.Parallel()
+	c := heldCluster(t)
+	c.setPrimary("n1", "n1", "n2", "n3")
+	c.wantNoAnswer("put")
+	c.wantResume(7, Held)
+
+	c = heldCluster(t)
+	c.setPrimary("n2", "n1", "n2", "n3")
+	c.setPrimary("n1", "n1", "n2", "n3")
+	c.wantResume(7, HoldOver)
+}
