@@ -158,6 +158,7 @@ func (p *process) handleFinding(f replica.Finding) {
 	w, n := p.n.w, p.n
 	w.logf("%s finding %d: %s at sequence %d, %d hashes compared, corrupt node %q, slow node %q", n.id, f.Kind, f.Partition, f.Sequence, f.HashCount, f.CorruptNode, f.Slow)
 	switch f.Kind {
+	case replica.HoldEnded: // only the metrics of a node use it
 	case replica.HashesEqual:
 		w.coverage[hashesEqual]++
 	case replica.HashesDiffer:

@@ -177,6 +177,9 @@ var counterNames = [counters]string{
 	watchesResumed:       "watches that continued at a cursor",
 	watchesRestarted:     "watches that had to begin again",
 	changesWatched:       "changes that watches got",
+	instantsFound:        "instants found for backups",
+	holdsOver:            "holds that ended before their resume",
+	holdsWithoutLease:    "holds of primaries without a lease",
 	historiesChecked:     "key histories checked",
 	historiesUndecided:   "key histories not decided in time",
 

@@ -192,6 +192,9 @@ const (
 	watchesResumed
 	watchesRestarted
 	changesWatched
+	instantsFound
+	holdsOver
+	holdsWithoutLease
 	historiesChecked
 	historiesUndecided
 

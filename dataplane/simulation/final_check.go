@@ -26,6 +26,7 @@ func (w *world) checkFinalState() {
 			return
 		}
 	}
+	w.checkBackupProbe()
 	w.checkFullyReplicated()
 	w.checkCorruptRemoved()
 	w.checkCoordinatorsEqual()

@@ -14,16 +14,18 @@ import (
 // replica to apply each entry showed that log. The checks compare every replica and every answer
 // with the ground truth.
 type groundTruth struct {
-	w           *world
-	id          partition.ID
-	log         []*entry.Entry // log[i] has sequence i+1
-	hashes      []uint64       // hashes[i] is the rolling hash after log[i]
-	requests    map[entry.RequestID]uint64
-	idempotent  map[entry.IdempotencyID][]*entry.Entry // the entries that were committed with each Idempotency-Key
-	notApplied  map[entry.RequestID]*call              // calls that were answered "not applied"
-	keys        map[string]*keyHistory
-	lastSeen    uint64   // the newest sequence in an answer that reached a client
-	committedBy *process // the process that committed an entry in this step; nil: none
+	w      *world
+	id     partition.ID
+	log    []*entry.Entry // log[i] has sequence i+1
+	hashes []uint64       // hashes[i] is the rolling hash after log[i]
+	// commitNumbers[i] counts the commits of all partitions up to log[i]. It is void after an unsafe recovery.
+	commitNumbers []uint64
+	requests      map[entry.RequestID]uint64
+	idempotent    map[entry.IdempotencyID][]*entry.Entry // the entries that were committed with each Idempotency-Key
+	notApplied    map[entry.RequestID]*call              // calls that were answered "not applied"
+	keys          map[string]*keyHistory
+	lastSeen      uint64   // the newest sequence in an answer that reached a client
+	committedBy   *process // the process that committed an entry in this step; nil: none
 
 	// The last unsafe recovery. Guarantees from before that recovery no longer hold.
 	recoverySource      partition.NodeID // the node whose copy was chosen
@@ -99,6 +101,7 @@ func (t *groundTruth) checkApplied(by *replicaState, e *entry.Entry) {
 	}
 	t.log, t.hashes, t.committedBy = append(t.log, e), append(t.hashes, by.hash), by.owner
 	w.coverage[entriesCommitted]++
+	t.commitNumbers = append(t.commitNumbers, w.coverage[entriesCommitted])
 	if e.Kind == entry.Noop {
 		w.coverage[noOpEntries]++
 	}

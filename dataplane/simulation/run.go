@@ -87,8 +87,9 @@ func (w *world) start() {
 	w.runOperator()
 }
 
-// probe writes and reads every key through every node.
+// probe writes and reads every key through every node, and begins a backup.
 func (w *world) probe() {
+	w.probeBackup(0)
 	for _, n := range w.regularNodes() {
 		for i := range w.keys {
 			w.probeKey(n, &w.keys[i])

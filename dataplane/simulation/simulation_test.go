@@ -110,7 +110,7 @@ func TestSchedulesMeetRareEvents(t *testing.T) {
 		staleLeaders, staleProposals, raftLeasesLost, commandsLost, oldMapsStreamed, mapStreamsMoved,
 		proposalsDropped, entriesSlowed, learnersGivenUp, slowNodesFound, slowDisksFound,
 		valuesExpired, valuesRefreshed, expiriesKept, listsMade, secondaryLists, transactionsApplied, transactionsDecided,
-		watchesSynced, watchesResumed, watchesRestarted, changesWatched,
+		watchesSynced, watchesResumed, watchesRestarted, changesWatched, instantsFound, holdsOver, holdsWithoutLease,
 		adminRepeated, adminAnswersLost, adminAttemptsLate, adminResultsLate, adminRefused, adminUnknown,
 	} {
 		if sum[c] == 0 {

@@ -65,6 +65,7 @@ type recovery struct {
 	healed         bool // all faults have ended
 	healedAt       instant
 	recoveryPeriod time.Duration // the time from healedAt to the final checks
+	backupErr      error         // the result of the last attempt of probeBackup
 }
 
 // checkState is what the checks remember.
@@ -88,7 +89,11 @@ func newWorld(o Options, adjust func(w *world)) *world {
 	w.removals, w.lostWrongHash = map[removal]int{}, map[partition.ID]bool{}
 	w.trace.text = o.Trace
 	w.drawProfile()
-	w.startFaults, w.recoveryPeriod = w.scheduleFaults, recoveryTime
+	w.startFaults = func() {
+		w.scheduleFaults()
+		w.runBackups()
+	}
+	w.recoveryPeriod, w.backupErr = recoveryTime, errNotDone
 	if w.profile.faultWeights[kindHashCorruption]+w.profile.faultWeights[kindDamagedFile] > 0 {
 		w.recoveryPeriod += replacementTime
 	}

@@ -18,6 +18,7 @@ type edit struct{ file, old, new string }
 const (
 	replicaDir   = "dataplane/replica/"
 	entryDir     = "dataplane/entry/"
+	holdDir      = "dataplane/hold/"
 	routingDir   = "dataplane/routing/"
 	watchDir     = "dataplane/watch/"
 	stateDir     = "coordinator/state/"
@@ -167,6 +168,16 @@ var nodeRules = []rule{
 		{replicaDir + "adopt.go", "		r.fence()\n", "		_ = r\n"},
 		{replicaDir + "adopt.go", "	s.sendQueue, s.unsynced, s.beacons.due = nil, nil, false\n	s.out = Output{Answers: s.out.Answers}\n", ""},
 	}},
+
+	// A backup has one instant.
+	{"B1 a held primary commits", []edit{{replicaDir + "commit.go",
+		"	case r.isHeld():\n", "	case false:\n"}}},
+	{"B2 a primary confirms a hold without its lease", []edit{{replicaDir + "hold.go",
+		"	if !r.hasLease() {\n", "	if false {\n"}}},
+	{"B2 a hold that has ended counts", []edit{{replicaDir + "hold.go",
+		"r.hold.id != id {\n		return HoldOver\n", "r.hold.id != id {\n		return result\n"}}},
+	{"B2 a node resumes before the last one has answered", []edit{{holdDir + "hold.go",
+		"	if a.replies++; a.replies != len(a.holds) {", "	if a.replies++; !q.IsResume {\n		q.IsResume = true\n		return []Request{q}\n	} else if true {"}}},
 
 	// Watches miss no change, and repeat none.
 	{"10 a replica applies entries, and so shows them to watches, before they are committed", []edit{{replicaDir + "follower.go",

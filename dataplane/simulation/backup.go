@@ -1,0 +1,139 @@
+package simulation
+
+import (
+	"errors"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/hold"
+	"github.com/holdfast-io/holdfast/dataplane/replica"
+)
+
+// backupInterval is the mean time between two attempts to find an instant, while faults are injected.
+const backupInterval = 700 * time.Millisecond
+
+var (
+	errNoDriver = errors.New("the node that is to drive the hold does not serve")
+	errNoAnswer = errors.New("no answer")
+	errNotDone  = errors.New("no attempt has ended")
+)
+
+// runBackups makes attempts at random nodes until the faults end. The attempts may overlap.
+func (w *world) runBackups() {
+	if !w.healed {
+		w.findInstant(func(error) {})
+		w.after(w.exponential(backupInterval), w.runBackups)
+	}
+}
+
+// probeBackup repeats attempts as a backup does. After the faults one of them must succeed.
+func (w *world) probeBackup(failed int) {
+	w.findInstant(func(err error) {
+		if w.backupErr = err; err != nil {
+			w.after(hold.RetryAfter(failed+1), func() { w.probeBackup(failed + 1) })
+		}
+	})
+}
+
+// findInstant makes one attempt, and checks its result. If the driver crashes, done is not called.
+func (w *world) findInstant(done func(error)) {
+	n := w.nodes[w.pick(w.profile.nodes)]
+	p := n.process
+	if !n.up || p.isFenced() || p.currentMap == nil || !p.currentMap.Placed() {
+		done(errNoDriver)
+		return
+	}
+	began := w.coverage[entriesCommitted]
+	attempt, requests := hold.Begin(w.random.Uint64(), p.currentMap)
+	var send func([]hold.Request)
+	send = func(requests []hold.Request) {
+		for _, q := range requests {
+			p.askToHold(q, func(answers []hold.Answer, err error) { send(attempt.Reply(q, answers, err)) })
+		}
+		if !attempt.IsDone() {
+			return
+		}
+		points, err := attempt.Result()
+		w.logf("%s ends a hold: %v, error %v", n.id, points, err)
+		if err == nil {
+			w.checkInstant(points, began)
+		}
+		done(err)
+	}
+	p.later(0, func() { send(requests) })
+}
+
+// askToHold sends a request, and calls reply once: with the answers, or after the timeout.
+func (p *process) askToHold(q hold.Request, reply func([]hold.Answer, error)) {
+	w, to, isOpen := p.n.w, p.machineOf(q.To), true
+	once := func(answers []hold.Answer, err error) {
+		if isOpen {
+			isOpen = false
+			reply(answers, err)
+		}
+	}
+	carry := w.net.sendOnce
+	if q.To == p.n.id {
+		to, carry = p.n.index, func(_, _ int, arrive func()) { arrive() }
+	}
+	p.later(q.Timeout(), func() { once(nil, errNoAnswer) })
+	carry(p.n.index, to, func() {
+		if !w.nodes[to].up {
+			return
+		}
+		other := w.nodes[to].process
+		other.later(0, func() {
+			answers := other.answerHold(&q)
+			carry(to, p.n.index, func() { p.later(0, func() { once(answers, nil) }) })
+		})
+	})
+}
+
+func (p *process) answerHold(q *hold.Request) []hold.Answer {
+	w, answers := p.n.w, make([]hold.Answer, len(q.Partitions))
+	for i, id := range q.Partitions {
+		p.shard(id).input(func(g *replica.Shard, now replica.Time) { answers[i] = q.Answer(g, now, id) })
+		switch answers[i].Result {
+		case replica.HoldOver:
+			w.coverage[holdsOver]++
+		case replica.HoldNoLease:
+			w.coverage[holdsWithoutLease]++
+		default:
+		}
+	}
+	w.logf("%s answers %+v with %+v", p.n.id, *q, answers)
+	return answers
+}
+
+// checkInstant checks that all partitions stood at the points at the same time, during the attempt. Time is counted
+// in the commits of all partitions here, because several may have the same virtual instant. The attempt began
+// after the commit with the number began.
+func (w *world) checkInstant(points []replica.Point, began uint64) {
+	w.coverage[instantsFound]++
+	from, until := began, uint64(math.MaxUint64)
+	for id, p := range points {
+		t, at := w.truth[id], p.Position.Sequence
+		if t.recoveredAt != never {
+			continue // an unsafe recovery has replaced the partition's history
+		}
+		if at == 0 || at > uint64(len(t.log)) || t.log[at-1].Position != p.Position || t.log[at-1].LoggedAt > p.Now ||
+			t.hashes[at-1] != p.Hash && !w.hadCorruptHash(t.id) {
+			w.fail("a backup has %s at %+v, which is no committed state", t.id, p)
+			return
+		}
+		if from = max(from, t.commitNumbers[at-1]); at < uint64(len(t.log)) {
+			until = min(until, t.commitNumbers[at])
+		}
+	}
+	if from >= until {
+		w.fail("a backup has the partitions at %+v, where they never stood together during its hold: it needs commit %d of the cluster, and lacks commit %d", points, from, until)
+	}
+}
+
+// checkBackupProbe checks that a backup was possible after the faults.
+func (w *world) checkBackupProbe() {
+	if w.backupErr != nil && !slices.ContainsFunc(w.truth, func(t *groundTruth) bool { return w.dataLossExpected(t.id) || w.hasOnlyDamagedReplicas(t.id) }) {
+		w.fail("NOT SERVING: no backup found an instant %v after the last fault: %v", w.recoveryPeriod, w.backupErr)
+	}
+}
