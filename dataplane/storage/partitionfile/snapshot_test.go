@@ -63,7 +63,7 @@ func TestSnapshotValuesMustBeInOrder(t *testing.T) {
 		r := newWriter(t, at)
 		write := func(i *chunkItem) {
 			end.totals.add(i)
-			err = errors.Join(err, r.Write(disk.AppendChecksum(appendItem(beginChunk(r.nextChunk, 0), i), 0)))
+			err = errors.Join(err, r.Write(disk.AppendChecksum(appendItem(beginChunk(r.decoder.nextChunk, 0), i), 0)))
 		}
 		write(&chunkItem{kind: itemHeader, header: snapshotHeader{partition: 1, lineage: lineage, applied: at}})
 		for _, k := range keys {
