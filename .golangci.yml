@@ -339,6 +339,26 @@ linters:
             - github.com/holdfast-io/holdfast/dataplane/peer$
             - github.com/holdfast-io/holdfast/dataplane/replica$
             - github.com/holdfast-io/holdfast/dataplane/storage$
+        hold:
+          list-mode: lax
+          files: ["**/dataplane/hold/*.go", "!$test"]
+          deny: *project
+          allow:
+            - github.com/holdfast-io/holdfast/partition$
+            - github.com/holdfast-io/holdfast/dataplane/replica$
+        capture:
+          list-mode: lax
+          files: ["**/dataplane/capture/*.go", "!$test"]
+          deny: *project
+          allow:
+            - github.com/holdfast-io/holdfast/partition$
+            - github.com/holdfast-io/holdfast/dataplane/codec$
+            - github.com/holdfast-io/holdfast/dataplane/entry$
+            - github.com/holdfast-io/holdfast/dataplane/hold$
+            - github.com/holdfast-io/holdfast/dataplane/replica$
+            - github.com/holdfast-io/holdfast/dataplane/storage/partitionfile$
+            - github.com/holdfast-io/holdfast/dataplane/watch$
+            - github.com/holdfast-io/holdfast/dataplane/wire$
         executor:
           list-mode: lax
           files: ["**/dataplane/executor/*.go", "!$test"]
@@ -347,6 +367,7 @@ linters:
             - github.com/holdfast-io/holdfast/partition$
             - github.com/holdfast-io/holdfast/transport$
             - github.com/holdfast-io/holdfast/coordinator/mapclient$
+            - github.com/holdfast-io/holdfast/dataplane/hold$
             - github.com/holdfast-io/holdfast/dataplane/entry$
             - github.com/holdfast-io/holdfast/dataplane/listing$
             - github.com/holdfast-io/holdfast/dataplane/metrics$
@@ -378,6 +399,7 @@ linters:
             - github.com/holdfast-io/holdfast/transport/httpguard$
             - github.com/holdfast-io/holdfast/transport/httpaccess$
             - github.com/holdfast-io/holdfast/transport/httpprofile$
+            - github.com/holdfast-io/holdfast/dataplane/capture$
             - github.com/holdfast-io/holdfast/dataplane/entry$
             - github.com/holdfast-io/holdfast/dataplane/listing$
             - github.com/holdfast-io/holdfast/dataplane/metrics$
@@ -433,6 +455,7 @@ linters:
           deny: *project
           allow:
             - github.com/holdfast-io/holdfast/partition$
+            - github.com/holdfast-io/holdfast/dataplane/hold$
             - github.com/holdfast-io/holdfast/dataplane/entry$
             - github.com/holdfast-io/holdfast/dataplane/listing$
             - github.com/holdfast-io/holdfast/dataplane/history$
@@ -694,6 +717,7 @@ linters:
             - "**/partition/*.go"
             - "**/dataplane/codec/*.go"
             - "**/dataplane/entry/*.go"
+            - "**/dataplane/hold/*.go"
             - "**/dataplane/replica/*.go"
             - "**/dataplane/routing/*.go"
             - "**/coordinator/state/*.go"
@@ -741,7 +765,7 @@ linters:
     warn-unused: false
     rules:
       # The clock is forbidden in the pure packages only (their tests included).
-      - path-except: ^(access|partition|dataplane/entry|dataplane/replica|dataplane/routing|coordinator/state|coordinator/liveness|coordinator/rebalance|coordinator/ownership)/
+      - path-except: ^(access|partition|dataplane/entry|dataplane/hold|dataplane/replica|dataplane/routing|coordinator/state|coordinator/liveness|coordinator/rebalance|coordinator/ownership)/
         linters: [forbidigo]
         text: a pure package is told the time
       # Commands are what standard output and exit codes are for.

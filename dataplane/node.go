@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 
 	"github.com/holdfast-io/holdfast/coordinator/datadir"
+	"github.com/holdfast-io/holdfast/dataplane/capture"
 	"github.com/holdfast-io/holdfast/dataplane/executor"
 	"github.com/holdfast-io/holdfast/dataplane/gateway"
 	"github.com/holdfast-io/holdfast/dataplane/history"
@@ -42,6 +43,7 @@ type DataNode struct {
 	closeListener func() error // the function closes listener once
 	links         *peer.Links
 	snapshots     snapshots
+	captures      *capture.Server // answers the requests of backups
 	gateway       *gateway.Gateway
 	http          net.Listener
 	httpClient    *httprelay.Client // calls the HTTP ports of other servers
@@ -59,7 +61,8 @@ type DataNode struct {
 	leaving leaving
 	fence   fence
 
-	findings findings
+	findings    findings
+	longestHold atomic.Int64 // the time.Duration of the longest hold of a primary
 
 	failOnce  sync.Once
 	failed    context.Context // fail ends the context, with the reason as its cause
@@ -124,6 +127,7 @@ func start(ctx context.Context, c Config, join joinFunc) (*DataNode, error) {
 		started: make(chan struct{}), stop: make(chan struct{}),
 		leaving: leaving{done: make(chan struct{})}, lists: newListSlots(), httpClient: httprelay.NewClient(c.Certificates, c.DialHTTP),
 	}
+	n.captures = capture.NewServer(captureNode{backend{n}})
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.failed, n.setFailed = context.WithCancelCause(context.Background())
 	n.fence.ctx, n.fence.cancel = context.WithCancel(n.ctx)
@@ -203,7 +207,7 @@ func (n *DataNode) serveHTTP(context.Context) error {
 		return fmt.Errorf("listen on HTTP address %s: %w", n.cfg.HTTPAddr, err)
 	}
 	n.gateway, err = gateway.New(gateway.Options{
-		Backend: backend{n}, HTTPClient: n.httpClient, NodeConfig: n.cfg, StorageAdmin: storageAdmin{n.storage}, Limits: n.cfg.Limits, Logger: n.cfg.Logger,
+		Backend: backend{n}, HTTPClient: n.httpClient, NodeConfig: n.cfg, StorageAdmin: storageAdmin{n.storage}, Capture: n.captures.Call, Limits: n.cfg.Limits, Logger: n.cfg.Logger,
 		Registerer: n.cfg.Registerer, Gatherer: n.cfg.Gatherer, Version: n.cfg.Version,
 		Certificates: n.cfg.Certificates, Insecure: n.cfg.Insecure, Authorization: n.cfg.Authorization,
 		Hosts: slices.Concat(n.cfg.AllowedHosts, []string{n.cfg.HTTPAddr, n.cfg.AdvertiseHTTPAddr}),

@@ -51,6 +51,11 @@ func (n peerNode) readForwarded(op replica.Operation, reply func(body []byte)) {
 // Snapshots implements peer.Handler.
 func (n peerNode) Snapshots() peer.SnapshotReceiver { return n.snapshots.receiver }
 
+// Capture implements peer.Handler.
+func (n peerNode) Capture(request []byte, reply func(body []byte)) {
+	n.workers.Go(func() { reply(n.captures.Answer(request)) })
+}
+
 // listWait is how long another node's request for a page waits for a slot. The other node then asks
 // again, so abandoned requests do not pile up.
 const listWait = time.Second
@@ -87,7 +92,7 @@ func (n *DataNode) awaitChanges(ctx context.Context, p *watch.Poll) *watch.PollR
 	for isFirst := true; ; isFirst = false {
 		changed := n.history.Changed()
 		if isFirst || ctx.Err() != nil || n.hasNews(p) {
-			if r, isNews := n.changesOf(p); isNews || ctx.Err() != nil {
+			if r, isNews := n.changesOf(p, maxPollBytes); isNews || ctx.Err() != nil {
 				return r
 			}
 		}
@@ -112,13 +117,13 @@ func (n *DataNode) hasNews(p *watch.Poll) bool {
 }
 
 // changesOf returns what this node's replicas know of followed partitions, and whether any of that
-// knowledge is new.
-func (n *DataNode) changesOf(p *watch.Poll) (r *watch.PollResult, isNews bool) {
+// knowledge is new. The result ends with the batch that passes maxBytes.
+func (n *DataNode) changesOf(p *watch.Poll, maxBytes int) (r *watch.PollResult, isNews bool) {
 	r = &watch.PollResult{}
 	size := 0
 	for i := range p.Partitions {
 		f := &p.Partitions[i]
-		if size > maxPollBytes {
+		if size > maxBytes {
 			r.Others = append(r.Others, f.Partition)
 			continue
 		}

@@ -86,6 +86,9 @@ func (n *DataNode) registerGauges() {
 			return float64(waiting)
 		}},
 		{"watch_history_bytes", "Bytes of the newest changes that are kept for watches.", func() float64 { return float64(n.history.Bytes()) }},
+		{"longest_hold_seconds", "The longest time for which a backup has stopped the commits of a primary on this node, since the node's start.", func() float64 {
+			return time.Duration(n.longestHold.Load()).Seconds()
+		}},
 		{"slow_nodes", "Nodes whose disk or process delays the writes of this node's primaries. This node is counted if its own disk is slow.", func() float64 { return float64(len(n.executors.SlowNodes())) }},
 		{"corrupt_replicas", "Corrupt replicas on this node that are not replaced yet.", func() float64 { return float64(len(n.corruptReplicas())) }},
 		{"map_version", "Version of the newest map that all executors have.", func() float64 { return float64(n.executors.MapStamp().Version) }},
@@ -98,6 +101,8 @@ func (n *DataNode) registerGauges() {
 func (n replicaHost) Report(f replica.Finding) {
 	attrs := []any{slog.String("partition", f.Partition.String()), slog.Uint64("sequence", f.Sequence)}
 	switch f.Kind {
+	case replica.HoldEnded:
+		n.recordHold(f.Pause)
 	case replica.HashesEqual:
 		n.metrics.HashesEqual.Inc()
 	case replica.HashesDiffer:

@@ -189,6 +189,7 @@ func (n *DataNode) close() error {
 	}
 	close(n.stop)
 	n.workers.Wait()
+	n.captures.Close()
 	if n.links != nil {
 		n.links.Close()
 	}

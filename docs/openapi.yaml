@@ -796,6 +796,36 @@ paths:
         "500": { $ref: "#/components/responses/DiskFailed" }
         default: { $ref: "#/components/responses/AnyRequest" }
 
+  /v1/capture:
+    post:
+      operationId: capture
+      x-right: admin
+      summary: Read a part of the cluster for a backup
+      description: Only `holdfast` itself sends it. Any node accepts it, and asks the others.
+      tags: [nodes]
+      requestBody:
+        required: true
+        description: Up to 2 MiB.
+        content:
+          application/octet-stream:
+            schema: { type: string, format: binary }
+      responses:
+        "200":
+          description: The reply, or the reason why the node that has the replica did not answer.
+          headers: *serverHeaders
+          content:
+            application/octet-stream:
+              schema: { type: string, format: binary }
+        "400":
+          description: The request is malformed, of another version, or for another cluster.
+          headers: *serverHeaders
+          content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [bad-body] } } } } }
+        "408": { $ref: "#/components/responses/RequestTimeout" }
+        "413": { $ref: "#/components/responses/ValueTooLarge", description: The body has more than 2 MiB. }
+        "429": { $ref: "#/components/responses/Overloaded" }
+        "503": { $ref: "#/components/responses/NotReady" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
   # Admin commands
 
   /v1/nodes/{id}/drain:

@@ -2,8 +2,10 @@ package executor
 
 import (
 	"slices"
+	"sync"
 
 	"github.com/holdfast-io/holdfast/coordinator/mapclient"
+	"github.com/holdfast-io/holdfast/dataplane/hold"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/dataplane/storage"
 	"github.com/holdfast-io/holdfast/partition"
@@ -83,6 +85,27 @@ func (s Set) GrantsSettled() bool {
 		}
 	}
 	return true
+}
+
+// Hold passes a request to the replicas of its partitions, and waits for their answers. The executors work at
+// the same time. One that has stopped refuses.
+func (s Set) Hold(q *hold.Request) []hold.Answer {
+	answers := make([]hold.Answer, len(q.Partitions))
+	var asking sync.WaitGroup
+	for _, e := range s {
+		asking.Go(func() {
+			e.ask(func(t replica.Time) bool {
+				for i, id := range q.Partitions {
+					if s.Of(id) == e {
+						answers[i] = q.Answer(e.touch(replica.ShardOf(id)), t, id)
+					}
+				}
+				return true
+			})
+		})
+	}
+	asking.Wait()
+	return answers
 }
 
 // Replicas returns the replicas of all executors, for a registration with the coordinators. Unless

@@ -299,7 +299,7 @@ type testNode struct {
 func serve(t testing.TB, f *fakeBackend, limits Limits, configure ...func(*Options)) *testNode {
 	t.Helper()
 	registry := prometheus.NewRegistry()
-	o := Options{Backend: f, StorageAdmin: &fakeStorage{}, Limits: limits, Registerer: registry, Gatherer: registry, Hosts: []string{"a", "x"}, Logger: f.log}
+	o := Options{Backend: f, StorageAdmin: &fakeStorage{}, Capture: func(context.Context, []byte) ([]byte, error) { return nil, nil }, Limits: limits, Registerer: registry, Gatherer: registry, Hosts: []string{"a", "x"}, Logger: f.log}
 	for _, c := range configure {
 		c(&o)
 	}

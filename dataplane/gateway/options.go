@@ -9,6 +9,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/holdfast-io/holdfast/dataplane/capture"
 	"github.com/holdfast-io/holdfast/transport/certs"
 	"github.com/holdfast-io/holdfast/transport/httpaccess"
 	"github.com/holdfast-io/holdfast/transport/httprelay"
@@ -76,6 +77,7 @@ type Options struct {
 	Backend      Backend
 	StorageAdmin StorageAdmin      // if this is nil, the gateway has no routes for storage commands
 	HTTPClient   *httprelay.Client // calls other servers; if this is nil, the paths of coordinators get 404
+	Capture      capture.Call      // answers the requests of backups; if this is nil, there is no such route
 	Limits       Limits
 	NodeConfig   any                   // is the struct that /v1/debug/settings shows, or nil
 	Registerer   prometheus.Registerer // gets the gateway's metrics, and may be nil

@@ -6,6 +6,7 @@ import (
 	"github.com/go-chi/chi/v5"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"github.com/holdfast-io/holdfast/dataplane/capture"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/docs"
 	"github.com/holdfast-io/holdfast/transport/httpaccess"
@@ -52,6 +53,9 @@ func (g *Gateway) addRoutes(o Options) {
 		routes.Add("GET /metrics", httpaccess.CanView, promhttp.HandlerFor(o.Gatherer, promhttp.HandlerOpts{MaxRequestsInFlight: httpguard.MaxConcurrentScrapes}).ServeHTTP)
 	}
 	g.status.AddRoutes(routes)
+	if o.Capture != nil {
+		routes.Add("POST "+capture.Path, httpaccess.CanBackUp, g.captureHandler(o.Capture))
+	}
 	if o.StorageAdmin != nil {
 		addStorageRoutes(routes, o.StorageAdmin)
 	}

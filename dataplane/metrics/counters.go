@@ -23,6 +23,7 @@ type Counters struct {
 	ReplicasCorrupted prometheus.Counter // the replicas that were quarantined
 	HashesEqual       prometheus.Counter
 	HashesDiffer      prometheus.Counter
+	Holds             prometheus.Histogram   // how long backups have held primaries, in seconds
 	snapshots         *prometheus.CounterVec // the labels are direction and outcome
 
 	CoordinatorConnected *prometheus.GaugeVec // the label is the coordinator's address
@@ -71,6 +72,7 @@ func NewCounters(r *Registry, messageKinds []string) *Counters {
 		LearnersGivenUp:     r.Counter("learners_given_up_total", "How often a learner was paused because it was slower than the writes."),
 		ReplicasDeleted:     r.Counter("replicas_deleted_total", "Replicas deleted because their partition moved to another node."),
 		ReplicasCorrupted:   r.Counter("replicas_quarantined_total", "Corrupt replicas that were quarantined, to be copied from another node."),
+		Holds:               r.Histogram("hold_seconds", "How long backups have stopped the commits of primaries. Each primary counts.", []float64{0.002, 0.01, 0.05, 0.1, 0.25}),
 		snapshots:           r.CounterVec("snapshots_total", "Snapshots of partitions, by direction (in, out) and outcome.", "direction", "outcome"),
 		CoordinatorConnected: r.GaugeVec("coordinator_connected",
 			"1 if this node is connected to the coordinator at that address, otherwise 0.", "addr"),

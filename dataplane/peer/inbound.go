@@ -1,6 +1,7 @@
 package peer
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -217,6 +218,8 @@ func (h *inboundHandler) Request(c transport.Conn, body []byte, reply func(body 
 	switch {
 	case h.node.Fenced() != nil || ok && !h.isInMap(c, s): // the sender tries another node
 		reply(nil)
+	case ok && wire.IsCapture(body):
+		h.node.Capture(bytes.Clone(body), reply)
 	case ok && s.class == Large && wire.IsListRequest(body):
 		h.list(s, body, reply)
 	case ok && s.class == Large && wire.IsPoll(body):

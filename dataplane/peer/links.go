@@ -170,24 +170,12 @@ func release(frame *[]byte) {
 // all of them if there is no answer. List waits for half of the time until the end of ctx, so that there
 // is time to ask another node.
 func (l *Links) List(ctx context.Context, to partition.NodeID, q *listing.Query, partitions []partition.ID) (listing.Page, []partition.ID) {
-	link := l.Get(to, Large)
-	deadline, ok := ctx.Deadline()
-	if link == nil || !ok {
-		return listing.Page{}, partitions
-	}
-	replies := make(chan []byte, 1)
-	link.Call(wire.AppendListRequest(nil, q, partitions), time.Until(deadline)/2, func(reply []byte, err error) {
-		if err != nil {
-			reply = nil
+	if deadline, ok := ctx.Deadline(); ok {
+		if reply, err := l.Call(ctx, to, Large, wire.AppendListRequest(nil, q, partitions), time.Until(deadline)/2); err == nil {
+			if page, others, err := wire.DecodePage(reply); err == nil {
+				return page, others
+			}
 		}
-		replies <- bytes.Clone(reply)
-	})
-	select {
-	case reply := <-replies:
-		if page, others, err := wire.DecodePage(reply); err == nil {
-			return page, others
-		}
-	case <-ctx.Done():
 	}
 	return listing.Page{}, partitions
 }
@@ -213,6 +201,31 @@ func (l *Links) Poll(to partition.NodeID, p *watch.Poll, done func(*watch.PollRe
 		}
 		done(r)
 	})
+}
+
+// errRefused is the error of an empty reply.
+var errRefused = errors.New("the node refuses requests")
+
+// Call sends a request to another node, and waits for the reply, which the caller owns.
+func (l *Links) Call(ctx context.Context, to partition.NodeID, c Class, request []byte, timeout time.Duration) ([]byte, error) {
+	link := l.Get(to, c)
+	if link == nil {
+		return nil, transport.ErrDown
+	}
+	var reply []byte
+	done := make(chan error, 1)
+	link.Call(request, timeout, func(body []byte, err error) {
+		if reply = bytes.Clone(body); err == nil && len(body) == 0 {
+			err = errRefused
+		}
+		done <- err
+	})
+	select {
+	case err := <-done:
+		return reply, err
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
 }
 
 // SetMap dials the nodes that are new in the map. SetMap closes the links to nodes that are gone, or

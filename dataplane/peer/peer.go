@@ -33,7 +33,7 @@ const (
 	// Large connections carry entries and forwarded operations with large values, so that small messages
 	// do not wait behind large ones.
 	Large
-	// Bulk connections carry snapshots.
+	// Bulk connections carry snapshots, and what backups read.
 	Bulk
 	lastClass = Bulk
 )
@@ -85,6 +85,8 @@ type Handler interface {
 	List(q *listing.Query, partitions []partition.ID, done func(listing.Page, []partition.ID))
 	// Poll waits for changes of followed partitions. The backend calls done once, on another goroutine.
 	Poll(p *watch.Poll, done func(*watch.PollResult))
+	// Capture answers a request of a backup. The backend keeps the request, and calls reply once, on another goroutine.
+	Capture(request []byte, reply func(body []byte))
 	// Snapshots returns the receiver of the snapshots that other nodes send.
 	Snapshots() SnapshotReceiver
 }

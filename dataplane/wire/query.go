@@ -155,6 +155,12 @@ func walkPollResult(w *codec.Walker, r *watch.PollResult) {
 	}
 }
 
+// CaptureRequest is the first byte of a request of a backup: see listRequest. Package capture encodes the rest.
+const CaptureRequest = 0x82
+
+// IsCapture reports whether a request belongs to a backup.
+func IsCapture(b []byte) bool { return len(b) > 0 && b[0] == CaptureRequest }
+
 func walkPartitions(w *codec.Walker, list *[]partition.ID) {
 	for id := range codec.List(w, list, "partitions") {
 		codec.Uint(w, id, "partition")

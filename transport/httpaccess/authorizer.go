@@ -225,7 +225,8 @@ func (a *Authorizer) Require(right Right, next http.HandlerFunc) http.HandlerFun
 			return
 		}
 		r = r.WithContext(context.WithValue(r.Context(), sessionKey{}, s))
-		if right.capability < access.Operate || r.Method == http.MethodGet || r.Method == http.MethodHead {
+		if right.capability < access.Operate || r.Method == http.MethodGet || r.Method == http.MethodHead ||
+			right.isRepeated && a.refusals.isRepetition(s.caller.String()) {
 			next(w, r)
 			return
 		}

@@ -323,6 +323,23 @@ func TestAuditLog(t *testing.T) {
 	}
 }
 
+func TestBackupIsAuditedOnceAMinute(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := newTestServer(t, Settings{}, 0)
+		served := 0
+		handler := s.Require(CanBackUp, func(http.ResponseWriter, *http.Request) { served++ })
+		admin := WithIdentity(t.Context(), access.Identity{Name: "client/admin"})
+		for range 4 {
+			handler(httptest.NewRecorder(), httptest.NewRequestWithContext(admin, "POST", "/v1/capture", http.NoBody))
+			<-time.After(refusalWindow / 2)
+		}
+		if got := s.audited(t); served != 4 || strings.Count(got, "\n") != 2 {
+			t.Errorf("got %d requests and %s, want 4 requests in 2 lines", served, got)
+		}
+	})
+}
+
 // The audit log names what a caller claims to be, and never the secret of a token.
 func TestAuditedRefusals(t *testing.T) {
 	t.Parallel()

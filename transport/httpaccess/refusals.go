@@ -39,6 +39,9 @@ type refusals struct {
 	mu     sync.Mutex
 	closed bool
 	from   map[string]*window
+
+	callers      map[string]bool // see isRepetition
+	callersSince time.Time
 }
 
 // window has what was refused of one address.
@@ -80,6 +83,18 @@ func (f *refusals) note(address string, isFailure bool, err error, attributes fu
 	if w.refused++; w.refused <= auditedRefusals {
 		f.audit.Warn("refused", attributes(slog.Any("err", err))...)
 	}
+}
+
+// isRepetition reports whether it was called for the same caller in the present window.
+func (f *refusals) isRepetition(caller string) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if time.Since(f.callersSince) >= refusalWindow {
+		f.callers, f.callersSince = map[string]bool{}, time.Now()
+	}
+	isKnown := f.callers[caller]
+	f.callers[caller] = true
+	return isKnown
 }
 
 // noteCertificate counts a refused certificate, and reports whether the server's log may have a line for the certificate.

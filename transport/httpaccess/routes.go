@@ -14,6 +14,7 @@ import (
 type Right struct {
 	isPublic   bool
 	needsToken bool
+	isRepeated bool // one command makes thousands of requests, so the audit log has a caller once a minute
 	capability access.Capability
 }
 
@@ -26,6 +27,7 @@ var (
 	CanView    = Right{capability: access.View}
 	CanOperate = Right{capability: access.Operate}
 	CanAdmin   = Right{capability: access.Admin}
+	CanBackUp  = Right{capability: access.Admin, isRepeated: true}
 )
 
 // Routes adds routes to a router. No route can be added without its right.

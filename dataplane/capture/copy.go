@@ -1,0 +1,125 @@
+package capture
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+const (
+	// patience is how long all requests for a partition may fail. It covers a failover, and the restart of a node.
+	patience = 2 * time.Minute
+	// maxCopies is how often a partition's copy may begin.
+	maxCopies = 10
+	// avoidFor is how long Run prefers other replicas to those of a node that has failed.
+	avoidFor = 30 * time.Second
+)
+
+// stage is how far the copy of a partition is.
+type stage uint8
+
+const (
+	unread    stage = iota // the partition needs a snapshot, and has no piece of it
+	comparing              // no replica has said yet whether the previous copy is still up to date
+	copying                // the snapshot has begun, and entries follow it
+	copied                 // only entries follow
+)
+
+// partitionCopy is the progress of one partition.
+type partitionCopy struct {
+	id        partition.ID
+	stage     stage
+	continues bool   // the copy begins with the previous one
+	restarts  int    // replies from before a restart are void
+	at        Point  // the state after the last entry that was taken, without the time
+	entries   []byte // a piece that is not written yet
+
+	source       *source
+	turn         int       // the index of source among the partition's replicas
+	misses       int       // how many replicas in a row have lacked the next entries
+	behindSince  time.Time // since then no reply has had all entries; zero: the last one had
+	failingSince time.Time // since then all requests have failed; zero: the last one has not
+	retryAt      time.Time // no snapshot begins before then
+}
+
+// source is a node that has replicas.
+type source struct {
+	node        partition.NodeID
+	failedAt    time.Time
+	isAsked     bool      // a request for entries is on its way
+	askedAt     time.Time // when the last one ended, or there was nothing to ask
+	announcedAt time.Time // when the last one began
+	hasMore     bool      // the last reply had no room for all entries
+}
+
+func (r *run) source(node partition.NodeID) *source {
+	if r.sources[node] == nil {
+		r.sources[node] = &source{node: node}
+	}
+	return r.sources[node]
+}
+
+// choose gives a copy the next in-sync replica whose node has not failed lately, or else just the next. The
+// primary comes last. Without an in-sync replica, the node that gets the request fails it.
+func (r *run) choose(c *partitionCopy) {
+	replicas := r.layout.replicas[c.id]
+	if len(replicas) == 0 {
+		c.source = r.source("")
+		return
+	}
+	at := func(turn int) *source { return r.source(r.layout.nodes[replicas[turn%len(replicas)]]) }
+	for i := range replicas {
+		if time.Since(at(c.turn+i).failedAt) >= avoidFor {
+			c.turn += i
+			break
+		}
+	}
+	c.source = at(c.turn)
+}
+
+// chooseNext gives a copy another replica, if there is one.
+func (r *run) chooseNext(c *partitionCopy) {
+	r.isLayoutStale = true
+	c.turn++
+	r.choose(c)
+}
+
+// isNodeError reports whether the node that was to answer has failed, and not the way to the cluster.
+func isNodeError(err error) bool {
+	_, ok := errors.AsType[nodeError](err)
+	return ok
+}
+
+// noteFailure records that a request for a partition has failed. The run ends if that has gone on for too long.
+func (r *run) noteFailure(c *partitionCopy, from *source, err error) {
+	if c.failingSince.IsZero() {
+		c.failingSince = time.Now()
+	}
+	if time.Since(c.failingSince) >= patience {
+		r.stop(fmt.Errorf("no replica of %s could be read for %v; the last attempt was at node %q: %w", c.id, patience, from.node, err))
+	}
+}
+
+// restart makes a partition wait for a new snapshot, from another replica. The instant is void then, because the
+// snapshot may be later.
+func (r *run) restart(c *partitionCopy, reason error) {
+	if c.stage != unread {
+		if c.restarts++; c.restarts >= maxCopies {
+			r.stop(fmt.Errorf("%s was copied %d times in vain: %w", c.id, c.restarts, reason))
+		}
+		r.Logger.Info("copy for the backup broken off; copying the partition again", slog.String("partition", c.id.String()), slog.Any("err", reason))
+	}
+	if i := slices.IndexFunc(r.transfers, func(t *transfer) bool { return t.copy == c }); i >= 0 {
+		r.release(r.transfers[i])
+		r.transfers = slices.Delete(r.transfers, i, i+1)
+	}
+	r.unwritten -= len(c.entries)
+	c.stage, c.continues, c.entries, c.misses, c.behindSince = unread, false, nil, 0, time.Time{}
+	c.retryAt = time.Now().Add(retryPause << min(c.restarts, 4))
+	r.chooseNext(c)
+	r.waiting, r.points = append(r.waiting, c), nil
+}

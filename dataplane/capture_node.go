@@ -1,0 +1,48 @@
+package dataplane
+
+import (
+	"context"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/capture"
+	"github.com/holdfast-io/holdfast/dataplane/hold"
+	"github.com/holdfast-io/holdfast/dataplane/peer"
+	"github.com/holdfast-io/holdfast/dataplane/watch"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// captureNode is the part of the node that backups use. The embedded backend has the methods Self and Map.
+type captureNode struct{ backend }
+
+// Ask implements capture.Node. A hold must not wait behind snapshots.
+func (n captureNode) Ask(ctx context.Context, to partition.NodeID, request []byte, isUrgent bool, timeout time.Duration) ([]byte, error) {
+	class := peer.Bulk
+	if isUrgent {
+		class = peer.Data
+	}
+	return n.links.Call(ctx, to, class, request, timeout)
+}
+
+// Hold implements capture.Node.
+func (n captureNode) Hold(q *hold.Request) []hold.Answer { return n.executors.Hold(q) }
+
+// Changes implements capture.Node. A backup needs as much history as a watch.
+func (n captureNode) Changes(p *watch.Poll, maxBytes int) *watch.PollResult {
+	n.history.MarkWatched()
+	r, _ := n.changesOf(p, maxBytes)
+	return r
+}
+
+// Snapshot implements capture.Node.
+func (n captureNode) Snapshot(id partition.ID) (capture.Snapshot, error) {
+	n.history.MarkWatched()
+	return n.storage.Snapshot(id)
+}
+
+// recordHold counts a hold that has ended. Any executor may call recordHold.
+func (n *DataNode) recordHold(d time.Duration) {
+	n.metrics.Holds.Observe(d.Seconds())
+	for longest := n.longestHold.Load(); int64(d) > longest; longest = n.longestHold.Load() {
+		n.longestHold.CompareAndSwap(longest, int64(d))
+	}
+}

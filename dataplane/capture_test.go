@@ -1,0 +1,344 @@
+package dataplane
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"maps"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/holdfast-io/holdfast/dataplane/capture"
+	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/dataplane/hold"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/waittest"
+)
+
+// captured is a capture in memory.
+type captured struct {
+	*capture.Result
+	snapshots, entries map[partition.ID][][]byte
+	begun              int // how many copies have begun
+}
+
+// captureCall returns a Call that uses the HTTP interface of a node.
+func (c *testCluster) captureCall(at partition.NodeID) capture.Call {
+	return func(ctx context.Context, body []byte) ([]byte, error) {
+		request, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+c.node(at).HTTPAddr()+capture.Path, bytes.NewReader(body))
+		if err != nil {
+			return nil, err
+		}
+		response, err := c.client.Do(request)
+		if err != nil {
+			return nil, err
+		}
+		defer response.Body.Close()
+		if response.StatusCode != http.StatusOK {
+			return nil, errors.New(response.Status)
+		}
+		return io.ReadAll(response.Body)
+	}
+}
+
+// capture runs a capture. previous may be nil. onPiece, which may be nil too, sees each piece.
+func (c *testCluster) capture(call capture.Call, rate int64, previous *captured, onPiece func(capture.Piece)) *captured {
+	c.t.Helper()
+	got := &captured{snapshots: map[partition.ID][][]byte{}, entries: map[partition.ID][][]byte{}}
+	o := capture.Options{Rate: rate}
+	if previous != nil {
+		o.Previous, got.snapshots, got.entries = previous.Result, maps.Clone(previous.snapshots), maps.Clone(previous.entries)
+	}
+	var err error
+	got.Result, err = capture.Run(c.t.Context(), call, o, func(p capture.Piece) error {
+		if p.IsFirst {
+			got.begun++
+			got.snapshots[p.Partition], got.entries[p.Partition] = nil, nil
+		}
+		list := got.snapshots
+		if p.IsEntries {
+			list = got.entries
+		}
+		if list[p.Partition] = append(slices.Clip(list[p.Partition]), p.Data); onPiece != nil {
+			onPiece(p)
+		}
+		return nil
+	})
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	return got
+}
+
+func eachPiece(pieces [][]byte) iter.Seq2[[]byte, error] {
+	return func(yield func([]byte, error) bool) {
+		for i := 0; i < len(pieces) && yield(pieces[i], nil); i++ {
+		}
+	}
+}
+
+// contents decodes all partitions.
+func (c *captured) contents(t *testing.T) (values map[string]capture.Value, results []capture.Remembered) {
+	t.Helper()
+	values = map[string]capture.Value{}
+	for i, at := range c.Points {
+		id, last := partition.ID(i), ""
+		err := capture.Decode(id, at, eachPiece(c.snapshots[id]), eachPiece(c.entries[id]), capture.Visitor{
+			Value: func(v capture.Value) error {
+				if string(v.Key) <= last {
+					t.Errorf("%s: got key %s after %s", id, v.Key, last)
+				}
+				last, v.Value = string(v.Key), bytes.Clone(v.Value)
+				values[last] = v
+				return nil
+			},
+			Remembered: func(r capture.Remembered) error { results = append(results, r); return nil },
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	return values, results
+}
+
+// countUp writes 1, 2, 3 and so on to some keys in turn, each after the one before was acknowledged, until stop.
+func (c *testCluster) countUp(keys int) (acknowledged *atomic.Int64, stop func()) {
+	ctx, cancel := context.WithCancel(context.Background())
+	acknowledged = new(atomic.Int64)
+	var writer sync.WaitGroup
+	writer.Go(func() {
+		for i := 1; ctx.Err() == nil; i++ {
+			if status, body := c.do("n1", http.MethodPut, fmt.Sprint("number-", i%keys), fmt.Append(nil, i)); status/100 != 2 {
+				c.t.Errorf("put %d: got %d %s, want 2xx", i, status, body)
+				return
+			}
+			acknowledged.Store(int64(i))
+			<-time.After(20 * time.Millisecond)
+		}
+	})
+	stop = func() { cancel(); writer.Wait() }
+	c.t.Cleanup(stop)
+	waittest.Eventually(c.t, "all keys have a number", func() bool { return acknowledged.Load() >= int64(keys) })
+	return acknowledged, stop
+}
+
+// fill writes enough for several pieces in each partition, at a low rate.
+func (c *testCluster) fill(count int) {
+	c.t.Helper()
+	for i := range count {
+		if status, body := c.do("n1", http.MethodPut, fmt.Sprint("filler-", i), make([]byte, 40<<10)); status/100 != 2 {
+			c.t.Fatalf("put: got %d %s, want 2xx", status, body)
+		}
+	}
+}
+
+func TestCaptureHasOneInstant(t *testing.T) {
+	t.Parallel()
+	const partitions, numbers, fillers, rate = 4, 8, 40, 512 << 10
+	for _, test := range []struct {
+		name string
+		// fault comes with the first piece that is not the first of its partition.
+		fault        func(c *testCluster)
+		losesReplies bool
+		copiesAgain  bool
+	}{
+		{name: "no fault", fault: func(*testCluster) {}},
+		{name: "lost replies", fault: func(*testCluster) {}, losesReplies: true},
+		{name: "new primaries", fault: func(c *testCluster) { c.makePrimary("n3") }},
+		{name: "lost nodes", copiesAgain: true, fault: func(c *testCluster) {
+			c.stop("n2")
+			c.removeFromInSync("n2")
+			c.stop("n3")
+			c.start("n3")
+		}},
+		{name: "forgotten entries", copiesAgain: true, fault: func(c *testCluster) { c.fill(fillers) }},
+		{name: "new lineage", copiesAgain: true, fault: func(c *testCluster) {
+			c.coordinators.changeMap(func(m *partition.Map) {
+				for i, p := range m.Partitions {
+					m.Partitions[i] = nextConfiguration(m, p, p.Primary, p.Replicas)
+					m.Partitions[i].Lineage = p.Lineage%1000 + 1
+				}
+			})
+		}},
+	} {
+		t.Run(test.name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				c := newConfiguredCluster(t, 3, partitions, func(c *Config) { c.WatchHistory = 1 << 20 })
+				c.fill(fillers)
+				acknowledged, stop := c.countUp(numbers)
+				call := c.captureCall("n1")
+				if whole, seen := call, new(sync.Map); test.losesReplies {
+					call = func(ctx context.Context, request []byte) ([]byte, error) {
+						reply, err := whole(ctx, request)
+						if _, isRepeated := seen.LoadOrStore(string(request), true); len(reply) > 64<<10 && !isRepeated {
+							return nil, io.ErrUnexpectedEOF
+						}
+						return reply, err
+					}
+				}
+				before, began, fault := acknowledged.Load(), time.Now(), sync.OnceFunc(func() { test.fault(c) })
+				got := c.capture(call, rate, nil, func(p capture.Piece) {
+					if !p.IsFirst {
+						fault()
+					}
+				})
+				stop()
+				if took := time.Since(began); took < 2*time.Second {
+					t.Errorf("1,600 KiB at 512 KiB/s took %v", took)
+				}
+				if !test.losesReplies && test.copiesAgain != (got.begun > partitions) { // a lost last piece costs its partition
+					t.Errorf("%d copies of %d partitions have begun; want more: %t", got.begun, partitions, test.copiesAgain)
+				}
+				values, _ := got.contents(t)
+				var all []int
+				for i := range numbers {
+					n, _ := strconv.Atoi(string(values[fmt.Sprint("number-", i)].Value))
+					all = append(all, n)
+				}
+				if slices.Sort(all); len(values) != numbers+fillers || all[numbers-1]-all[0] != numbers-1 || int64(all[0]) <= before {
+					t.Errorf("got %d keys and the numbers %v, want %d keys and consecutive numbers above %d", len(values), all, numbers+fillers, before)
+				}
+			})
+		})
+	}
+}
+
+func TestCaptureSkipsUnchangedPartitions(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, 4)
+		c.putAll(0, 20, "n1")
+		call := c.node("n1").captures.Call
+		first := c.capture(call, 0, nil, nil)
+		changed, late := partition.OfString("key-0", 4), 1
+		for partition.OfString(fmt.Sprint("key-", late), 4) == changed {
+			late++
+		}
+		c.do("n1", http.MethodDelete, "key-0", nil)
+		second := c.capture(call, 0, first, func(p capture.Piece) {
+			if p.IsFirst { // Run has found the other partitions unchanged by now
+				c.do("n1", http.MethodDelete, fmt.Sprint("key-", late), nil)
+			}
+		})
+		if values, _ := second.contents(t); len(values) != 18 || second.begun != 1 || slices.Index(second.Continues, false) != int(changed) {
+			t.Errorf("got %d keys, %d copies and continues %v, want 18 keys and a copy of %s", len(values), second.begun, second.Continues, changed)
+		}
+		second.Points[changed].Hash++
+		if third := c.capture(call, 0, second, nil); third.begun != 1 || third.Continues[changed] {
+			t.Errorf("another hash: got %d copies and continues %v, want a copy of %s", third.begun, third.Continues, changed)
+		}
+	})
+}
+
+func TestCaptureHasTimeLeftAndResults(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, 1)
+		put := func(key string) {
+			request, _ := http.NewRequest(http.MethodPut, "http://"+c.node("n1").HTTPAddr()+"/v1/kv/"+key+"?ttl=1h", strings.NewReader("v"))
+			request.Header = http.Header{"Idempotency-Key": {key}, "Content-Type": {"text/plain"}}
+			response, err := c.client.Do(request)
+			if err != nil || response.Body.Close() != nil || response.StatusCode/100 != 2 {
+				t.Fatalf("put %s: got %v and %v, want 2xx", key, response, err)
+			}
+		}
+		put("in-snapshot")
+		<-time.After(5 * time.Second)
+		got := c.capture(c.captureCall("n1"), 0, nil, func(p capture.Piece) {
+			if p.IsFirst {
+				put("in-entry")
+			}
+		})
+		values, results := got.contents(t)
+		for key, age := range map[string]time.Duration{"in-snapshot": 5 * time.Second, "in-entry": 0} {
+			if v := values[key]; v.Format != "text/plain" || (time.Hour-v.TTL).Round(time.Second) != age {
+				t.Errorf("%s: got %+v, want the format, and an hour less %v", key, v, age)
+			}
+		}
+		if len(results) != 2 || results[0].TTL.Round(time.Second) != 10*time.Minute-5*time.Second {
+			t.Errorf("got results %+v, want two, with the time that they have left", results)
+		}
+		got.Points[0].Now += entry.LoggedTime(time.Hour / time.Millisecond)
+		if values, results := got.contents(t); len(values)+len(results) > 0 {
+			t.Errorf("an hour later: got %+v and %+v, want nothing", values, results)
+		}
+		snapshot, entries := got.snapshots[0], got.entries[0]
+		flipped := bytes.Clone(entries[0])
+		flipped[0]++
+		for name, pieces := range map[string][2][][]byte{
+			"no entries": {snapshot, nil}, "no snapshot": {nil, entries}, "entries twice": {snapshot, slices.Concat(entries, entries)},
+			"snapshot twice": {slices.Concat(snapshot, snapshot), entries}, "entries of another history": {snapshot, {flipped}},
+		} {
+			if err := capture.Decode(0, got.Points[0], eachPiece(pieces[0]), eachPiece(pieces[1]), capture.Visitor{}); !errors.Is(err, capture.ErrCorrupt) {
+				t.Errorf("%s: got %v, want %v", name, err, capture.ErrCorrupt)
+			}
+		}
+	})
+}
+
+func TestCaptureNamesPartitionThatIsNotHeld(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 3, 1)
+		c.makePrimary("n3")
+		c.putAll(0, 1, "n1")
+		turn, other := make(chan struct{}, 1), hold.Request{ID: 1, Partitions: []partition.ID{0}}
+		call := func(ctx context.Context, request []byte) ([]byte, error) { // another backup is always there first
+			turn <- struct{}{}
+			defer func() { <-turn }()
+			for _, other.IsResume = range []bool{true, false} {
+				c.node("n3").executors.Hold(&other)
+			}
+			return c.captureCall("n1")(ctx, request)
+		}
+		_, err := capture.Run(t.Context(), call, capture.Options{}, func(capture.Piece) error { return nil })
+		if want := "10 attempts: partition-0 on node n3: another backup"; err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	})
+}
+
+func TestCaptureGivesUpPartitionThatOutrunsIt(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newConfiguredCluster(t, 1, 1, func(c *Config) { c.WatchHistory = 1 << 20 })
+		c.putAll(0, 1, "n1")
+		_, err := capture.Run(t.Context(), c.captureCall("n1"), capture.Options{}, func(capture.Piece) error {
+			c.do("n1", http.MethodPut, "large", make([]byte, 1<<20))
+			c.do("n1", http.MethodDelete, "large", nil)
+			return nil
+		})
+		if want := "partition-0 was copied 10 times in vain"; err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	})
+}
+
+func TestLongestHoldIsMeasured(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		registry := prometheus.NewRegistry()
+		c := newConfiguredCluster(t, 1, 1, func(c *Config) { c.Registerer, c.Gatherer = registry, registry })
+		c.putAll(0, 1, "n1")
+		<-time.After(time.Second) // the primary rests
+		c.node("n1").executors.Hold(&hold.Request{ID: 1, Partitions: []partition.ID{0}})
+		<-time.After(time.Second)
+		c.capture(c.captureCall("n1"), 0, nil, nil) // this hold is shorter
+		if got := c.metric("n1", "holdfast_longest_hold_seconds"); got < 0.2 || got > 0.225 {
+			t.Errorf("a hold without a resume: got %v s, want 0.2 s and at most one tick", got)
+		}
+	})
+}
