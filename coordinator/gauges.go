@@ -16,6 +16,7 @@ func (c *Coordinator) addGauges(detector *loops.Detector) {
 	m.Gauge("map_behind", "1 while the map is frozen, because nodes have a newer one or the coordinators were restored.",
 		func() float64 { return boolValue(f.IsFrozen()) })
 	m.Gauge("map_version", "Version of the newest map applied here.", func() float64 { return float64(f.Map().Version) })
+	m.Gauge("level", "Level of the cluster in the newest map applied here.", func() float64 { return float64(f.Map().Level) })
 	m.Gauge("followers", "Nodes and followers that receive the map from this coordinator.", func() float64 { return float64(c.streams.Followers()) })
 	m.Gauge("owned_partitions", "Partitions that a program owns alone.", func() float64 {
 		return countIf(f.Owners(), func(o *state.Owner) bool { return !o.IsZero() })

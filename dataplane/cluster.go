@@ -117,6 +117,9 @@ func (n *DataNode) setMap(m *partition.Map) {
 		n.checkAccepted()
 		return
 	}
+	if err := n.storage.RaiseLevel(m.Level); err != nil {
+		n.cfg.Logger.Warn("level not stored; retrying before the first write in its form", slog.Any("err", err))
+	}
 	n.links.SetMap(m)
 	n.listener.SetMap(m)
 	n.snapshots.throttle.SetRate(m.Rebalance.Throttle)

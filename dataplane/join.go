@@ -36,7 +36,7 @@ func (n *DataNode) join(ctx context.Context, join joinFunc) error {
 		HTTPAddr: httpAddr, PeerAddr: peerAddr, AnswersAddressChecks: true,
 		Store: identity.StoreID, Incarnation: identity.Incarnation,
 		AcceptedIncarnation: identity.Accepted, AcceptedMapVersion: identity.AcceptedMapVersion, LaterIncarnations: identity.LaterIncarnations,
-		OnAccepted: n.storage.AcceptIncarnation, ClusterID: identity.ClusterID, Settings: identity.Settings,
+		OnAccepted: n.storage.AcceptIncarnation, ClusterID: identity.ClusterID, Settings: identity.Settings, StoredLevel: n.storage.Level,
 		StoredReplicas: recovered, CurrentReplicas: func(frozenUpTo uint64) []partition.StoredReplica { return n.currentReplicas(recovered, frozenUpTo) },
 		Report: n.heartbeat, OnMap: n.cluster.setMap, OnFenced: n.setFenced, OnRefused: n.onRefused, OnCoordinatorStatus: n.setCoordinatorStatus,
 		Certificates: n.cfg.Certificates, Insecure: n.cfg.Insecure, Network: n.cfg.Network, Logger: n.cfg.Logger,

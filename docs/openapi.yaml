@@ -942,6 +942,25 @@ paths:
       tags: [coordinators]
       responses: *commandResponses
 
+  /v1/upgrade/finish:
+    parameters: *commandParameters
+    post:
+      operationId: finishUpgrade
+      x-right: admin
+      summary: Raise the cluster's level now, and end a hold
+      description: The level becomes the highest one that all processes know. Earlier versions cannot run after that.
+      tags: [coordinators]
+      responses: *commandResponses
+
+  /v1/upgrade/hold:
+    parameters: *commandParameters
+    post:
+      operationId: holdUpgrade
+      x-right: operate
+      summary: Keep the cluster's level until the upgrade is finished
+      tags: [coordinators]
+      responses: *commandResponses
+
   /v1/moves/cancel:
     parameters: *commandParameters
     post:
@@ -2237,7 +2256,7 @@ components:
     Node:
       description: A node. Only coordinators report the fields from `corrupt_replicas` on.
       type: object
-      required: [id, store_id, incarnation, incarnation_id, zone, http_addr, peer_addr, state, membership, weight]
+      required: [id, store_id, incarnation, incarnation_id, zone, http_addr, peer_addr, state, membership, weight, highest_level]
       properties:
         id: { type: string }
         store_id: { $ref: "#/components/schemas/StoreID" }
@@ -2253,6 +2272,7 @@ components:
             `unknown` with the reason.
         membership: { $ref: "#/components/schemas/Membership" }
         weight: { type: integer, description: The node's share of the replicas. }
+        highest_level: { type: integer, description: The highest level that the node's program knows. }
         services: { type: object, additionalProperties: { type: string }, description: Addresses of your own servers. }
         metadata: { type: object, additionalProperties: { type: string }, description: Metadata of your own servers. }
         corrupt_replicas: { type: array, items: { $ref: "#/components/schemas/PartitionID" } }
@@ -2288,7 +2308,7 @@ components:
     Cluster:
       description: The cluster. Only coordinators report the fields from `foreign_nodes` on.
       type: object
-      required: [id, application, version, leader, coordinators, settings, security]
+      required: [id, application, version, leader, coordinators, settings, level, security]
       properties:
         id: { type: string }
         application: { type: string }
@@ -2296,6 +2316,7 @@ components:
         leader: { type: string, description: The coordinator that leads; empty if it is unknown. }
         coordinators: { type: array, items: { $ref: "#/components/schemas/Coordinator" } }
         settings: { $ref: "#/components/schemas/Settings" }
+        level: { type: integer, description: The version of all forms that the cluster's processes write. }
         security:
           description: "How the answering server protects its connections: with certificates; because only its machine can reach it; or not at all."
           enum: [tls, loopback, insecure]
@@ -2310,6 +2331,15 @@ components:
               name: { type: string }
               reason: { type: string }
               since: { type: string, format: date-time }
+        upgrade:
+          description: Present while a process knows a higher level than the cluster's, or the level is held.
+          type: object
+          required: [highest_level, held]
+          properties:
+            highest_level: { type: integer, description: The highest level that any process knows. }
+            behind: { type: array, items: { type: string }, description: The coordinators and nodes that do not know it. }
+            held: { type: boolean, description: Whether only an operator raises the level. }
+            rises_at: { type: string, format: date-time, description: "When the leader raises the level, and the way back ends." }
         bootstrap_blocked: { type: string, description: Why the coordinators do not create a cluster. }
     ForeignNode:
       description: A node of another cluster that calls this coordinator.
@@ -2622,13 +2652,14 @@ components:
         revoked_at: { type: string, format: date-time }
     AdminResult:
       type: object
-      required: [version, membership, rebalance, done]
+      required: [version, membership, rebalance, level, done]
       properties:
         version: { type: integer, format: int64, description: Version of the map after the command. }
         node: { type: string, description: The node or coordinator that the command is about. }
         membership: { $ref: "#/components/schemas/Membership" }
         weight: { type: integer }
         rebalance: { $ref: "#/components/schemas/RebalanceSettings" }
+        level: { type: integer, description: The cluster's level after the command. }
         done: { type: boolean, description: False for a preview. }
         operation_id: { type: string }
         may_lose: { type: string, description: What may be lost. }

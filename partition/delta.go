@@ -25,6 +25,7 @@ type Delta struct {
 	Rebalance    *RebalanceSettings `json:"rebalance,omitempty"`
 	Moves        []Move             `json:"moves,omitempty"`       // the started moves, sorted by partition
 	EndedMoves   []ID               `json:"ended_moves,omitempty"` // the partitions whose move has ended, sorted
+	Level        Level              `json:"level"`                 // the level of the resulting map
 }
 
 // Cluster is the part of a map that is fixed when the cluster is created.
@@ -37,7 +38,7 @@ type Cluster struct {
 // NewDelta returns the delta from old to new, which must be a later map of the same
 // cluster. The delta shares the lists of the new map but keeps neither map in memory.
 func NewDelta(old, new *Map) Delta {
-	d := Delta{BaseVersion: old.Version, BaseHistory: old.History, Version: new.Version, History: new.History}
+	d := Delta{BaseVersion: old.Version, BaseHistory: old.History, Version: new.Version, History: new.History, Level: new.Level}
 	if changed := clusterOf(new); changed != clusterOf(old) {
 		d.Cluster = &changed
 	}
@@ -79,7 +80,7 @@ func (m *Map) Apply(d Delta) (*Map, error) {
 		return nil, fmt.Errorf("apply delta from version %d to %d at version %d: %w", d.BaseVersion, d.Version, m.Version, ErrGap)
 	}
 	next := *m
-	next.Version, next.History = d.Version, d.History
+	next.Version, next.History, next.Level = d.Version, d.History, d.Level
 	if d.Cluster != nil {
 		next.ClusterID, next.Application, next.Settings = d.Cluster.ClusterID, d.Cluster.Application, d.Cluster.Settings
 	}

@@ -24,6 +24,7 @@ type Map struct {
 	Partitions  []Configuration   `json:"partitions"` // the index is the ID; the list is empty before the first placement
 	Rebalance   RebalanceSettings `json:"rebalance"`
 	Moves       []Move            `json:"moves"` // the moves in progress, sorted by partition; a partition has at most one
+	Level       Level             `json:"level"` // the level of the cluster; it never falls
 }
 
 // Stamp identifies a map and its history. After a restore from a backup, the coordinators

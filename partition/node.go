@@ -65,6 +65,8 @@ type Node struct {
 	MetadataRevision uint64            `json:"metadata_revision,omitempty"`
 	Weight           uint32            `json:"weight"` // the share of the replicas relative to other nodes; default 1
 	Membership       Membership        `json:"membership"`
+	HighestLevel     Level             `json:"highest_level"`   // the highest level that the program of the incarnation knows
+	Trial            uint64            `json:"-" level:"trial"` // at TrialLevel, the node's registrations
 }
 
 // Clone returns a copy of the node, or nil if n is nil. The copy does not keep the map in
@@ -81,7 +83,7 @@ func (n *Node) Clone() *Node {
 func (n *Node) Equal(o *Node) bool {
 	return n == o || n.ID == o.ID && n.Store == o.Store && n.Incarnation() == o.Incarnation() && n.Zone == o.Zone &&
 		n.HTTPAddr == o.HTTPAddr && n.PeerAddr == o.PeerAddr && n.Weight == o.Weight && n.Membership == o.Membership && maps.Equal(n.Services, o.Services) &&
-		n.MetadataRevision == o.MetadataRevision && maps.Equal(n.Metadata, o.Metadata)
+		n.HighestLevel == o.HighestLevel && n.Trial == o.Trial && n.MetadataRevision == o.MetadataRevision && maps.Equal(n.Metadata, o.Metadata)
 }
 
 // IncarnationID is the random number that one incarnation of a node draws. It tells apart

@@ -9,13 +9,11 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
-// Each direction of a connection starts with the preamble: three bytes of magic and the
-// protocol version. The refusal of another version must keep its format in all versions.
+// Each direction of a connection starts with the preamble. The preamble and the frames of the handshake keep
+// their form in all releases. The callers' handshakes say which levels they know.
 const (
-	firstByte      = 0xF5
-	magic          = "\xf5HF"
-	version   byte = 2
-	preamble       = magic + string(rune(version))
+	firstByte = 0xF5
+	preamble  = "\xf5HF\x02"
 
 	maxHandshake = 64 << 10 // a handshake, and the reason of a refusal, have at most this length
 )
@@ -78,12 +76,8 @@ func verifyHandshake(nc net.Conn, in *frameReader, o *Options, peer *certs.Peer)
 	if err != nil {
 		return nil, unexpectedEOF(err)
 	}
-	if string(start[:len(magic)]) != magic {
+	if string(start) != preamble {
 		return nil, fmt.Errorf("%w: the peer does not speak the transport protocol", ErrProtocol)
-	}
-	theirs := start[len(magic)]
-	if theirs != version {
-		return nil, refuse(nc, fmt.Sprintf("transport protocol version %d is not supported, want %d: run the same version of holdfast everywhere", theirs, version))
 	}
 	body, err := expectFrame(in, handshakeFrame, "a handshake")
 	if err != nil {

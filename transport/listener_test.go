@@ -1,7 +1,6 @@
 package transport
 
 import (
-	"bytes"
 	"context"
 	"crypto/rand"
 	"io"
@@ -67,20 +66,6 @@ func TestMalformedInputClosesConnection(t *testing.T) {
 		if _, err := callAndWait(p.link, name, time.Minute); err != nil {
 			t.Fatalf("%s: %v", name, err)
 		}
-	}
-}
-
-func TestOtherVersionIsRefused(t *testing.T) {
-	t.Parallel()
-	p := &connPair{t: t, serverSide: newRecorder(), server: TCP(), addr: "127.0.0.1:0"}
-	p.listen(Options{})
-	nc := dialRaw(t, p.addr)
-	if _, err := nc.Write(appendFrame([]byte(magic+"\x63"), handshakeFrame, 0, nil)); err != nil {
-		t.Fatal(err)
-	}
-	want := appendFrame([]byte(preamble), refuseFrame, 0, []byte("transport protocol version 99 is not supported, want 2: run the same version of holdfast everywhere"))
-	if got := expectClosed(t, nc); !bytes.Equal(got, want) {
-		t.Fatalf("got %q, want %q", got, want)
 	}
 }
 

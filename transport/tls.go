@@ -39,7 +39,7 @@ func secureClient(ctx context.Context, raw net.Conn, certificates *certs.Store) 
 		return c, c, nil
 	}
 	var plain tls.RecordHeaderError
-	if errors.As(err, &plain) && strings.HasPrefix(string(plain.RecordHeader[:]), magic) {
+	if errors.As(err, &plain) && strings.HasPrefix(string(plain.RecordHeader[:]), preamble) {
 		return nil, nil, &RefusedError{Reason: errNoTLS.Error(), ByPeer: true}
 	}
 	return nil, nil, err

@@ -24,6 +24,7 @@ type commandLine struct {
 	Coordinator coordinatorCommand `cmd:"" group:"servers" help:"Run a coordinator. A cluster has three."`
 	Node        nodeCommand        `cmd:"" group:"servers" help:"Run a data node."`
 	WaitReady   waitReadyCommand   `cmd:"" group:"servers" help:"Wait until servers are in sync, ready or started."`
+	Upgrade     upgradeCommand     `cmd:"" group:"servers" help:"Finish an upgrade, or keep the way back to the old version open."`
 
 	Cert  certCommand  `cmd:"" group:"security" help:"Create, list and revoke certificates."`
 	Token tokenCommand `cmd:"" group:"security" help:"Create, list or revoke bearer tokens."`

@@ -45,7 +45,7 @@ func (f serverFlags) getStatus(ctx context.Context) (s *status.Status, err error
 func printStatus(w io.Writer, s *status.Status) {
 	c := &s.Cluster
 	if c.ID != "" {
-		fmt.Fprintf(w, "Cluster %s, application %s, map version %d\n\n", c.ID, c.Application, c.Version)
+		fmt.Fprintf(w, "Cluster %s, application %s, level %d, map version %d\n\n", c.ID, c.Application, c.Level, c.Version)
 	}
 	fmt.Fprintf(w, "Coordinators  %s\n", coordinatorStates(c))
 	title := "Nodes"

@@ -21,7 +21,7 @@ const (
 
 func TestStatusPrintsTheServersWords(t *testing.T) {
 	t.Parallel()
-	const head = `Cluster abc, application holdfast, map version 7
+	const head = `Cluster abc, application holdfast, level 0, map version 7
 
 Coordinators  c1 (leader), c2 (lagging)
 Nodes         n1 is live in zone z at h:70: primary of 1 partition, 2 replicas in sync

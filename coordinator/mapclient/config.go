@@ -41,6 +41,7 @@ type Config struct {
 	OnAccepted          func(mapVersion uint64) error
 	ClusterID           string
 	Settings            partition.Settings
+	StoredLevel         func() partition.Level // StoredLevel, if set, returns the level that the store needs
 	StoredReplicas      []partition.StoredReplica
 	// CurrentReplicas, if set, returns the node's replicas when the client registers again. Unless frozenUpTo
 	// is NotFrozen, the coordinators went back to an old map. From then on, the program must ignore maps up

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
+	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
@@ -75,8 +76,16 @@ func (c *Client) handshake() []byte {
 	}
 	return protocol.Handshake{
 		Role: role, Name: string(c.config.NodeID), ClusterID: c.ClusterID(), Application: c.config.Application,
-		Store: c.config.Store, Incarnation: c.config.Incarnation,
+		Store: c.config.Store, Incarnation: c.config.Incarnation, Levels: partition.OwnLevels(c.level()),
 	}.Encode()
+}
+
+// level returns the cluster's level, as far as this program knows.
+func (c *Client) level() partition.Level {
+	if c.config.StoredLevel == nil {
+		return c.Map().Level
+	}
+	return max(c.config.StoredLevel(), c.Map().Level)
 }
 
 func (c *Client) verify(theirs []byte, peer *certs.Peer) (any, error) {
@@ -95,6 +104,9 @@ func (c *Client) verify(theirs []byte, peer *certs.Peer) (any, error) {
 	}
 	if own := c.config.Application; own != "" && h.Application != "" && own != h.Application {
 		return nil, fmt.Errorf("this program is for application %q, the cluster serves %q", own, h.Application)
+	}
+	if err := h.Levels.Check(c.level()); err != nil && !c.config.IsFollower {
+		return nil, err
 	}
 	return &session{theirs: h}, nil
 }

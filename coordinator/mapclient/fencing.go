@@ -26,7 +26,7 @@ type RefusedError struct {
 	// every second until the condition in Reason has ended.
 	Temporary bool
 	// HandshakeRefused is true if every coordinator rejects the connection, because the program
-	// belongs to another cluster or runs another version. The node is not ready meanwhile.
+	// belongs to another cluster or is too old for its level. The node is not ready meanwhile.
 	HandshakeRefused bool
 }
 

@@ -47,8 +47,7 @@ func (h streamHandler) Down(conn transport.Conn, _ error) {
 func (h streamHandler) Message(conn transport.Conn, body []byte) {
 	m, err := protocol.Decode(body)
 	if err != nil {
-		h.c.log.Warn("coordinator sent an invalid message; reconnecting", "addr", h.from.addr, "err", err)
-		_ = conn.Close()
+		h.closeMalformed(conn, err)
 		return
 	}
 	switch m := m.(type) {
@@ -75,6 +74,17 @@ func (h streamHandler) Message(conn transport.Conn, body []byte) {
 	}
 }
 
+// closeMalformed closes the connection of a message that cannot be decoded. If the program is too old for the
+// message, it is refused for good.
+func (h streamHandler) closeMalformed(conn transport.Conn, err error) {
+	if old, is := errors.AsType[*partition.LevelError](err); is {
+		h.c.handleRefusal(&RefusedError{Node: h.c.config.NodeID, Reason: old.Error()})
+	} else {
+		h.c.log.Warn("coordinator sent an invalid message; reconnecting", "addr", h.from.addr, "err", err)
+	}
+	_ = conn.Close()
+}
+
 // handleStream handles a message of the followed stream.
 func (h streamHandler) handleStream(conn transport.Conn, m protocol.Message) {
 	if chunk, is := m.(protocol.Chunk); is {
@@ -84,8 +94,7 @@ func (h streamHandler) handleStream(conn transport.Conn, m protocol.Message) {
 		}
 		var err error
 		if m, err = s.chunks.Add(chunk); err != nil {
-			h.c.log.Warn("coordinator sent a malformed map; reconnecting", "addr", h.from.addr, "err", err)
-			_ = conn.Close()
+			h.closeMalformed(conn, err)
 			return
 		}
 	}

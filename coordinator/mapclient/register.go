@@ -110,11 +110,11 @@ func (c *Client) registration(current *partition.Map, replicas []partition.Store
 	m := protocol.Register{
 		Node: partition.Node{
 			ID: o.NodeID, Store: o.Store, IncarnationNumber: o.Incarnation.Number, IncarnationID: o.Incarnation.ID,
-			Zone: o.Zone, HTTPAddr: o.HTTPAddr, PeerAddr: o.PeerAddr,
+			Zone: o.Zone, HTTPAddr: o.HTTPAddr, PeerAddr: o.PeerAddr, HighestLevel: partition.HighestLevel(),
 		},
 		ClusterID: c.ClusterID(), Application: o.Application, Replicas: replicas, Settings: o.Settings,
 		AcceptedIncarnation: o.AcceptedIncarnation, AcceptedMapVersion: o.AcceptedMapVersion, LaterIncarnations: o.LaterIncarnations,
-		SupersededMapVersion: c.supersededAt.Load(), MapStamp: current.Stamp(),
+		SupersededMapVersion: c.supersededAt.Load(), MapStamp: current.Stamp(), Level: c.level(),
 		Stateless: o.CurrentReplicas == nil, AnswersAddressChecks: o.AnswersAddressChecks,
 	}
 	if current.Placed() { // the empty map of recreated coordinators only repeats their flags, which may be wrong

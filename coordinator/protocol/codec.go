@@ -74,10 +74,12 @@ func (AccessTable) isMessage()             {}
 func (ChangeAccessRequest) isMessage()     {}
 func (CoordinatorReport) isMessage()       {}
 
-// Encode returns the encoded message. Two equal messages have equal encodings within
-// one release of holdfast.
-func Encode(m Message) []byte {
-	b := messages.Append(pack.Begin(Version), m)
+// Encode is EncodeAt for a message that is the same at all levels.
+func Encode(m Message) []byte { return EncodeAt(partition.FirstLevel, m) }
+
+// EncodeAt returns the message in the form of a level. Two equal messages have equal encodings.
+func EncodeAt(level partition.Level, m Message) []byte {
+	b := messages.Append(pack.Begin(level), m)
 	if m, ok := m.(ChangeAccessRequest); ok {
 		b = pack.AccessChanges.Append(b, m.Change)
 	}
@@ -85,9 +87,9 @@ func Encode(m Message) []byte {
 }
 
 // Decode returns the message that b encodes, and keeps nothing of b. Its error wraps
-// ErrMalformed.
+// ErrMalformed, and a *partition.LevelError if this program is too old.
 func Decode(b []byte) (Message, error) {
-	d := pack.NewDecoder(b, Version)
+	d := pack.NewDecoder(b)
 	m := messages.Read(d)
 	if change, ok := m.(ChangeAccessRequest); ok {
 		change.Change = pack.AccessChanges.Read(d)
@@ -129,7 +131,7 @@ func validate(m Message) error {
 			}
 		}
 	case AdminRequest:
-		return checkEnum("admin action", m.Action, ActionNewLineage)
+		return checkEnum("admin action", m.Action, AdminAction(len(adminActionNames)-1))
 	case Reply:
 		return checkEnum("reply code", m.Code, UnknownRole)
 	case AccessTable:

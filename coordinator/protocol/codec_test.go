@@ -2,7 +2,6 @@ package protocol
 
 import (
 	"errors"
-	"fmt"
 	"reflect"
 	"slices"
 	"testing"
@@ -138,7 +137,7 @@ func TestFormatIsUnchanged(t *testing.T) {
 	f.Add(reflect.TypeFor[Handshake]())
 	packtest.AddKinds(f, messages)
 	packtest.AddKinds(f, pack.AccessChanges)
-	f.Compare(t, fmt.Sprintf("testdata/messages-v%d.txt", Version))
+	f.Compare(t, "testdata/messages.txt")
 }
 
 func TestEveryFieldSurvives(t *testing.T) {
@@ -174,7 +173,7 @@ func TestTruncatedMessageIsRefused(t *testing.T) {
 func TestMessageWithInvalidValueIsRefused(t *testing.T) {
 	t.Parallel()
 	for _, m := range []Message{
-		Reply{}, Reply{Code: UnknownRole + 1}, AdminRequest{}, AdminRequest{Action: ActionNewLineage + 1},
+		Reply{}, Reply{Code: UnknownRole + 1}, AdminRequest{}, AdminRequest{Action: AdminAction(len(adminActionNames))},
 		CopyHints{List: []CopyHint{{}}}, CopyHints{List: []CopyHint{{Kind: CopyFinished + 1}}},
 		Register{Node: partition.Node{Membership: partition.Replaced + 1}},
 		Register{Settings: partition.Settings{Partitions: -1}}, Register{Settings: partition.Settings{ExpectNodes: 1 << 31}},
@@ -211,8 +210,8 @@ func TestUnknownFieldsAreIgnored(t *testing.T) {
 		t.Errorf("an unknown field: got %+v, %v, want version 7", got, err)
 	}
 	for name, b := range map[string][]byte{
-		"an unknown message": pack.Append([]byte{Version, byte(len(messages))}, ConfirmTerm{}),
-		"a later version":    messages.Append(pack.Begin(Version+1), ConfirmTerm{}),
+		"an unknown message": pack.Append([]byte{0, byte(len(messages))}, ConfirmTerm{}),
+		"a later level":      messages.Append(pack.Begin(partition.TrialLevel+1), ConfirmTerm{}),
 	} {
 		if got, err := Decode(b); !errors.Is(err, ErrMalformed) {
 			t.Errorf("%s: got %+v, %v, want %v", name, got, err, ErrMalformed)

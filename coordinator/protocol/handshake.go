@@ -2,16 +2,11 @@ package protocol
 
 import (
 	"encoding/binary"
-	"errors"
 	"fmt"
 
 	"github.com/holdfast-io/holdfast/coordinator/internal/pack"
 	"github.com/holdfast-io/holdfast/partition"
 )
-
-// Version is the version of the protocol. Both sides of a connection must have the same
-// one. It rises when the meaning of a message changes, not when a field is added.
-const Version = 3
 
 // Role is what a side of a connection is.
 type Role uint8
@@ -36,7 +31,7 @@ func (r Role) String() string {
 	return fmt.Sprintf("role %d", uint8(r))
 }
 
-// Handshake is the first message of each side of a connection.
+// Handshake is the first message of each side of a connection. Its form never changes.
 type Handshake struct {
 	Role        Role
 	Name        string // ID of the node or the coordinator; "" for a follower
@@ -46,6 +41,7 @@ type Handshake struct {
 	Incarnation partition.Incarnation // only a node has an incarnation
 	HTTPAddr    string                // only a coordinator advertises this address
 	PeerAddr    string                // only a coordinator advertises this address
+	Levels      partition.LevelRange
 }
 
 // NodeIncarnation returns the incarnation of the node that sent the handshake.
@@ -54,18 +50,14 @@ func (h Handshake) NodeIncarnation() NodeIncarnation {
 }
 
 // Encode returns the encoded handshake.
-func (h Handshake) Encode() []byte { return pack.Append(pack.Begin(Version), h) }
+func (h Handshake) Encode() []byte { return pack.Append(pack.Begin(partition.FirstLevel), h) }
 
-// DecodeHandshake decodes the other side's handshake. It returns an error for the
-// operator if the other side has another version of the protocol.
+// DecodeHandshake decodes the other side's handshake. The caller checks the levels.
 func DecodeHandshake(b []byte) (Handshake, error) {
 	var h Handshake
-	d := pack.NewDecoder(b, Version)
+	d := pack.NewDecoder(b)
 	d.Read(&h)
 	err := d.Finish()
-	if other, ok := errors.AsType[*pack.VersionError](err); ok {
-		return Handshake{}, fmt.Errorf("the other side has version %d of the coordinator protocol, this one has version %d: run the same version of holdfast everywhere", other.Got, Version)
-	}
 	if err == nil {
 		err = checkEnum("role", h.Role, RoleCoordinator)
 	}

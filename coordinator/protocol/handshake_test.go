@@ -1,16 +1,14 @@
 package protocol
 
 import (
-	"fmt"
-	"strings"
 	"testing"
 
-	"github.com/holdfast-io/holdfast/coordinator/internal/pack"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
 var sampleHandshake = Handshake{
 	Role: RoleNode, Name: "n1", ClusterID: "c", Application: "a", Store: 5, Incarnation: partition.Incarnation{Number: 6, ID: 7}, HTTPAddr: "h", PeerAddr: "p",
+	Levels: partition.LevelRange{Lowest: 1, Highest: 3, Cluster: partition.LevelMark{Level: 2, Release: "r"}},
 }
 
 func TestHandshakeRoundTrip(t *testing.T) {
@@ -32,15 +30,6 @@ func TestInvalidHandshakeIsRefused(t *testing.T) {
 		if got, err := DecodeHandshake(Handshake{Role: role}.Encode()); err == nil {
 			t.Errorf("%v: got %+v, want an error", role, got)
 		}
-	}
-}
-
-func TestHandshakeOfOtherVersionIsRefused(t *testing.T) {
-	t.Parallel()
-	later := pack.Append(pack.Begin(Version+1), sampleHandshake)
-	want := fmt.Sprintf("the other side has version %d of the coordinator protocol, this one has version %d: run the same version of holdfast everywhere", Version+1, Version)
-	if _, err := DecodeHandshake(later); err == nil || !strings.Contains(err.Error(), want) {
-		t.Errorf("got %v, want %q", err, want)
 	}
 }
 

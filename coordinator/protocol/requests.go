@@ -37,6 +37,8 @@ type Register struct {
 	// AddressCheckPath at its advertised addresses. The leader then checks new addresses.
 	AnswersAddressChecks bool
 	StartsEmpty          bool // the program has no store: every incarnation starts without data
+	// Level is the highest level that the node has stored or seen in a map.
+	Level partition.Level
 }
 
 // SetMetadataRequest asks the leader to change the metadata of the sending node.
@@ -161,11 +163,13 @@ const (
 	ActionAcceptStart
 	ActionCancelMoves
 	ActionNewLineage
+	ActionFinishUpgrade
+	ActionHoldUpgrade
 )
 
 var adminActionNames = [...]string{ActionDrain: "drain", ActionUndrain: "undrain", ActionRemove: "remove", ActionWeight: "weight", ActionRebalance: "rebalance",
 	ActionAddCoordinator: "add coordinator", ActionRemoveCoordinator: "remove coordinator", ActionAcceptStart: "accept-start", ActionCancelMoves: "cancel moves",
-	ActionNewLineage: "new-lineage"}
+	ActionNewLineage: "new-lineage", ActionFinishUpgrade: "upgrade finish", ActionHoldUpgrade: "upgrade hold"}
 
 // String returns the action's name, as the command line has it.
 func (a AdminAction) String() string {

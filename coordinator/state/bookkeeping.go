@@ -48,6 +48,7 @@ type bookkeeping struct {
 	Access            *access.Table     // Access is nil before the first change
 	SigningKey        access.SigningKey // the key signs Access, and is zero before the first change
 	Events            eventLog
+	Upgrade           Upgrade
 }
 
 // retiredStore is a store that another one has replaced under the same node ID.

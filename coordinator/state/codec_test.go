@@ -54,6 +54,9 @@ func sampleCommands() []Command {
 		AcceptIncarnation{Node: "n1", Store: 3, Incarnation: partition.Incarnation{Number: 6, ID: 7}, AcceptedIncarnation: partition.Incarnation{Number: 4, ID: 5}},
 		EndMoves{Moves: []MoveEnd{{Partition: 3, StartVersion: 1 << 40}, {Partition: 4, StartVersion: 2, Cancel: true, Reason: "n4 is dead"}}},
 		NewLineage{Mask: 1 << 31},
+		RecordCoordinators{Coordinators: []ProcessLevel{{Name: "c1", Highest: 1}}},
+		SetLevel{To: partition.LevelMark{Level: 1, Release: "0.2.0"}, Since: 5, ByOperator: true},
+		HoldLevel{},
 		AdminCommand{ID: "a", Fingerprint: 1 << 60, Command: SetWeight{Node: "n1", Weight: 2}, Unfinished: true, RemovedStore: 9, Node: "n1", Partition: 7, Note: "note", Operator: "token/a"},
 		AdminCommand{ID: "b", Refused: "no"},
 		SetRebalance{Change: partition.RebalanceSettings{Paused: true, MaxConcurrentMoves: 5, MaxConcurrentMovesPerNode: 2, Throttle: 1 << 40}.AsChange()},
@@ -109,9 +112,9 @@ func TestFormatIsUnchanged(t *testing.T) {
 	entries, snapshots := packtest.Format{}, packtest.Format{}
 	packtest.AddKinds(entries, commands)
 	packtest.AddKinds(entries, pack.AccessChanges)
-	entries.Compare(t, fmt.Sprintf("testdata/entries-v%d.txt", entryVersion))
+	entries.Compare(t, "testdata/entries.txt")
 	snapshots.Add(reflect.TypeFor[snapshot]())
-	snapshots.Compare(t, fmt.Sprintf("testdata/snapshots-v%d.txt", snapshotVersion))
+	snapshots.Compare(t, "testdata/snapshots.txt")
 }
 
 func TestEveryFieldOfCommandSurvives(t *testing.T) {
@@ -128,7 +131,7 @@ func TestEveryFieldOfCommandSurvives(t *testing.T) {
 		all = append(all, c, AdminCommand{ID: "a", Command: c})
 	}
 	for _, want := range all {
-		if got, err := Decode(encode(want)); err != nil || !reflect.DeepEqual(got, want) {
+		if got, err := Decode(encode(partition.LatestLevel, want)); err != nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("%T:\n got %+v, %v\nwant %+v", want, got, err, want)
 		}
 	}
@@ -140,7 +143,7 @@ func TestEveryFieldOfSnapshotSurvives(t *testing.T) {
 	m := &Machine{bookkeeping: *want.Bookkeeping}
 	m.current.Store(want.Map)
 	var got snapshot
-	d := pack.NewDecoder(m.Snapshot(), snapshotVersion) // Restore would refuse the invalid map
+	d := pack.NewDecoder(m.Snapshot()) // Restore would refuse the invalid map
 	if d.Read(&got); d.Finish() != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v\n%+v, %v, want %+v\n%+v", got.Map, got.Bookkeeping, d.Finish(), want.Map, want.Bookkeeping)
 	}
@@ -194,15 +197,14 @@ func TestInvalidCommandIsNotEncoded(t *testing.T) {
 }
 
 // A coordinator that does not know a command must stop rather than guess.
-func TestUnknownVersionOrCommandIsRefused(t *testing.T) {
+func TestUnknownLevelOrCommandIsRefused(t *testing.T) {
 	t.Parallel()
 	unknown := byte(len(commands))
-	admin := commands.Append(pack.Begin(entryVersion), AdminCommand{ID: "a"})
+	admin := commands.Append(pack.Begin(partition.FirstLevel), AdminCommand{ID: "a"})
 	for name, entry := range map[string][]byte{
-		"an earlier version":                  appendCommand(pack.Begin(entryVersion-1), SetWeight{}),
-		"a later version":                     appendCommand(pack.Begin(entryVersion+1), SetWeight{}),
-		"no command":                          encode(nil),
-		"an unknown command":                  pack.Append([]byte{entryVersion, unknown}, SetWeight{}),
+		"a later level":                       appendCommand(pack.Begin(partition.TrialLevel+1), SetWeight{}),
+		"no command":                          encode(partition.FirstLevel, nil),
+		"an unknown command":                  pack.Append([]byte{0, unknown}, SetWeight{}),
 		"an unknown command in an admin step": pack.Append(append(admin, unknown), SetWeight{}),
 	} {
 		if _, err := Decode(entry); !errors.Is(err, ErrUnknown) {
@@ -210,8 +212,8 @@ func TestUnknownVersionOrCommandIsRefused(t *testing.T) {
 		}
 	}
 	for name, b := range map[string][]byte{
-		"a later version": append(pack.Begin(snapshotVersion+1), New().Snapshot()[1:]...),
-		"no machine":      pack.Append(pack.Begin(snapshotVersion), snapshot{}),
+		"a later level": append(pack.Begin(partition.TrialLevel+1), New().Snapshot()[1:]...),
+		"no machine":    pack.Append(pack.Begin(partition.FirstLevel), snapshot{}),
 	} {
 		if _, err := Restore(b); !errors.Is(err, ErrUnknown) {
 			t.Errorf("snapshot with %s: got %v, want %v", name, err, ErrUnknown)
@@ -305,7 +307,7 @@ func FuzzDecode(f *testing.F) {
 		if err != nil {
 			return
 		}
-		again, err := Encode(c)
+		again, err := EncodeAt(partition.TrialLevel, c)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -22,6 +22,7 @@ type CreateCluster struct {
 	// Recreated means that the cluster exists, but that its coordinators have lost their
 	// data. The map is frozen until RecoverMap builds it from the nodes' reports.
 	Recreated bool
+	Level     partition.Level
 }
 
 // RegisterNode puts a new incarnation of a node into the map. The node's process has
@@ -53,6 +54,9 @@ type RegisterNode struct {
 	SilentIncarnation partition.Incarnation
 	// StartsEmpty means that the program has no store: every incarnation starts without data.
 	StartsEmpty bool
+	// Level is the highest level that the node has stored or seen in a map.
+	Level partition.Level
+	Trial bool `level:"trial"` // the registration counts in Node.Trial
 }
 
 // SetMetadata changes the metadata of a node. The node's incarnation counts its changes, so a late

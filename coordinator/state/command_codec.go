@@ -8,14 +8,10 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// entryVersion is the version of the log entries that this program writes and applies.
-// It rises when an older program would apply a command differently.
-const entryVersion = 3
-
-// ErrUnknown says that a log entry or a snapshot has a version, or a log entry a
+// ErrUnknown says that a log entry or a snapshot has a level, or a log entry a
 // command, that this program does not know. The coordinator must stop: if it skipped
 // the entry, its state would differ from that of the others.
-var ErrUnknown = errors.New("unknown version or command")
+var ErrUnknown = errors.New("unknown level or command")
 
 var commands = pack.Kinds[Command]{
 	1:  CreateCluster{},
@@ -46,6 +42,9 @@ var commands = pack.Kinds[Command]{
 	26: ChangeAccess{},
 	27: AdoptAccess{},
 	28: RecordEvents{},
+	29: RecordCoordinators{},
+	30: SetLevel{},
+	31: HoldLevel{},
 }
 
 func (CreateCluster) isCommand()          {}
@@ -77,20 +76,23 @@ func (ChangeAccess) isCommand()           {}
 func (AdoptAccess) isCommand()            {}
 func (RecordEvents) isCommand()           {}
 
-// Encode returns the Raft log entry of a command. Its error wraps ErrInvalid if no
+// Encode is EncodeAt for the first level.
+func Encode(c Command) ([]byte, error) { return EncodeAt(partition.FirstLevel, c) }
+
+// EncodeAt returns the Raft log entry of a command, in the form of a level. Its error wraps ErrInvalid if no
 // coordinator could decode the entry: in the log it would stop all of them.
-func Encode(c Command) ([]byte, error) {
+func EncodeAt(level partition.Level, c Command) ([]byte, error) {
 	if c == nil {
 		return nil, fmt.Errorf("encode command: %w: it is nil", ErrInvalid)
 	}
-	entry := encode(c)
+	entry := encode(level, c)
 	if _, err := Decode(entry); err != nil {
 		return nil, fmt.Errorf("encode %T: %w: it could not be decoded: %w", c, ErrInvalid, err)
 	}
 	return entry, nil
 }
 
-func encode(c Command) []byte { return appendCommand(pack.Begin(entryVersion), c) }
+func encode(level partition.Level, c Command) []byte { return appendCommand(pack.Begin(level), c) }
 
 // appendCommand appends a command, and then the command or the change that it contains.
 func appendCommand(b []byte, c Command) []byte {
@@ -106,7 +108,7 @@ func appendCommand(b []byte, c Command) []byte {
 
 // Decode returns the command of a Raft log entry. It keeps no part of the entry.
 func Decode(entry []byte) (Command, error) {
-	d := pack.NewDecoder(entry, entryVersion)
+	d := pack.NewDecoder(entry)
 	c := readCommand(d)
 	if admin, ok := c.(AdminCommand); ok {
 		admin.Command = readCommand(d)
@@ -134,8 +136,8 @@ func readCommand(d *pack.Decoder) Command {
 // finish returns the decoder's error. It wraps ErrUnknown if another release has written the encoding.
 func finish(d *pack.Decoder) error {
 	err := d.Finish()
-	if _, ok := errors.AsType[*pack.VersionError](err); ok || errors.Is(err, pack.ErrUnknownKind) {
-		return fmt.Errorf("%w: %w; start the version of holdfast that wrote it", ErrUnknown, err)
+	if errors.As(err, new(*partition.LevelError)) || errors.Is(err, pack.ErrUnknownKind) {
+		return fmt.Errorf("%w: %w", ErrUnknown, err)
 	}
 	return err
 }

@@ -39,6 +39,7 @@ type RecoveryReport struct {
 	// Approved means that an operator has approved the data directory, and confirmed that the
 	// earlier process is stopped.
 	Approved bool
+	Level    partition.Level // the value of RegisterNode.Level
 }
 
 // FrozenMap returns what is known while the map is frozen. The value is immutable.
@@ -48,7 +49,7 @@ func (m *Machine) FrozenMap() FrozenMap { return m.bookkeeping.Frozen }
 // change the map, or users and tokens, on the basis of old data.
 func isAllowedWhileFrozen(c Command) bool {
 	switch c := c.(type) {
-	case CreateCluster, RegisterNode, ReportForeignMap, ReportRestore, RecoverMap, AcceptIncarnation, AdoptAccess, RecordEvents:
+	case CreateCluster, RegisterNode, ReportForeignMap, ReportRestore, RecoverMap, AcceptIncarnation, AdoptAccess, RecordEvents, RecordCoordinators:
 		return true
 	case ChangeAccess:
 		return IsAccessChangeAllowedWhileFrozen(c.Change)
@@ -103,10 +104,10 @@ func (t *txn) freeze() {
 }
 
 // showsForeignHistory reports whether a registration proves that the coordinators went back to an
-// old map: the process has a map of another history, or has adopted a configuration that this
-// map never had.
+// old map: the process has a higher level or a map of another history, or has adopted a configuration
+// that this map never had.
 func (t *txn) showsForeignHistory(c *RegisterNode) bool {
-	return t.bookkeeping.History.compare(c.MapStamp) != KnownStamp || slices.ContainsFunc(c.Replicas, t.isForeignReplica)
+	return c.Level > t.old.Level || t.bookkeeping.History.compare(c.MapStamp) != KnownStamp || slices.ContainsFunc(c.Replicas, t.isForeignReplica)
 }
 
 // isForeignReplica reports whether a node has adopted a higher epoch than the map has, or another
@@ -171,7 +172,7 @@ func (t *txn) recordReport(n partition.Node, c *RegisterNode, approved bool) err
 	b := &t.bookkeeping.Frozen
 	b.HighestVersion = max(b.HighestVersion, c.MapStamp.Version, c.AcceptedMapVersion)
 	sorted := slices.SortedStableFunc(slices.Values(c.Replicas), func(a, b partition.StoredReplica) int { return cmp.Compare(a.Partition, b.Partition) })
-	r := RecoveryReport{Node: n, Replicas: sorted, Settings: c.Settings, Stateless: c.Stateless}
+	r := RecoveryReport{Node: n, Replicas: sorted, Settings: c.Settings, Stateless: c.Stateless, Level: c.Level}
 	i, known := b.reportIndex(n.ID)
 	if !known {
 		if err := t.checkFirstReport(&n, c); err != nil {
@@ -290,7 +291,7 @@ func (r *RecoveryReport) replica(id partition.ID) (*partition.StoredReplica, boo
 }
 
 func (r *RecoveryReport) equal(o *RecoveryReport) bool {
-	return r.Node.Equal(&o.Node) && r.Settings == o.Settings && r.Stateless == o.Stateless &&
+	return r.Node.Equal(&o.Node) && r.Settings == o.Settings && r.Stateless == o.Stateless && r.Level == o.Level &&
 		r.AddressChanged == o.AddressChanged && r.Approved == o.Approved && slices.EqualFunc(r.Replicas, o.Replicas, equalReplicas)
 }
 

@@ -59,13 +59,15 @@ func (m *Machine) UnsettledIncarnations() []UnsettledIncarnation { return m.book
 // ApplyEntry applies one entry of the Raft log, with its term and index, and the time at which
 // the leader appended it. Only events depend on that time. ApplyEntry returns an error, and
 // changes nothing, if the entry cannot be decoded: the coordinator must then stop. If the
-// command is refused, the Result has the reason.
+// command is refused, the Result has the reason. ApplyEntry also returns an error if the command has raised the
+// level beyond this program's. The machine must not be used then.
 func (m *Machine) ApplyEntry(term, index uint64, at access.Time, entry []byte) (Result, error) {
 	c, err := Decode(entry)
 	if err != nil {
 		return Result{}, err
 	}
-	return m.applyEntry(index, at, entry, WithTerm(c, term)), nil
+	r := m.applyEntry(index, at, entry, WithTerm(c, term))
+	return r, m.checkOwnLevel(c)
 }
 
 // WithTerm returns the command with the term of its log entry, if its effect depends on that.
@@ -90,7 +92,7 @@ func (m *Machine) Apply(index uint64, c Command) Result { return m.ApplyAt(index
 
 // ApplyAt is Apply with the time of the entry.
 func (m *Machine) ApplyAt(index uint64, at access.Time, c Command) Result {
-	return m.applyEntry(index, at, encode(c), c)
+	return m.applyEntry(index, at, encode(m.Map().Level, c), c)
 }
 
 // applyEntry adds the entry to the map's history as it stands in the log, not encoded again:
@@ -125,6 +127,9 @@ func (m *Machine) apply(index uint64, c Command, operator string) Result {
 			m.bookkeeping.PlanInputsVersion = next.Version
 		}
 		t.revokeMovedOwners(next)
+	}
+	if _, records := c.(RecordCoordinators); records || t.nodes != nil {
+		m.bookkeeping.Upgrade.update(m.Map(), m.bookkeeping.Events.Now)
 	}
 	if t.owners != nil {
 		m.bookkeeping.Owners = t.owners
@@ -198,6 +203,14 @@ func (t *txn) execute(c Command) Result {
 		return Result{Err: t.changeAccess(c)}
 	case AdoptAccess:
 		return Result{Err: t.bookkeeping.adoptAccess(c.Table)}
+	case RecordCoordinators:
+		t.bookkeeping.Upgrade.Coordinators = c.Coordinators
+		return Result{}
+	case SetLevel:
+		return Result{Err: t.setLevel(c)}
+	case HoldLevel:
+		t.bookkeeping.Upgrade.Held = true
+		return Result{}
 	case RecordEvents:
 		return Result{} // the narrator applies it
 	}
@@ -205,7 +218,7 @@ func (t *txn) execute(c Command) Result {
 }
 
 func (t *txn) createCluster(c CreateCluster) error {
-	existing := CreateCluster{ClusterID: t.old.ClusterID, Application: t.old.Application, Settings: t.old.Settings, Recreated: t.bookkeeping.Recreated}
+	existing := CreateCluster{ClusterID: t.old.ClusterID, Application: t.old.Application, Settings: t.old.Settings, Recreated: t.bookkeeping.Recreated, Level: c.Level}
 	switch {
 	case existing == c && c.ClusterID != "":
 		return nil
@@ -220,7 +233,7 @@ func (t *txn) createCluster(c CreateCluster) error {
 	if c.Settings.Ephemeral && c.Application == DataNodeApplication {
 		return fmt.Errorf("create cluster %q: %w: data nodes store their data, so their cluster cannot be ephemeral", c.ClusterID, ErrInvalid)
 	}
-	t.created = &c
+	t.created, t.level = &c, c.Level
 	if c.Recreated {
 		t.bookkeeping.Recreated = true
 		t.freeze()
@@ -259,27 +272,24 @@ func (t *txn) confirmReplicas(c ConfirmReplicas) {
 	}
 }
 
-// snapshotVersion is the version of the snapshots that this program writes and restores.
-const snapshotVersion = 3
-
 // snapshot is the whole state of a machine.
 type snapshot struct {
 	Map         *partition.Map
 	Bookkeeping *bookkeeping
 }
 
-// Snapshot returns the encoded state of the machine. Machines that applied the same
-// commands return the same bytes, if they run the same release of holdfast.
+// Snapshot returns the encoded state of the machine, in the form of its level. Machines that applied the same
+// commands return the same bytes, in all releases.
 func (m *Machine) Snapshot() []byte {
-	return pack.Append(pack.Begin(snapshotVersion), snapshot{Map: m.Map(), Bookkeeping: &m.bookkeeping})
+	return pack.Append(pack.Begin(m.Map().Level), snapshot{Map: m.Map(), Bookkeeping: &m.bookkeeping})
 }
 
 // Restore returns the machine that a snapshot was taken of. It keeps nothing of b. It
-// returns an error if the snapshot is damaged, or of a version that this program does
+// returns an error if the snapshot is damaged, or of a level that this program does
 // not know.
 func Restore(b []byte) (*Machine, error) {
 	var s snapshot
-	d := pack.NewDecoder(b, snapshotVersion)
+	d := pack.NewDecoder(b)
 	d.Read(&s)
 	if err := finish(d); err != nil {
 		return nil, fmt.Errorf("restore snapshot of %d bytes: %w", len(b), err)

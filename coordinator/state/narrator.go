@@ -46,6 +46,10 @@ func (n *narrator) command(c Command, r Result) {
 		n.say(Event{Kind: "access", Subject: subject, Text: text})
 	case AdoptAccess:
 		n.say(Event{Kind: "recovery", Subject: "access table", Text: "Taken over from a node, which had a newer one"})
+	case SetLevel:
+		n.setLevel(c)
+	case HoldLevel:
+		n.say(Event{Kind: "setting", Subject: "level", Text: fmt.Sprintf("Held at %d until holdfast upgrade finish", n.old.Level)})
 	case AcceptIncarnation:
 		n.sayOf(c.Node, Event{Kind: "recovery", Text: "Data directory accepted"})
 	default:

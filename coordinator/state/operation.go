@@ -36,6 +36,7 @@ type OperationRecord struct {
 	Rebalance  partition.RebalanceSettings
 	Epoch      partition.Epoch // the epoch of the recovered partition
 	Note       string          // the leader's text for people
+	Level      partition.Level
 }
 
 // Operation returns the recorded result of the admin command with an ID.
@@ -88,7 +89,7 @@ func (m *Machine) applyAdmin(index uint64, c AdminCommand) Result {
 		(&narrator{eventLog: &m.bookkeeping.Events, operator: c.Operator}).say(Event{Kind: "coordinator", Subject: string(c.Node), Text: text})
 	}
 	after := m.Map()
-	operation.Version, operation.Rebalance = after.Version, after.Rebalance
+	operation.Version, operation.Rebalance, operation.Level = after.Version, after.Rebalance, after.Level
 	if n, exists := after.Node(c.Node); exists {
 		operation.Membership, operation.Weight = n.Membership, n.Weight
 	}

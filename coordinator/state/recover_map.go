@@ -79,6 +79,7 @@ func (t *txn) recoverMap(c RecoverMap) error {
 	for i := range t.bookkeeping.Frozen.Reports {
 		t.bookkeeping.forgetUnsettled(t.bookkeeping.Frozen.Reports[i].Node.ID, allStores)
 	}
+	t.recoverLevel()
 	t.bookkeeping.markAllAdopted(len(next.Partitions))
 	if c.Access != nil {
 		t.bookkeeping.restoreAccess(c.Access)

@@ -19,6 +19,9 @@ func (t *txn) registerNode(c RegisterNode) Result {
 	if n.ID == "" || n.Store == 0 || n.IncarnationNumber == 0 {
 		return Result{Err: fmt.Errorf("%w: node ID %q, store %v and incarnation %d must be set", ErrInvalid, n.ID, n.Store, n.IncarnationNumber)}
 	}
+	if err := t.checkLevel(&n); err != nil {
+		return Result{Err: err}
+	}
 	incarnationErr := t.checkIncarnation(&c)
 	if slices.ContainsFunc(t.bookkeeping.RemovedStores, func(r partition.Replica) bool { return r.Store == n.Store }) {
 		return Result{Err: fmt.Errorf("%w; to add it again, start it with an empty data directory", ErrStoreRemoved)}
@@ -71,6 +74,11 @@ func (t *txn) acceptRegistration(n partition.Node, known *partition.Node, c *Reg
 	}
 	lostDisk := exists && known.Store != n.Store
 	t.bookkeeping.forgetUnsettled(n.ID, allStores)
+	if n.Trial = 0; t.old.Level.IsTrial() && c.Trial {
+		if n.Trial = 1; exists {
+			n.Trial += known.Trial
+		}
+	}
 	t.setNode(n)
 	if lostDisk {
 		t.bookkeeping.retireStore(known)

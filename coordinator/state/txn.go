@@ -22,12 +22,13 @@ type txn struct {
 	primaryCounts map[partition.NodeID]int // primaryCounts is nil until fewestPrimaries is called
 	version       uint64                   // the version of the new map, if RecoverMap has chosen one
 	owners        []Owner                  // owners is nil if unchanged
+	level         partition.Level          // the level of the new map, if it is higher than that of the old one
 	bookkeeping   *bookkeeping
 }
 
 // commit returns the new map, or the old one if nothing has changed.
 func (t *txn) commit() *partition.Map {
-	if t.created == nil && t.nodes == nil && t.partitions == nil && t.rebalance == nil && !t.movesChanged {
+	if t.created == nil && t.nodes == nil && t.partitions == nil && t.rebalance == nil && !t.movesChanged && t.level <= t.old.Level {
 		return t.old
 	}
 	next := *t.old
@@ -35,7 +36,7 @@ func (t *txn) commit() *partition.Map {
 	if next.Version = max(t.index, t.old.Version+1); t.version != 0 {
 		next.Version = t.version
 	}
-	next.History = t.bookkeeping.History.Hash
+	next.History, next.Level = t.bookkeeping.History.Hash, max(t.old.Level, t.level)
 	if t.created != nil {
 		next.ClusterID, next.Application, next.Settings = t.created.ClusterID, t.created.Application, t.created.Settings
 		next.Rebalance = partition.DefaultRebalance

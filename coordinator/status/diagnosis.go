@@ -52,7 +52,7 @@ func diagnose(f *facts) *Status {
 	for _, check := range []func(){
 		d.checkFrozenMap, d.checkWaitingStarts, d.checkRefusals, d.checkCertificates, d.checkSlowNodes, d.checkAbsentNodes,
 		d.checkLeader, d.checkOwnMap, d.checkCoordinators, d.checkReports, d.checkPlacement, d.checkPeerAddresses, d.checkDisks, d.checkCorruptReplicas,
-		d.checkConnections, d.checkOtherPartitions, d.checkMoves, d.checkHotKeys, d.checkHTTPAddresses, d.checkSettings,
+		d.checkConnections, d.checkOtherPartitions, d.checkMoves, d.checkHotKeys, d.checkHTTPAddresses, d.checkSettings, d.checkUpgrade,
 	} {
 		check()
 	}
@@ -103,6 +103,9 @@ func (f *facts) bestReport() *CoordinatorReport {
 func (d *diagnosis) describeCluster() {
 	c := d.local.Cluster
 	c.ForeignNodes, c.BootstrapBlocked, c.Refused = nil, "", d.report.Cluster.Refused
+	if d.report.ID != "" {
+		c.Level, c.Upgrade = d.report.Cluster.Level, d.report.Cluster.Upgrade
+	}
 	for _, r := range d.reports() {
 		c.BootstrapBlocked = cmp.Or(c.BootstrapBlocked, r.Cluster.BootstrapBlocked)
 		for _, n := range r.Cluster.ForeignNodes {

@@ -221,6 +221,13 @@ var faultCases = map[string]struct {
 		s.leader.Cluster.Coordinators[2].State = "unreachable"
 		s.leader.Cluster.Refused = []mapjson.RefusedProcess{{Name: "c3", Reason: "Refused: another --initial-cluster", Since: s.now}}
 	}, "warning wrong-settings", []string{"refuse c3", "--initial-cluster"}},
+	"upgrade under way": {func(s *scene) {
+		s.leader.Cluster.Upgrade = &mapjson.Upgrade{HighestLevel: 1, Behind: []string{"c2", "n1"}}
+	}, "info upgrade", nil},
+	"level about to rise": {func(s *scene) {
+		s.leader.Cluster.Upgrade = &mapjson.Upgrade{HighestLevel: 1, RisesAt: s.now.Add(time.Hour)}
+	}, "info upgrade", nil},
+	"held level":               {func(s *scene) { s.leader.Cluster.Upgrade = &mapjson.Upgrade{Held: true} }, "info upgrade", nil},
 	"stranger that is refused": {func(s *scene) { s.leader.Cluster.Refused = []mapjson.RefusedProcess{{Name: "n9", Since: s.now}} }, "info wrong-settings", nil},
 	"no spare replica":         {func(s *scene) { s.m.Settings.MinInSync = 3 }, "info no-spare-replica", []string{"Writes stop when a node fails"}},
 	"no spare replica, and a node gone": {func(s *scene) { s.m.Settings.MinInSync = 3; s.kill(4) },

@@ -106,6 +106,38 @@ func (d *diagnosis) checkSettings() {
 	}
 }
 
+// checkUpgrade says which processes are behind, and until when the way back is open.
+func (d *diagnosis) checkUpgrade() {
+	level, u := d.out.Cluster.Level, d.out.Cluster.Upgrade
+	if u == nil {
+		return
+	}
+	f := Fault{
+		Code: "upgrade", Level: Info, Title: fmt.Sprintf("An upgrade from level %d to level %d is under way.", level, u.HighestLevel),
+		Detail: fmt.Sprintf("All processes know level %d.", u.HighestLevel), ToDo: "To raise the level now: `holdfast upgrade finish`.",
+		Risk: "After the level has risen, only a backup leads back to the old version.",
+	}
+	if n := len(u.Behind); n > 0 {
+		f.Detail = fmt.Sprintf("%s %s behind.", list(u.Behind), choose(n, "is", "are"))
+		f.ToDo = fmt.Sprintf("Restart %s with the new version, one process after another. A process that is gone counts until it is removed.", list(u.Behind))
+	}
+	switch {
+	case u.HighestLevel == level:
+		f = Fault{
+			Code: f.Code, Level: Info, Title: fmt.Sprintf("The level is held at %d.", level),
+			ToDo: "Nothing, if you finish upgrades by hand. `holdfast upgrade finish` ends the hold.",
+		}
+	case u.Held:
+		f.Wait = "The level is held, so the way back stays open until `holdfast upgrade finish`."
+	case u.RisesAt.IsZero():
+		f.Wait = "The way back stays open until a day after the last process has the new version."
+	default:
+		f.ToDo += " To keep it: `holdfast upgrade hold`."
+		f.Wait = fmt.Sprintf("The way back is open until %s, for %s. Then the level rises.", u.RisesAt.Format("2006-01-02 15:04 UTC"), duration(u.RisesAt.Sub(d.now)))
+	}
+	d.add(f)
+}
+
 // insecureServers returns the servers without TLS that other machines can reach. Only --insecure allows that. If
 // this server has TLS, all have it: otherwise they could not connect to each other.
 func (d *diagnosis) insecureServers() (names []string) {

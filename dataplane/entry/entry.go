@@ -66,7 +66,10 @@ type Entry struct {
 	Existed bool // the key had a value before; the remembered result says so
 	// Refreshed means that a Put only changes when the value expires. The entry has the value again.
 	Refreshed bool
-	Request   RequestID
+	// Level is the cluster's level, as the primary knew it. It decides the entry's form, and all that replicas
+	// compute from the entry, because they learn a new level at different times.
+	Level   partition.Level
+	Request RequestID
 	// LowestOpen is the lowest counter of Request's incarnation that is still in use. The results of
 	// all lower counters are dropped (rule Q3).
 	LowestOpen uint64
@@ -133,7 +136,7 @@ func (e *Entry) Place(at Position, logged LoggedTime) {
 	e.Position, e.LoggedAt = at, logged
 	for i := range e.writes() {
 		w := &e.transaction.writes[i]
-		w.Position, w.LoggedAt, w.Request = at, logged, e.Request
+		w.Position, w.LoggedAt, w.Request, w.Level = at, logged, e.Request, e.Level
 	}
 }
 

@@ -6,13 +6,13 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/codec"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
-	"github.com/holdfast-io/holdfast/dataplane/wire"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
 )
 
-// handshake is the first frame on a connection, in both directions.
+// handshake is the first frame on a connection, in both directions. Its form never changes.
 type handshake struct {
+	Levels  partition.LevelRange
 	Cluster string
 	Self    replica.Peer
 
@@ -24,13 +24,8 @@ type handshake struct {
 	Addr        string // is the dialing node's peer address in its own map
 }
 
-// handshakeVersion is the version of the format below. The version of the wire format and the
-// number of shards come next. Both nodes must have the same.
-const handshakeVersion = 4
-
 var (
 	errMalformed   = errors.New("malformed handshake")
-	errVersion     = errors.New("incompatible version")
 	errCluster     = errors.New("belongs to another cluster")
 	errNotJoined   = transport.ErrNotJoined
 	errUnknown     = errors.New("not in the map")
@@ -40,13 +35,19 @@ var (
 )
 
 func (h *handshake) append(b []byte) []byte {
-	w := codec.Walker{Out: append(b, handshakeVersion, wire.Version, replica.Shards)}
+	w := codec.Walker{Out: b}
 	h.walk(&w)
 	return w.Out
 }
 
-// walk visits the fields that follow the versions.
 func (h *handshake) walk(w *codec.Walker) {
+	codec.Uint(w, &h.Levels.Lowest, "lowest level")
+	codec.Uint(w, &h.Levels.Highest, "highest level")
+	codec.Uint(w, &h.Levels.Cluster.Level, "level")
+	codec.String(w, &h.Levels.Cluster.Release, "release")
+	shards := uint8(replica.Shards)
+	codec.Uint(w, &shards, "shards")
+	w.Check(shards == replica.Shards, "shards")
 	codec.Uint(w, &h.Class, "class")
 	w.Check(h.Class <= lastClass, "class")
 	codec.String(w, &h.Cluster, "cluster")
@@ -61,15 +62,8 @@ func (h *handshake) walk(w *codec.Walker) {
 }
 
 func decodeHandshake(b []byte) (h handshake, err error) {
-	if len(b) < 3 {
-		return h, errMalformed
-	}
-	if b[0] != handshakeVersion || b[1] != wire.Version || b[2] != replica.Shards {
-		return h, fmt.Errorf("%w: got handshake %d, wire format %d and %d shards, want %d, %d and %d; run the same version of holdfast on all nodes",
-			errVersion, b[0], b[1], b[2], handshakeVersion, wire.Version, replica.Shards)
-	}
 	var w codec.Walker
-	w.Decode("handshake", errMalformed, b[3:])
+	w.Decode("handshake", errMalformed, b)
 	h.walk(&w)
 	if err := w.End(); err != nil {
 		return handshake{}, err
@@ -89,7 +83,7 @@ func verifyDialer(h *handshake, cluster Cluster, self replica.Peer) error {
 	if h.Class == noClass {
 		return errMalformed
 	}
-	if err := verifyInMap(h, cluster.ID(), m); err != nil {
+	if err := verifyPeer(h, cluster); err != nil {
 		return err
 	}
 	if n, _ := m.Node(h.Self.Node); h.Self.Incarnation != n.Incarnation() && h.Addr != n.PeerAddr {
@@ -111,7 +105,25 @@ func verifyListener(h *handshake, cluster Cluster, target *partition.Node) error
 		return fmt.Errorf("%w: got node %s with store %v, want node %s with store %v",
 			errWrongTarget, h.Self.Node, h.Self.Store, target.ID, target.Store)
 	}
-	return verifyInMap(h, cluster.ID(), cluster.Map())
+	return verifyPeer(h, cluster)
+}
+
+// verifyPeer makes the checks of both sides.
+func verifyPeer(h *handshake, cluster Cluster) error {
+	m := cluster.Map()
+	if err := verifyInMap(h, cluster.ID(), m); err != nil {
+		return err
+	}
+	return h.Levels.Check(m.Level)
+}
+
+// newHandshake returns the fields that both sides send.
+func (c *Config) newHandshake() handshake {
+	level := partition.FirstLevel
+	if m := c.Cluster.Map(); m != nil {
+		level = m.Level
+	}
+	return handshake{Levels: partition.OwnLevels(level), Cluster: c.Cluster.ID(), Self: c.Self}
 }
 
 // verifyInMap checks that the map has the other node with its store, and no later incarnation of

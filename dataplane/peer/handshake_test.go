@@ -97,15 +97,19 @@ func TestVerifyListener(t *testing.T) {
 	}
 }
 
-func TestOtherHandshakeVersionIsRefused(t *testing.T) {
+func TestNodeOfUnknownLevelIsRefused(t *testing.T) {
 	t.Parallel()
-	h := handshake{Cluster: "c", Self: peerOf("n1", 1, 1), Class: Data}
-	for at := range 3 { // handshake, wire format, shards
-		b := h.append(nil)
-		b[at]++
-		if _, err := decodeHandshake(b); !errors.Is(err, errVersion) {
-			t.Errorf("byte %d changed: got %v, want %v", at, err, errVersion)
-		}
+	h := handshake{Cluster: "c", Self: peerOf("n2", 22, 7), Levels: partition.LevelRange{Highest: 9, Cluster: partition.LevelMark{Level: 8, Release: "3.0.0"}}}
+	h, err := decodeHandshake(h.append(nil))
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := verifyPeer(&h, namedCluster{"c"}); err == nil || !strings.Contains(err.Error(), "3.0.0") {
+		t.Errorf("in a cluster of level 8: got %v, want an error that names the version", err)
+	}
+	h.Levels.Cluster = partition.FirstLevel.Mark()
+	if err := verifyPeer(&h, namedCluster{"c"}); err != nil {
+		t.Errorf("a newer program in a cluster of the first level: %v", err)
 	}
 }
 
@@ -143,7 +147,7 @@ func (openNode) Fenced() error { return nil }
 func FuzzHandshake(f *testing.F) {
 	h := handshake{Cluster: "c", Self: peerOf("n1", 1, 1), Class: Data, Target: "n2", TargetStore: 2}
 	f.Add(h.append(nil))
-	f.Add([]byte{handshakeVersion, 1, replica.Shards})
+	f.Add([]byte{0, 1, 0, 0, replica.Shards})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		h, err := decodeHandshake(b)
 		if err == nil && !bytes.Equal(h.append(nil), b) {

@@ -33,7 +33,7 @@ func Listen(addr string, c Config, node Handler) (*Listener, error) {
 	l, err := c.Network.Listen(addr, transport.Options{
 		Certificates: c.Certificates, Logger: c.Logger, MaxMessage: maxFrame, SendBuffer: sendBuffer,
 		Handshake: func() []byte {
-			h := handshake{Cluster: c.Cluster.ID(), Self: c.Self}
+			h := c.newHandshake()
 			return h.append(nil)
 		},
 		Verify: h.verify, Handler: h, HTTPResponse: c.HTTPResponse,

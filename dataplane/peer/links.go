@@ -275,7 +275,8 @@ func (l *Links) dial(n partition.Node) *remote {
 		options := transport.Options{
 			Certificates: l.Certificates, Logger: l.Logger, MaxMessage: maxFrame, SendBuffer: sendBuffer,
 			Handshake: func() []byte {
-				h := handshake{Cluster: l.Cluster.ID(), Self: l.Self, Class: c, Target: n.ID, TargetStore: n.Store}
+				h := l.newHandshake()
+				h.Class, h.Target, h.TargetStore = c, n.ID, n.Store
 				if self, known := l.Cluster.Map().Node(l.Self.Node); known {
 					h.Addr = self.PeerAddr
 				}

@@ -11,10 +11,11 @@ import (
 // mapState is what the shard knows of the partition map.
 type mapState struct {
 	current       *partition.Map
-	registered    bool   // the map names this incarnation; until then the node acts in no epoch (W4)
-	wasRegistered bool   // some map has named this incarnation
-	fenced        bool   // the shard is fenced for good: see Fence
-	frozenUpTo    uint64 // the replicas adopt nothing before a map above this version, unless it is NotFrozen
+	level         partition.Level // the highest level of a map; the shard writes its forms
+	registered    bool            // the map names this incarnation; until then the node acts in no epoch (W4)
+	wasRegistered bool            // some map has named this incarnation
+	fenced        bool            // the shard is fenced for good: see Fence
+	frozenUpTo    uint64          // the replicas adopt nothing before a map above this version, unless it is NotFrozen
 }
 
 // SetMap gives the shard the next map. The driver passes the maps in order. A map that names a
@@ -36,7 +37,7 @@ func (s *Shard) SetMap(now Time, m *partition.Map) {
 		// are valid.
 		clear(s.peers)
 	}
-	s.current, s.frozenUpTo = m, NotFrozen
+	s.current, s.frozenUpTo, s.level = m, NotFrozen, max(s.level, m.Level)
 	s.updateIncarnations(m)
 	if !s.registered {
 		return

@@ -74,6 +74,7 @@ const LargeValue = 64 << 10
 // partition in one epoch. Messages may be lost, delayed, reordered or duplicated.
 type Message struct {
 	Kind      MessageKind
+	Level     partition.Level // the level that the sender knows; it decides the encoding
 	Partition partition.ID
 	Epoch     partition.Epoch
 	// Configuration belongs to Epoch. Messages carry the configuration until the receiver has answered

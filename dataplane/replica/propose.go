@@ -158,6 +158,7 @@ func (r *replica) answerKnownRequest(op *Operation) bool {
 
 // appendOwnEntry gives an entry of this primary its position and time, and logs it.
 func (r *replica) appendOwnEntry(e *entry.Entry) {
+	e.Level = r.shard.level
 	e.Place(entry.Position{Sequence: r.log.last().Sequence + 1, Epoch: r.conf.Epoch}, r.clock.advance(r.shard.now))
 	r.appendEntry(e)
 	r.indexEntry(e)

@@ -277,5 +277,6 @@ func (r *replica) send(to partition.NodeID, m Message) {
 }
 
 func (s *Shard) send(to partition.NodeID, m Message) {
+	m.Level = s.level
 	s.out.Messages = append(s.out.Messages, Envelope{To: to, Message: m})
 }

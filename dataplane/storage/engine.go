@@ -44,6 +44,7 @@ type Engine struct {
 	options       Options
 	lock          *flock.Flock
 	identity      *identityFile
+	levels        levels
 	log           *sharedlog.Log
 	manifest      *manifest
 	retention     *retention
@@ -109,6 +110,11 @@ func (e *Engine) LostReplicas() []LostReplica {
 // Once Close has returned or a log write has failed, done is never called. The engine keeps the
 // records and never changes a record; nor may the caller.
 func (e *Engine) Append(records []entry.Record, done func()) {
+	for i := range records {
+		if r := &records[i]; r.Entry != nil {
+			raise(&e.levels.queued, r.Entry.Level)
+		}
+	}
 	e.writer.append(appendRequest{records: records, done: done})
 }
 

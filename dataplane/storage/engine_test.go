@@ -5,7 +5,6 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -133,31 +132,6 @@ func TestOpenLockedDirectory(t *testing.T) {
 	}
 	f.close()
 	open(t, o)
-}
-
-func TestUnsupportedFormatVersion(t *testing.T) {
-	t.Parallel()
-	for _, version := range []int{formatVersion - 1, formatVersion + 1} {
-		wantFormatRefused(t, strconv.Itoa(version))
-	}
-}
-
-func wantFormatRefused(t *testing.T, version string) {
-	t.Helper()
-	o := smallOptions(t.TempDir())
-	open(t, o).close()
-	path := filepath.Join(o.Dir, storeFile)
-	b, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
-	newer := strings.Replace(string(b), `"format_version": `+strconv.Itoa(formatVersion), `"format_version": `+version+`, "unknown_field": true`, 1)
-	if err := os.WriteFile(path, []byte(newer), 0o644); err != nil {
-		t.Fatal(err)
-	}
-	if _, err := Open(o); !errors.Is(err, ErrUnsupportedFormat) || !strings.Contains(err.Error(), "version "+version+", this program knows ") {
-		t.Fatalf("open with format version %s: %v, want ErrUnsupportedFormat with both versions", version, err)
-	}
 }
 
 func TestOptionsErrors(t *testing.T) {

@@ -52,13 +52,16 @@ func (e *Engine) writeFlush(h *partitionHandle, p *Partition, b *flushBatch) (er
 	start := time.Now()
 	f := p.file // fileMu guards changes of p.file
 	created := f == nil
+	if err := e.storeQueuedLevel(); err != nil { // a learner may apply entries before its log has them
+		return err
+	}
 	if created {
 		if f, err = e.createFile(h, p.id); err != nil {
 			return err
 		}
 	}
 	meta, _ := e.manifest.get(p.id)
-	b.Meta.Store, b.Meta.Lineage, b.Meta.LogEnd = e.identity.get().StoreID, meta.lineage, e.log.LastIndex()
+	b.Meta.Level, b.Meta.Store, b.Meta.Lineage, b.Meta.LogEnd = e.Level(), e.identity.get().StoreID, meta.lineage, e.log.LastIndex()
 	b.nextExpiry, err = f.Write(&b.Flush, e.options.flushStepBytes)
 	if err == nil && created {
 		err = e.syncPartitions()

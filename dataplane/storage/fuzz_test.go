@@ -64,12 +64,12 @@ func FuzzReplay(f *testing.F) {
 }
 
 func FuzzDecodeStore(f *testing.F) {
-	whole, err := storeState{FormatVersion: formatVersion, NodeID: "n1", StoreID: 255, Incarnation: partition.Incarnation{Number: 3, ID: 4}, LaterIncarnations: []partition.Incarnation{{Number: 2, ID: 9}}, HeldPromise: 1250e6, LogEnd: 7}.encode()
+	whole, err := storeState{NodeID: "n1", StoreID: 255, Incarnation: partition.Incarnation{Number: 3, ID: 4}, LaterIncarnations: []partition.Incarnation{{Number: 2, ID: 9}}, HeldPromise: 1250e6, LogEnd: 7}.encode()
 	if err != nil {
 		f.Fatal(err)
 	}
 	f.Add(whole)
-	f.Add([]byte(`{"format_version":99}`))
+	f.Add([]byte(`{"level":99}`))
 	f.Add([]byte(`{`))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		s, err := decodeStoreState(b)

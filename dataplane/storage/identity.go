@@ -171,10 +171,6 @@ func (e *Engine) AccessTable() ([]byte, error) {
 	return disk.VerifyChecksum(content, path)
 }
 
-// formatVersion is the version of all formats in the data directory. A change that an earlier
-// program could not read, or would misread, increments the version.
-const formatVersion = 13
-
 const storeFile = "store.json"
 
 // maxIncarnations limits storeState.LaterIncarnations; the oldest are dropped. A dropped
@@ -184,8 +180,8 @@ const maxIncarnations = 1000
 
 // storeState is the content of store.json.
 type storeState struct {
-	FormatVersion int    `json:"format_version"`
-	ClusterID     string `json:"cluster_id"`
+	partition.LevelMark        // a program needs this level to read the directory
+	ClusterID           string `json:"cluster_id"`
 	// Settings are the cluster's. The file keeps the settings for coordinators that lose their own.
 	Settings           partition.Settings      `json:"settings"`
 	NodeID             partition.NodeID        `json:"node_id"`
@@ -229,25 +225,22 @@ func (s storeState) encode() ([]byte, error) {
 	return append(b, '\n'), err
 }
 
-// decodeStoreState accepts only what encode writes. It checks the format version first, because
-// another version may have other fields.
+// decodeStoreState accepts only what encode writes. It checks the level first, because
+// another level may have other fields.
 func decodeStoreState(b []byte) (storeState, error) {
 	var s storeState
-	var version struct {
-		FormatVersion int `json:"format_version"`
-	}
-	if err := json.Unmarshal(b, &version); err != nil {
+	if err := json.Unmarshal(b, &s.LevelMark); err != nil {
 		return s, fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
-	if version.FormatVersion > formatVersion || version.FormatVersion > 0 && version.FormatVersion < formatVersion {
-		return s, fmt.Errorf("%w: it has format version %d, this program knows %d; start the node with an empty directory, and the other nodes fill it", ErrUnsupportedFormat, version.FormatVersion, formatVersion)
+	if err := s.Check(); err != nil {
+		return s, fmt.Errorf("%w: %w", ErrUnsupportedFormat, err)
 	}
 	d := json.NewDecoder(bytes.NewReader(b))
 	d.DisallowUnknownFields()
 	if err := d.Decode(&s); err != nil {
 		return s, fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
-	if s.FormatVersion < 1 || s.NodeID == "" || s.StoreID == 0 || s.Incarnation.Number == 0 || s.Incarnation.ID == 0 || len(s.LaterIncarnations) > maxIncarnations || s.HeldPromise < 0 {
+	if s.NodeID == "" || s.StoreID == 0 || s.Incarnation.Number == 0 || s.Incarnation.ID == 0 || len(s.LaterIncarnations) > maxIncarnations || s.HeldPromise < 0 {
 		return s, fmt.Errorf("%w: a field is missing or out of range", ErrCorrupt)
 	}
 	if encoded, err := s.encode(); err != nil || !bytes.Equal(encoded, b) {
@@ -271,7 +264,7 @@ func readIdentity(dir string, node partition.NodeID) (f *identityFile, found boo
 	f = &identityFile{path: filepath.Join(dir, storeFile)}
 	switch err := f.read(); {
 	case errors.Is(err, os.ErrNotExist):
-		f.state = storeState{FormatVersion: formatVersion, NodeID: node, StoreID: partition.StoreID(randomID()), LogSalt: randomID()}
+		f.state = storeState{LevelMark: partition.FirstLevel.Mark(), NodeID: node, StoreID: partition.StoreID(randomID()), LogSalt: randomID()}
 		return f, false, nil
 	case err != nil:
 		return nil, false, err

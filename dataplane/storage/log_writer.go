@@ -21,13 +21,14 @@ var errStopped = errors.New("closed while the log waited for free space")
 // logWriter is the only writer of the shared log. It writes everything that was appended since
 // its last group commit as one batch with one fsync. Appends never wait for the disk.
 type logWriter struct {
-	log        *sharedlog.Log
-	manifest   *manifest
-	retention  *retention
-	metrics    *storageMetrics
-	onFailure  func(error)
-	onBlocked  func(wait time.Duration, fault error) // the writer calls onBlocked before each wait for disk space
-	largeBytes int                                   // size of an append that small ones may overtake, and of its parts
+	log         *sharedlog.Log
+	manifest    *manifest
+	retention   *retention
+	metrics     *storageMetrics
+	onFailure   func(error)
+	onBlocked   func(wait time.Duration, fault error) // the writer calls onBlocked before each wait for disk space
+	beforeWrite func() error                          // an error counts as that of the write
+	largeBytes  int                                   // size of an append that small ones may overtake, and of its parts
 
 	lastIdle atomic.Uint64 // index of the last batch that has only idle records
 	idle     idleTimer     // writeIdleRecord owns the timer
@@ -57,7 +58,7 @@ type logWriter struct {
 
 func newLogWriter(log *sharedlog.Log, c *manifest, r *retention, m *storageMetrics, onFailure func(error)) *logWriter {
 	w := &logWriter{
-		log: log, manifest: c, retention: r, metrics: m, largeBytes: largeAppendBytes,
+		log: log, manifest: c, retention: r, metrics: m, largeBytes: largeAppendBytes, beforeWrite: func() error { return nil },
 		onFailure: onFailure, onBlocked: func(time.Duration, error) {}, stopped: make(chan struct{}), done: make(chan struct{}),
 	}
 	w.wake = sync.NewCond(&w.mu)
@@ -235,10 +236,12 @@ func (w *logWriter) commit() error {
 // writeBatch writes and syncs the batch. It retries as long as the system lacks a resource.
 func (w *logWriter) writeBatch() error {
 	for wait := minLogRetryDelay; ; wait = min(2*wait, maxLogRetryDelay) {
-		var err error
-		if w.beginsInterval {
+		err := w.beforeWrite()
+		switch {
+		case err != nil:
+		case w.beginsInterval:
 			err = w.log.BeginFile(w.buf)
-		} else {
+		default:
 			err = w.log.Append(w.buf)
 		}
 		if !errors.Is(err, disk.ErrTransient) {

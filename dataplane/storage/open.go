@@ -55,6 +55,7 @@ func (e *Engine) load() (err error) {
 		return err
 	}
 	e.identity.releaseReserve = e.releaseReserve
+	raise(&e.levels.stored, e.identity.get().Level)
 	if !found {
 		if err := e.createLog(); err != nil {
 			return err
@@ -65,7 +66,7 @@ func (e *Engine) load() (err error) {
 	}
 	e.metrics = newMetrics(o.Registerer)
 	e.writer = newLogWriter(e.log, e.manifest, e.retention, e.metrics, e.fail)
-	e.writer.onBlocked = e.onLogBlocked
+	e.writer.onBlocked, e.writer.beforeWrite = e.onLogBlocked, e.storeQueuedLevel
 	e.flusher = newFlusher(e)
 	e.compactor = newCompactor(e)
 	e.backpressure.setLimit(max(o.MemtableSize, o.LogRetention))

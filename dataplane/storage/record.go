@@ -170,7 +170,7 @@ func (r *record) decodeBody(body []byte) error {
 		r.part = b.Bytes(b.Uvarint("part"), "part")
 	case idleRecord:
 	default:
-		b.Fail("kind") // a later version would have another formatVersion in store.json
+		b.Fail("kind") // store.json would have a later level
 	}
 	return b.End()
 }

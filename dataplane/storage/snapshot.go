@@ -94,6 +94,7 @@ func (e *Engine) Receive(id partition.ID, lineage uint32, applied entry.Position
 	if err != nil {
 		return nil, fmt.Errorf("receive snapshot of %s: %w", id, err)
 	}
+	w.OnLevel = e.RaiseLevel // the sender may know a level before this node does
 	return &Installer{engine: e, id: id, writer: w}, nil
 }
 

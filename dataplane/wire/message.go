@@ -14,12 +14,8 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Version is the version of all encodings in this package. Nodes send the version in their handshake
-// and connect only to nodes with the same version. Raise the version whenever an encoding changes.
-const Version = 15
-
 // ErrMalformed is wrapped by all errors of the decoders. The bytes are truncated, changed,
-// or of another version.
+// or of an unknown level.
 var ErrMalformed = errors.New("malformed")
 
 // minEntrySize is the smallest encoding of an entry, in bytes: kind, flags, position, logged time,
@@ -28,6 +24,9 @@ const minEntrySize = 7 + 4
 
 // detachedValueSize is the length, in bytes, from which values are detached.
 const detachedValueSize = replica.LargeValue
+
+// kindBits is how many bits of the first number of a message have its kind. The higher bits have its level.
+const kindBits = 5
 
 // notOwned stands for the size of a frame that the decoder must not keep.
 const notOwned = 0
@@ -76,10 +75,18 @@ func DecodeMessageInPlace(b []byte, frameSize int) (m replica.Message, rest []by
 
 // walkMessage visits all fields except the entries, which come last.
 func walkMessage(w *codec.Walker, m *replica.Message) {
-	codec.Uint(w, &m.Kind, "kind")
+	head := uint32(m.Level)<<kindBits | uint32(m.Kind)
+	if codec.Uint(w, &head, "kind"); w.IsDecoding {
+		m.Level, m.Kind = partition.Level(head>>kindBits), replica.MessageKind(head&(1<<kindBits-1))
+	}
 	w.Check(m.Kind >= replica.Probe && int(m.Kind) < replica.KindCount, "kind")
+	w.Check(head>>kindBits <= uint32(partition.HighestLevel()), "level")
 	codec.Uint(w, &m.Partition, "partition")
 	codec.Uint(w, &m.Epoch, "epoch")
+	if again := m.Epoch; m.Level.IsTrial() {
+		codec.Fixed64(w, &again, "trial")
+		w.Check(again == m.Epoch, "trial")
+	}
 	walkOptionalConfiguration(w, &m.Configuration)
 	walkPosition(w, &m.Previous, "previous")
 	walkPosition(w, &m.Last, "last")

@@ -282,7 +282,8 @@ func TestMalformedInputIsRefused(t *testing.T) {
 		want string
 	}{
 		{"message kind zero", message(replica.Message{}), "bad kind"},
-		{"unknown message kind", message(replica.Message{Kind: 200}), "bad kind"},
+		{"unknown message kind", message(replica.Message{Kind: 31}), "bad kind"},
+		{"unknown level", message(replica.Message{Kind: replica.Probe, Level: 99}), "bad level"},
 		{"unknown backpressure", message(replica.Message{Kind: replica.BeaconReplyMessage, Reply: &replica.BeaconReply{Backpressure: 0x80}}), "bad backpressure"},
 		{"more entries than bytes", entries(append([]byte{3, 9, 0, 0, 0}, make([]byte, 30)...)...), "bad entries"},
 		{"corrupt entry", decodeMessage(corrupt), "bad entry"},

@@ -42,6 +42,7 @@ type Node struct {
 	State             string                  `json:"state"` // "live" or "suspected"
 	Membership        partition.Membership    `json:"membership"`
 	Weight            uint32                  `json:"weight"`
+	HighestLevel      partition.Level         `json:"highest_level"` // the highest level that the node's program knows
 	// Services and Metadata are those that a library user's server registered.
 	Services map[string]string `json:"services,omitempty"`
 	Metadata map[string]string `json:"metadata,omitempty"`
@@ -82,6 +83,10 @@ type Cluster struct {
 	Leader       string             `json:"leader"`
 	Coordinators []Coordinator      `json:"coordinators"`
 	Settings     partition.Settings `json:"settings"`
+	Level        partition.Level    `json:"level"`
+	// Upgrade is nil unless a process knows a higher level than the cluster's, or the level is held. Only
+	// coordinators report it.
+	Upgrade *Upgrade `json:"upgrade,omitempty"`
 	// ForeignNodes are nodes of other clusters that call this coordinator. Only
 	// coordinators report them.
 	ForeignNodes []ForeignNode `json:"foreign_nodes,omitempty"`
@@ -93,6 +98,15 @@ type Cluster struct {
 	BootstrapBlocked string `json:"bootstrap_blocked,omitempty"`
 	// Security says how the answering server protects its connections.
 	Security Security `json:"security"`
+}
+
+// Upgrade says what keeps a cluster at its level.
+type Upgrade struct {
+	HighestLevel partition.Level `json:"highest_level"`    // the highest level that any process knows
+	Behind       []string        `json:"behind,omitempty"` // the coordinators and nodes that do not know HighestLevel
+	Held         bool            `json:"held"`
+	// RisesAt is when the leader raises the level, and the way back ends. It is zero if the leader will not.
+	RisesAt time.Time `json:"rises_at,omitzero"`
 }
 
 // Security says how a server protects its connections.
@@ -164,7 +178,7 @@ func NodesOf(m *partition.Map, state func(partition.NodeID) string) Nodes {
 		out.Nodes[i] = Node{
 			ID: n.ID, Store: n.Store, IncarnationNumber: n.IncarnationNumber, IncarnationID: n.IncarnationID, Zone: n.Zone,
 			HTTPAddr: n.HTTPAddr, PeerAddr: n.PeerAddr, State: state(n.ID), Membership: n.Membership, Weight: n.Weight,
-			Services: n.Services, Metadata: n.Metadata,
+			HighestLevel: n.HighestLevel, Services: n.Services, Metadata: n.Metadata,
 		}
 	}
 	return out
@@ -177,7 +191,7 @@ func ClusterOf(m *partition.Map, leader string, coordinators []Coordinator) Clus
 	}
 	return Cluster{
 		ID: m.ClusterID, Application: m.Application, Version: m.Version,
-		Leader: leader, Coordinators: coordinators, Settings: m.Settings,
+		Leader: leader, Coordinators: coordinators, Settings: m.Settings, Level: m.Level,
 	}
 }
 

@@ -224,6 +224,8 @@ func coordinatorExchanges(leader *cluster.Member, other string) []exchange {
 		{leader, "GET /v1/certificates", "", "", "", 200, nil},
 		{leader, "POST /v1/certificates/accept", "", "", `{"subject":"client/ci"}`, 200, nil},
 		{leader, "POST /v1/moves/cancel", "", "", `{"partitions":[5]}`, 409, nil},
+		{leader, "POST /v1/upgrade/hold", "", "", "", 200, nil},
+		{leader, "POST /v1/upgrade/finish", "", "", "", 200, nil},
 		{leader, "POST /v1/new-lineage", "", "", "", 200, nil},
 		{leader, "POST /v1/rebalance", "", "", `{"throttle":65536}`, 200, nil},
 		{leader, "POST /v1/rebalance", "", "", `{"throttle":"fast"}`, 400, nil},

@@ -20,7 +20,6 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/dataplane/codec"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
-	"github.com/holdfast-io/holdfast/dataplane/wire"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 	processes "github.com/holdfast-io/holdfast/scripts/internal/cluster"
@@ -356,7 +355,7 @@ func nodeHandshake(t *testing.T, c *processes.Cluster, from, to partition.NodeID
 	for _, n := range nodes.Nodes {
 		byID[n.ID] = n
 	}
-	b := codec.AppendString([]byte{4, wire.Version, replica.Shards, 1}, about.ID)
+	b := codec.AppendString([]byte{0, byte(about.Level), 0, 0, replica.Shards, 1}, about.ID)
 	b = codec.AppendString(b, from)
 	for _, v := range []uint64{uint64(byID[from].Store), byID[from].IncarnationNumber, uint64(byID[from].IncarnationID)} {
 		b = binary.LittleEndian.AppendUint64(b, v)

@@ -12,6 +12,7 @@ import (
 	"github.com/go-chi/chi/v5"
 
 	"github.com/holdfast-io/holdfast/coordinator/liveness"
+	"github.com/holdfast-io/holdfast/coordinator/state"
 	"github.com/holdfast-io/holdfast/docs"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
@@ -78,12 +79,24 @@ func (s *Server) cluster(m *partition.Map) mapjson.Cluster {
 	for _, n := range s.Member.Discovery().ForeignCallers() {
 		cluster.ForeignNodes = append(cluster.ForeignNodes, mapjson.ForeignNode(n))
 	}
-	cluster.Refused = RefusedProcesses(s.FSM)
+	cluster.Refused, cluster.Upgrade = RefusedProcesses(s.FSM), describeUpgrade(m, s.FSM.Upgrade())
 	cluster.Security = mapjson.SecurityOf(s.Certificates != nil, s.Insecure)
 	if err := s.Member.Discovery().BootstrapBlocked(); err != nil {
 		cluster.BootstrapBlocked = err.Error()
 	}
 	return cluster
+}
+
+// describeUpgrade returns nil if no upgrade is under way, and the level is not held.
+func describeUpgrade(m *partition.Map, u state.Upgrade) *mapjson.Upgrade {
+	out := &mapjson.Upgrade{Held: u.Held}
+	if out.HighestLevel, out.Behind = u.Behind(m); out.HighestLevel == m.Level && !u.Held {
+		return nil
+	}
+	if at, rises := u.RisesAt(m); rises {
+		out.RisesAt = time.UnixMilli(int64(at)).UTC()
+	}
+	return out
 }
 
 func (s *Server) getLocation(w http.ResponseWriter, r *http.Request) {

@@ -41,6 +41,8 @@ func (s *Server) addRoutes(r httpaccess.Routes) {
 	r.Add("POST /v1/coordinators/{id}/add", httpaccess.CanAdmin, post(s, memberCommand(protocol.ActionAddCoordinator)))
 	r.Add("POST /v1/coordinators/{id}/remove", httpaccess.CanAdmin, post(s, memberCommand(protocol.ActionRemoveCoordinator)))
 	r.Add("POST /v1/new-lineage", httpaccess.CanAdmin, post(s, memberCommand(protocol.ActionNewLineage)))
+	r.Add("POST /v1/upgrade/finish", httpaccess.CanAdmin, post(s, memberCommand(protocol.ActionFinishUpgrade)))
+	r.Add("POST /v1/upgrade/hold", httpaccess.CanOperate, post(s, memberCommand(protocol.ActionHoldUpgrade)))
 	r.Add("POST /v1/recover-map", httpaccess.CanAdmin, post(s, recoverMapCommand))
 	r.Add("POST /v1/recover", httpaccess.CanAdmin, post(s, recoverCommand(false)))
 	r.Add("POST /v1/unsafe-recover", httpaccess.CanAdmin, post(s, recoverCommand(true)))

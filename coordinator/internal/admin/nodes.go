@@ -21,7 +21,8 @@ type Result struct {
 	Membership  partition.Membership        `json:"membership"`
 	Weight      uint32                      `json:"weight,omitempty"`
 	Rebalance   partition.RebalanceSettings `json:"rebalance"`
-	Done        bool                        `json:"done"` // Done is false in a preview, which changes nothing
+	Level       partition.Level             `json:"level"` // the level of the cluster after the command
+	Done        bool                        `json:"done"`  // Done is false in a preview, which changes nothing
 	Operation   string                      `json:"operation_id,omitempty"`
 	MayLose     string                      `json:"may_lose,omitempty"`    // possible data loss, for people
 	Incarnation uint64                      `json:"incarnation,omitempty"` // the node's incarnation that a preview is about
@@ -46,7 +47,12 @@ func (c *Commands) runAdminCommand(ctx context.Context, o protocol.AdminRequest)
 	if c.FSM.IsFrozen() && o.Action != protocol.ActionAcceptStart {
 		return raftgroup.ErrorReply(op.name, state.ErrMapFrozen)
 	}
-	preview := Result{Node: o.Node, Operation: o.Operation, Version: m.Version, Rebalance: m.Rebalance}
+	if o.Action == protocol.ActionFinishUpgrade { // a coordinator may just have started with another program
+		if err := c.Member.RecordLevels(ctx); err != nil {
+			return protocol.Reply{Code: protocol.Retry, Text: fmt.Sprintf("%s: record the levels of the coordinators: %v", op.name, err)}
+		}
+	}
+	preview := Result{Node: o.Node, Operation: o.Operation, Version: m.Version, Rebalance: m.Rebalance, Level: m.Level}
 	command, err := c.planAdminCommand(m, &o, &preview)
 	switch previewOnly := o.Action == protocol.ActionRemove && o.DiskLost && !o.Confirmed; {
 	case previewOnly && err != nil:
@@ -82,7 +88,7 @@ func adminOperation(o *protocol.AdminRequest) operation {
 // newAdminResult returns the result of an applied command.
 func newAdminResult(op *operation, recorded state.OperationRecord) Result {
 	return Result{
-		Version: recorded.Version, Node: op.node, Membership: recorded.Membership, Weight: recorded.Weight, Rebalance: recorded.Rebalance,
+		Version: recorded.Version, Node: op.node, Membership: recorded.Membership, Weight: recorded.Weight, Rebalance: recorded.Rebalance, Level: recorded.Level,
 		Done: true, MayLose: recorded.Note, Operation: recorded.ID,
 	}
 }
@@ -97,6 +103,10 @@ func (c *Commands) planAdminCommand(m *partition.Map, o *protocol.AdminRequest, 
 		return c.chooseIncarnation(o)
 	case protocol.ActionNewLineage:
 		return state.NewLineage{Mask: newLineage(0)}, nil
+	case protocol.ActionFinishUpgrade:
+		return c.FSM.Upgrade().Finish(m)
+	case protocol.ActionHoldUpgrade:
+		return state.HoldLevel{}, nil
 	case protocol.ActionCancelMoves:
 		return cancelMoves(m, o.Moves)
 	case protocol.ActionDrain, protocol.ActionUndrain, protocol.ActionRemove, protocol.ActionWeight, protocol.ActionAddCoordinator, protocol.ActionRemoveCoordinator:

@@ -210,6 +210,13 @@ func (f *FSM) EventState() state.EventState {
 	return f.mu.machine.EventState()
 }
 
+// Upgrade returns what decides when the level rises.
+func (f *FSM) Upgrade() state.Upgrade {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.mu.machine.Upgrade()
+}
+
 // Owners returns the owner of each partition. The list is immutable.
 func (f *FSM) Owners() []state.Owner {
 	f.mu.Lock()

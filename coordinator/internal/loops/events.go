@@ -50,10 +50,12 @@ func (l *Loops) eventsLoop() {
 	var r *recorder
 	for l.Scope.WaitTick(eventsInterval) {
 		term, now := l.Member.Term(), l.Scope.Now()
+		l.Member.StoreLevel()
 		if !l.Member.Leading() {
 			l.sendReport()
 			continue
 		}
+		l.tendLevel()
 		if r == nil || r.term != term {
 			r = newRecorder(term, now)
 		}

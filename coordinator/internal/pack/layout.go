@@ -1,9 +1,12 @@
 package pack
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"reflect"
+	"slices"
+	"strconv"
 	"sync"
 
 	"github.com/holdfast-io/holdfast/partition"
@@ -47,6 +50,20 @@ func (l *layout) isList() bool {
 type field struct {
 	index  int // the index in the struct
 	layout *layout
+	since  partition.Level // encodings of lower levels lack the field
+}
+
+// LevelOf returns the level that adds a field: `level:"2"`, or `level:"trial"`. It panics at another tag.
+func LevelOf(f reflect.StructField) partition.Level {
+	tag := cmp.Or(f.Tag.Get("level"), "0")
+	if tag == "trial" {
+		return partition.TrialLevel
+	}
+	n, err := strconv.ParseUint(tag, 10, 8)
+	if err != nil || partition.Level(n) > partition.LatestLevel {
+		panic(fmt.Sprintf("pack: field %s has the unknown level %q", f.Name, tag))
+	}
+	return partition.Level(n)
 }
 
 var layouts sync.Map // the keys are reflect.Type, the values *layout
@@ -98,8 +115,11 @@ func fieldsOf(t reflect.Type) (fields []field) {
 		case t == reflect.TypeFor[access.Grant]() && f.Name == "Prefix": // keys may have any bytes
 			fields = append(fields, field{index: i, layout: &layout{shape: binaryShape}})
 		default:
-			fields = append(fields, field{index: i, layout: layoutOf(f.Type)})
+			fields = append(fields, field{index: i, layout: layoutOf(f.Type), since: LevelOf(f)})
 		}
+	}
+	if !slices.IsSortedFunc(fields, func(a, b field) int { return cmp.Compare(a.since, b.since) }) {
+		panic(fmt.Sprintf("pack: the fields of %v are not in the order of their levels", t))
 	}
 	return fields
 }

@@ -13,18 +13,12 @@ import (
 
 	"github.com/hashicorp/go-msgpack/v2/codec"
 
+	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/access"
 )
 
 // ErrUnknownKind means that an encoding has a kind of value that this program does not know.
 var ErrUnknownKind = errors.New("unknown kind")
-
-// VersionError means that an encoding has another version than this program.
-type VersionError struct{ Got, Want uint8 }
-
-func (e *VersionError) Error() string {
-	return fmt.Sprintf("it has version %d, this program knows %d", e.Got, e.Want)
-}
 
 // handle has the settings of the library. They are part of the format.
 var handle = func() *codec.MsgpackHandle {
@@ -48,10 +42,10 @@ var (
 	decoders = sync.Pool{New: func() any { return codec.NewDecoderBytes([]byte{}, handle) }}
 )
 
-// Begin returns the beginning of an encoding. The version is at most 127.
-func Begin(version uint8) []byte { return []byte{version} }
+// Begin returns the beginning of an encoding in the form of a level.
+func Begin(level partition.Level) []byte { return partition.AppendLevel(nil, level) }
 
-// Append appends a value to an encoding. Equal values have equal encodings, and an empty slice or map
+// Append appends a value to an encoding, without the fields of later levels. Equal values have equal encodings, and an empty slice or map
 // equals nil. Invalid UTF-8 in a string is replaced. Append panics if the type cannot be encoded.
 func Append(b []byte, v any) []byte {
 	l := layoutOf(reflect.TypeOf(v))
@@ -70,23 +64,22 @@ type Decoder struct {
 	err  error
 }
 
-// NewDecoder returns a decoder for an encoding that must have the given version.
-func NewDecoder(b []byte, version uint8) *Decoder {
-	d := &Decoder{rest: b}
-	if got := d.readNumber(); d.err == nil && got != version {
-		d.err = &VersionError{Got: got, Want: version}
-	}
+// NewDecoder returns a decoder for an encoding. Its error is a *partition.LevelError if this program does not know
+// the encoding's level.
+func NewDecoder(b []byte) *Decoder {
+	d := &Decoder{}
+	_, d.rest, d.err = partition.ReadLevel(b)
 	return d
 }
 
-// readNumber reads a version or a kind.
+// readNumber reads a kind.
 func (d *Decoder) readNumber() uint8 {
 	switch {
 	case d.err != nil:
 	case len(d.rest) == 0:
 		d.err = errTruncated
 	case d.rest[0] > maxFixInt:
-		d.err = fmt.Errorf("got byte %#x, want a version or a kind", d.rest[0])
+		d.err = fmt.Errorf("got byte %#x, want a kind", d.rest[0])
 	default:
 		n := d.rest[0]
 		d.rest = d.rest[1:]

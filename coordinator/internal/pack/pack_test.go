@@ -16,7 +16,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/access"
 )
 
-const version = 3
+const version = partition.FirstLevel
 
 // sample has a field of every shape.
 type sample struct {
@@ -41,7 +41,7 @@ func encode(v any) []byte { return Append(Begin(version), v) }
 
 func decode[T any](b []byte) (T, error) {
 	var v T
-	d := NewDecoder(b, version)
+	d := NewDecoder(b)
 	d.Read(&v)
 	err := d.Finish()
 	return v, err
@@ -59,7 +59,7 @@ func unhex(t *testing.T, text string) []byte {
 // Another version of the library, or other settings, must not change the bytes.
 func TestEncodingIsFixed(t *testing.T) {
 	t.Parallel()
-	want := unhex(t, "03 99 c3 d1ff38 cf8000000000000000 a2c3a9 a1ff a20102 9192a16ecd012c 82a161a178a162a0 00")
+	want := unhex(t, "00 99 c3 d1ff38 cf8000000000000000 a2c3a9 a1ff a20102 9192a16ecd012c 82a161a178a162a0 00")
 	if got := encode(fullSample); !bytes.Equal(got, want) {
 		t.Errorf("got %x, want %x", got, want)
 	}
@@ -132,16 +132,6 @@ func TestNewFieldsAtTheEnd(t *testing.T) {
 	}
 }
 
-func TestOtherVersionIsRefused(t *testing.T) {
-	t.Parallel()
-	for _, other := range []uint8{version - 1, version + 1} {
-		_, err := decode[sample](Append(Begin(other), fullSample))
-		if got, ok := errors.AsType[*VersionError](err); !ok || *got != (VersionError{Got: other, Want: version}) {
-			t.Errorf("version %d: got %v, want a VersionError", other, err)
-		}
-	}
-}
-
 func TestMalformedEncodingIsRefused(t *testing.T) {
 	t.Parallel()
 	const known = "9a c2 00 00 a0 c0 a20000 c0 c0 c0" // all fields, and the header for one more
@@ -168,7 +158,7 @@ func TestMalformedEncodingIsRefused(t *testing.T) {
 		{"a negative unsigned number", "93 c2 00 ff", nil},
 		{"a byte after the value", "90 00", nil},
 	} {
-		_, err := decode[sample](unhex(t, "03"+test.encoding))
+		_, err := decode[sample](unhex(t, "00"+test.encoding))
 		if err == nil || test.want != nil && !errors.Is(err, test.want) {
 			t.Errorf("%s: got %v, want the error %v", test.name, err, test.want)
 		}
@@ -187,10 +177,10 @@ func TestManyEmptyElementsAreRefused(t *testing.T) {
 		"tokens of a table":    {&access.Table{}, "93 00 c0"},
 		"partitions in a list": {&struct{ Maps []partition.Map }{}, "91 91 97 00 00 a0 a0 90 c0"},
 	} {
-		b := slices.Concat(unhex(t, "03"+test.prefix+longList), bytes.Repeat([]byte{0x90}, 1<<20))
+		b := slices.Concat(unhex(t, "00"+test.prefix+longList), bytes.Repeat([]byte{0x90}, 1<<20))
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
-		d := NewDecoder(b, version)
+		d := NewDecoder(b)
 		d.Read(test.into)
 		runtime.ReadMemStats(&after)
 		if err := d.Finish(); !errors.Is(err, errTooMuchMemory) {
@@ -213,7 +203,7 @@ func TestManySmallElementsAreAccepted(t *testing.T) {
 		"empty lists":     make([][]uint64, n),
 		"nodes with maps": slices.Repeat([]partition.Node{{Services: tiny, Metadata: tiny}}, n),
 	} {
-		d := NewDecoder(encode(v), version)
+		d := NewDecoder(encode(v))
 		if d.Read(reflect.New(reflect.TypeOf(v)).Interface()); d.Finish() != nil {
 			t.Errorf("%s: %v", name, d.Finish())
 		}
@@ -231,7 +221,7 @@ func TestInvalidValuesAreRefusedAnywhere(t *testing.T) {
 		access.SetRole{Role: access.Role{Capability: access.Admin + 1}},
 		access.SetRole{Role: access.Role{Grants: []access.Grant{{Verbs: access.AllVerbs + 1}}}},
 	} {
-		d := NewDecoder(encode(v), version)
+		d := NewDecoder(encode(v))
 		if d.Read(reflect.New(reflect.TypeOf(v)).Interface()); d.Finish() == nil {
 			t.Errorf("%+v: got no error", v)
 		}
@@ -265,7 +255,7 @@ func TestDecodedNodeIDsAreShared(t *testing.T) {
 		{Primary: "node-1", Replicas: on}, {Learners: on, Eligible: on, Unavailable: on},
 	}})
 	var m partition.Map
-	d := NewDecoder(b, version)
+	d := NewDecoder(b)
 	if d.Read(&m); d.Finish() != nil {
 		t.Fatal(d.Finish())
 	}
@@ -274,5 +264,27 @@ func TestDecodedNodeIDsAreShared(t *testing.T) {
 		if r.Node != "node-1" || unsafe.StringData(string(r.Node)) != unsafe.StringData(string(first.Primary)) {
 			t.Errorf("list %d: got %q with bytes of its own, want those of the first occurrence", i, r.Node)
 		}
+	}
+}
+
+func init() { partition.EnableTrialLevel() }
+
+func TestEncodingHasFieldsOfItsLevel(t *testing.T) {
+	t.Parallel()
+	type older struct{ A, B, C, D, E, F, G, H, I, J, K, L, M, N, O int }
+	type newer struct { // 16 fields need another header than 15
+		A, B, C, D, E, F, G, H, I, J, K, L, M, N, O int
+		Added                                       []string `level:"trial"`
+	}
+	value := struct{ List []newer }{[]newer{{O: 1, Added: []string{"\xff"}}, {A: 2, Added: []string{}}}}
+	if got, want := encode(value), encode(struct{ List []older }{[]older{{O: 1}, {A: 2}}}); !bytes.Equal(got, want) {
+		t.Errorf("at the first level: got %x, want %x", got, want)
+	}
+	got, err := decode[struct{ List []newer }](Append(Begin(partition.TrialLevel), value))
+	if err != nil || len(got.List) != 2 || len(got.List[0].Added) != 1 {
+		t.Errorf("at the trial level: got %+v, %v, want the added field", got, err)
+	}
+	if _, err := decode[sample](Append(Begin(partition.TrialLevel+1), fullSample)); !errors.As(err, new(*partition.LevelError)) {
+		t.Errorf("at an unknown level: got %v, want a LevelError", err)
 	}
 }

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 // An empty element of a list takes 1 encoded byte, and up to a few hundred in memory. So a message of
@@ -45,8 +47,11 @@ const (
 
 // First bytes of the formats, from the MessagePack specification.
 const (
-	maxFixInt = 0x7f
-	nilByte   = 0xc0
+	maxFixInt   = 0x7f
+	nilByte     = 0xc0
+	fixArray    = 0x90 // the low bits have the length, up to maxFixArray
+	maxFixArray = 0x0f
+	array16     = 0xdc
 )
 
 // families has the family of each shape. A pointer has that of its element.
@@ -66,7 +71,8 @@ type scanner struct {
 	// what it would refuse in an input.
 	repairs bool
 	out     []byte
-	copied  int // the offset in b up to which out is complete
+	copied  int             // the offset in b up to which out is complete
+	level   partition.Level // the level of out
 }
 
 // checkEncoding returns the size of the value at the start of b, if it is safe to decode.
@@ -82,9 +88,12 @@ func checkEncoding(b []byte, l *layout) (size int, err error) {
 }
 
 // appendNormalized appends the library's encoding of a value to out. Empty slices and maps become nil,
-// and invalid UTF-8 is replaced.
+// invalid UTF-8 is replaced, and the fields of later levels than out's are dropped.
 func appendNormalized(out, encoded []byte, l *layout) []byte {
 	s := scanner{b: encoded, repairs: true, out: slices.Grow(out, len(encoded))}
+	if len(out) > 0 {
+		s.level = partition.Level(out[0])
+	}
 	if err := s.scan(l, maxDepth); err != nil {
 		panic(fmt.Sprintf("pack: byte %d of the library's encoding: %v", s.at, err))
 	}
@@ -117,6 +126,9 @@ func (s *scanner) scan(l *layout, depth int) error {
 		}
 		s.replace(start, nilByte)
 		return nil
+	}
+	if s.repairs && f == arrayFamily && len(l.fields) > 0 && l.fields[n-1].since > s.level {
+		return s.dropLaterFields(start, l, depth)
 	}
 	if f == arrayFamily || f == mapFamily {
 		return s.scanElements(l, n, depth)
@@ -158,6 +170,24 @@ func (s *scanner) scanElements(l *layout, n, depth int) error {
 		}
 	}
 	return nil
+}
+
+// dropLaterFields copies the struct whose header begins at start, without the fields of later levels.
+func (s *scanner) dropLaterFields(start int, l *layout, depth int) error {
+	kept := slices.IndexFunc(l.fields, func(f field) bool { return f.since > s.level })
+	if kept <= maxFixArray {
+		s.replace(start, fixArray|byte(kept))
+	} else {
+		s.replace(start, array16, byte(kept>>8), byte(kept))
+	}
+	if err := s.scanElements(l, kept, depth); err != nil {
+		return err
+	}
+	end, rest := s.at, scanner{b: s.b, at: s.at}
+	err := rest.scanElements(nil, len(l.fields)-kept, depth)
+	s.at = rest.at
+	s.replace(end)
+	return err
 }
 
 // replace puts other bytes in the place of the value that begins at start and was just read.

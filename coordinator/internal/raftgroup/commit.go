@@ -36,7 +36,7 @@ func (mb *Member) Commit(ctx context.Context, command state.Command) (state.Resu
 	if changesMap(command) && !mb.CanChangeMap() && !mb.fsm.IsFrozen() {
 		return state.Result{}, fmt.Errorf("%w: %w", ErrNotApplied, errMapUnconfirmed)
 	}
-	raw, err := state.Encode(command)
+	raw, err := state.EncodeAt(mb.fsm.Map().Level, command)
 	if err != nil {
 		return state.Result{}, err
 	}
@@ -78,7 +78,7 @@ func (mb *Member) CanChangeMap() bool {
 // changesMap reports whether a command may change the map of an existing cluster.
 func changesMap(command state.Command) bool {
 	switch command.(type) {
-	case state.CreateCluster, state.ReportForeignMap, state.ReportRestore, state.RecoverMap, state.AdoptAccess, state.RecordEvents:
+	case state.CreateCluster, state.ReportForeignMap, state.ReportRestore, state.RecoverMap, state.AdoptAccess, state.RecordEvents, state.RecordCoordinators:
 		return false
 	}
 	return true

@@ -27,7 +27,6 @@ import (
 
 const (
 	memberFile    = "member.json"
-	memberFormat  = 3
 	raftFile      = "raft.db"
 	snapshotsPath = "snapshots"
 )
@@ -79,9 +78,9 @@ func (d *directory) update(change func(*memberRecord)) error {
 // memberRecord is the content of member.json: what a coordinator knows about itself and the group without
 // Raft. It tells a new member from one with an emptied directory.
 type memberRecord struct {
-	Format int               `json:"format"`
-	ID     string            `json:"id"`
-	Store  partition.StoreID `json:"store_id"` // Store identifies the data directory
+	partition.LevelMark                   // a program needs this level to read the directory
+	ID                  string            `json:"id"`
+	Store               partition.StoreID `json:"store_id"` // Store identifies the data directory
 	// Founders are the founding members with their data directories. They are written before Raft has
 	// any state.
 	Founders []founder `json:"group,omitempty"`
@@ -152,7 +151,7 @@ func loadRecord(dir, id string) (*memberRecord, error) {
 		if _, err := os.Stat(filepath.Join(dir, raftFile)); err == nil {
 			return nil, fmt.Errorf("open %s: the directory is damaged: it has %s, but no %s", dir, raftFile, memberFile)
 		}
-		m := &memberRecord{Format: memberFormat, ID: id, Store: newStoreID()}
+		m := &memberRecord{LevelMark: partition.FirstLevel.Mark(), ID: id, Store: newStoreID()}
 		err := m.save(dir)
 		return m, err
 	case err != nil:
@@ -183,11 +182,15 @@ func readRecord(dir string) (*memberRecord, error) {
 		return nil, err
 	}
 	m := new(memberRecord)
-	if err := json.Unmarshal(raw, m); err != nil {
-		return nil, fmt.Errorf("read %s: %w", path, err)
+	err = json.Unmarshal(raw, &m.LevelMark) // another level may have other fields
+	if err == nil {
+		err = m.Check()
 	}
-	if m.Format != memberFormat {
-		return nil, fmt.Errorf("read %s: got format %d, want %d; start the version of holdfast that wrote it", path, m.Format, memberFormat)
+	if err == nil {
+		err = json.Unmarshal(raw, m)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("read %s: %w", path, err)
 	}
 	return m, nil
 }

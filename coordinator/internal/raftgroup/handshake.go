@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
+	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
@@ -24,7 +25,7 @@ func (d *Discovery) handshake() []byte {
 	h := protocol.Handshake{
 		Role: protocol.RoleCoordinator, Name: d.config.ID, Store: m.Store,
 		ClusterID: m.ClusterID, Application: m.Application,
-		PeerAddr: d.config.AdvertisePeerAddr, HTTPAddr: d.httpAddr,
+		PeerAddr: d.config.AdvertisePeerAddr, HTTPAddr: d.httpAddr, Levels: partition.OwnLevels(d.level()),
 	}
 	return h.Encode()
 }
@@ -51,6 +52,10 @@ func (d *Discovery) verifyHandshake(raw []byte, peer *certs.Peer) (any, error) {
 		}
 		// The error does not name this cluster's ID: a caller could use it to get in.
 		return nil, fmt.Errorf("coordinator %s %s %s, which belongs to cluster %s", d.config.ID, otherClusterText, h.Name, h.ClusterID)
+	}
+	if err := d.checkLevels(h); err != nil {
+		d.NoteRefusal(h.Name, err.Error())
+		return nil, fmt.Errorf("coordinator %s refuses %s: %w", d.config.ID, h.Name, err)
 	}
 	if h.Role == protocol.RoleCoordinator && !d.IsMember(h) {
 		d.NoteRefusal(h.Name, "--initial-cluster of the other coordinators does not name it")

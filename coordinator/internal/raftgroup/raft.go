@@ -47,7 +47,7 @@ func (mb *Member) startRaft() (*runningRaft, error) {
 	if err != nil {
 		return nil, err
 	}
-	stores := mb.config.WrapStores(Stores{Log: files, Stable: files, Snapshots: snapshots})
+	stores := mb.config.WrapStores(Stores{Log: admittingLog{files, mb.dir}, Stable: files, Snapshots: admittingSnapshots{snapshots, mb.dir}})
 	disk := &failStop{
 		LogStore: stores.Log, StableStore: stores.Stable, writes: newWriteTimer(),
 		onFailure: mb.scope.Fail, applied: mb.appliedIndex, stopped: mb.scope.Context().Done(),

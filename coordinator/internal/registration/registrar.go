@@ -110,6 +110,7 @@ func (r *Registrar) register(ctx context.Context, m protocol.Register) protocol.
 		Node: m.Node, Replicas: m.Replicas, LiveNodes: r.Detector.ReadyToLead(&m.Node),
 		AcceptedIncarnation: m.AcceptedIncarnation, AcceptedMapVersion: m.AcceptedMapVersion, LaterIncarnations: m.LaterIncarnations,
 		SilentIncarnation: silent, Stateless: m.Stateless, MapStamp: m.MapStamp, Settings: m.Settings, StartsEmpty: m.StartsEmpty,
+		Level: m.Level, Trial: true,
 	}
 	if err := r.State.CheckLease(&command); err != nil {
 		return protocol.Reply{Code: registrationCode(err), Text: fmt.Sprintf("%s: %v", operation, err)}
@@ -183,10 +184,16 @@ func checkSize(m *protocol.Register) error {
 	return nil
 }
 
-// checkReported returns an error if a map version or an epoch cannot be real.
+// checkReported returns an error if a map version, a level or an epoch cannot be real.
 func checkReported(current *partition.Map, m *protocol.Register) error {
 	if version := max(m.MapStamp.Version, m.AcceptedMapVersion); !protocol.IsPlausible(version, current.Version) {
 		return fmt.Errorf("%w: map version %d", protocol.ErrMalformed, version)
+	}
+	if m.Level > m.Node.HighestLevel {
+		return fmt.Errorf("%w: level %d", protocol.ErrMalformed, m.Level)
+	}
+	if err := m.Level.Mark().Check(); err != nil {
+		return fmt.Errorf("the coordinators are too old: %w", err)
 	}
 	for i := range m.Replicas {
 		reported, own := &m.Replicas[i], partition.Epoch(0)

@@ -54,9 +54,10 @@ type mapStream struct {
 	deltas        []encodedDelta // each continues the previous one
 	snapshot      []byte         // the encoded map that has snapshotStamp
 	snapshotStamp partition.Stamp
-	frozen        bool      // the last keepalive said that the map is frozen
-	keepalive     []byte    // the last one
-	newKeepalive  time.Time // when keepalive last changed
+	frozen        bool                      // the last keepalive said that the map is frozen
+	keepalive     []byte                    // the last one
+	newKeepalive  time.Time                 // when keepalive last changed
+	translated    struct{ from, to []byte } // the last result of translate
 }
 
 type encodedDelta struct {
@@ -182,7 +183,7 @@ func (s *mapStream) update() {
 		s.deltas = nil // a restored map, or the first one
 		s.resetVerified()
 	} else {
-		d := protocol.Encode(protocol.MapDelta{Delta: partition.NewDelta(s.last, m)})
+		d := protocol.EncodeAt(m.Level, protocol.MapDelta{Delta: partition.NewDelta(s.last, m)})
 		if len(s.deltas) == maxDeltas {
 			s.deltas = append(s.deltas[:0:0], s.deltas[maxDeltas/2:]...)
 		}
@@ -278,7 +279,7 @@ func (s *mapStream) catchUp(f *follower, mayBeStale bool) error {
 		}
 	}
 	if s.snapshot == nil || s.snapshotStamp != newest {
-		s.snapshot, s.snapshotStamp = protocol.Encode(protocol.MapSnapshot{Map: s.last}), newest
+		s.snapshot, s.snapshotStamp = protocol.EncodeAt(s.last.Level, protocol.MapSnapshot{Map: s.last}), newest
 	}
 	err := s.send(f, s.snapshot, newest)
 	if err == nil || f.unsent != nil {
@@ -316,6 +317,10 @@ func (s *mapStream) deltaIndex(have partition.Stamp) int {
 // message is sent in chunks, and continued later if the connection is full. If the message restarted each time,
 // a map larger than the connection's buffer would never arrive. The caller holds mu.
 func (s *mapStream) send(f *follower, body []byte, stamp partition.Stamp) error {
+	body, err := s.translate(body, f.conn)
+	if err != nil {
+		return err
+	}
 	if len(body) > s.messageLimit {
 		f.unsent, f.unsentOffset, f.unsentStamp = body, 0, stamp
 		return s.sendChunks(f)
@@ -325,6 +330,27 @@ func (s *mapStream) send(f *follower, body []byte, stamp partition.Stamp) error 
 	}
 	f.have = stamp
 	return nil
+}
+
+// translate returns a snapshot or a delta in a level that the receiver knows. A node that is too old gets the
+// message as it is, and stops.
+func (s *mapStream) translate(body []byte, to transport.Conn) ([]byte, error) {
+	level := partition.Level(body[0])
+	if level == partition.FirstLevel {
+		return body, nil
+	}
+	h, _ := to.Identity().(protocol.Handshake)
+	if h.Role != protocol.RoleFollower || level <= h.Levels.Highest {
+		return body, nil
+	}
+	if t := &s.translated; !bytes.Equal(t.from, body) || partition.Level(t.to[0]) != h.Levels.Highest {
+		m, err := protocol.Decode(body)
+		if err != nil {
+			return nil, err
+		}
+		t.from, t.to = body, protocol.EncodeAt(h.Levels.Highest, m)
+	}
+	return s.translated.to, nil
 }
 
 // sendChunks sends the rest of an unsent message. The caller holds mu.

@@ -1,6 +1,7 @@
 package partitionfile
 
 import (
+	"errors"
 	"fmt"
 	"math/bits"
 
@@ -176,7 +177,7 @@ var metaKey = []byte("meta")
 
 // Meta is the meta record of a partition's file. Its encoding:
 //
-//	version      1        metaVersion
+//	level        1 or more: see partition.AppendLevel
 //	store        8        store ID
 //	partition    uvarint
 //	lineage      4
@@ -190,6 +191,7 @@ var metaKey = []byte("meta")
 //	keys, bytes  uvarint each
 //	checksum     4        of everything before it
 type Meta struct {
+	Level      partition.Level // the level of the file's form
 	Store      partition.StoreID
 	Partition  partition.ID
 	Lineage    uint32
@@ -202,10 +204,8 @@ type Meta struct {
 	sums       bucketSums
 }
 
-const metaVersion = 5
-
 func (m *Meta) encode() []byte {
-	w := codec.Walker{Out: []byte{metaVersion}}
+	w := codec.Walker{Out: partition.AppendLevel(nil, m.Level)}
 	m.walk(&w)
 	return disk.AppendChecksum(w.Out, 0)
 }
@@ -216,17 +216,27 @@ func decodeMeta(b []byte) (m Meta, err error) {
 	if err != nil {
 		return m, err
 	}
+	if m.Level, body, err = readLevel(body, what); err != nil {
+		return m, err
+	}
 	var w codec.Walker
 	w.Decode(what, disk.ErrCorrupt, body)
-	if v := w.Byte("version"); w.Err() == nil && v != metaVersion {
-		return m, fmt.Errorf("%s: %w: it has version %d, this program knows %d; start the version that wrote it, or start the node with an empty directory, and the other nodes fill it",
-			what, disk.ErrUnsupportedFormat, v, metaVersion)
-	}
 	m.walk(&w)
 	return m, w.End()
 }
 
-// walk visits the fields between the version and the checksum.
+// readLevel reads the beginning of a meta record or a chunk.
+func readLevel(body []byte, what string) (level partition.Level, rest []byte, err error) {
+	level, rest, err = partition.ReadLevel(body)
+	if errors.As(err, new(*partition.LevelError)) {
+		err = fmt.Errorf("%s: %w: %w", what, disk.ErrUnsupportedFormat, err)
+	} else if err != nil {
+		err = fmt.Errorf("%s: %w: %w", what, disk.ErrCorrupt, err)
+	}
+	return level, rest, err
+}
+
+// walk visits the fields between the level and the checksum.
 func (m *Meta) walk(w *codec.Walker) {
 	codec.Fixed64(w, &m.Store, "store")
 	codec.Uint(w, &m.Partition, "partition")
@@ -237,6 +247,10 @@ func (m *Meta) walk(w *codec.Walker) {
 	codec.Uint(w, &m.LoggedTime, "logged time")
 	codec.Fixed64(w, &m.Hash, "hash")
 	codec.Uint(w, &m.LogEnd, "log end")
+	if again := m.Hash; m.Level.IsTrial() {
+		codec.Fixed64(w, &again, "trial")
+		w.Check(again == m.Hash, "trial")
+	}
 	for kind := range m.sums {
 		codec.Fixed64(w, &m.sums[kind], "sum")
 	}

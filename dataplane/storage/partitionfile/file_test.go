@@ -13,6 +13,7 @@ import (
 	bboltErrors "go.etcd.io/bbolt/errors"
 
 	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 // TestReadsNeverUseOlderMetaPage corrupts the newest meta page. bbolt then reads the state before
@@ -113,14 +114,13 @@ func TestRefusedMapIsHalved(t *testing.T) {
 func TestUnsupportedFormatErrorsNameVersions(t *testing.T) {
 	t.Parallel()
 	withVersion99 := func(encoded []byte) []byte {
-		body := append([]byte(nil), encoded[:len(encoded)-4]...)
-		body[0] = 99
+		body := append([]byte("\x63\x059.0.0"), encoded[1:len(encoded)-4]...)
 		return disk.AppendChecksum(body, 0)
 	}
 	_, meta := decodeMeta(withVersion99((&Meta{}).encode()))
-	chunk := decodeChunk(withVersion99(disk.AppendChecksum(beginChunk(1, 0), 0)), 1, func(*chunkItem) error { return nil })
+	chunk := decodeChunk(withVersion99(disk.AppendChecksum(beginChunk(partition.FirstLevel, 1, 0), 0)), 1, func(*chunkItem) error { return nil })
 	for what, err := range map[string]error{"partition file": meta, "snapshot": chunk} {
-		if !errors.Is(err, disk.ErrUnsupportedFormat) || !strings.Contains(err.Error(), "version 99, this program knows ") {
+		if !errors.Is(err, disk.ErrUnsupportedFormat) || !strings.Contains(err.Error(), `level 99 needs holdfast version "9.0.0"`) {
 			t.Errorf("%s: %v, want ErrUnsupportedFormat with both versions", what, err)
 		}
 	}

@@ -301,7 +301,7 @@ func NextHash(hash uint64, e *entry.Entry) uint64 {
 	binary.LittleEndian.PutUint64(b[48:], e.LowestOpen)
 	binary.LittleEndian.PutUint64(b[56:], xxhash.Sum64(e.Key))
 	binary.LittleEndian.PutUint64(b[64:], xxhash.Sum64(e.Value))
-	b[72] = byte(e.Kind)
+	b[72], b[76] = byte(e.Kind), byte(e.Level)
 	binary.LittleEndian.PutUint64(b[120:], uint64(e.Request.IncarnationID))
 	if e.Existed {
 		b[73] = 1
@@ -318,6 +318,9 @@ func NextHash(hash uint64, e *entry.Entry) uint64 {
 		b[74] = 1
 		copy(b[96:], i.ID[:])
 		binary.LittleEndian.PutUint64(b[112:], binary.LittleEndian.Uint64(i.Fingerprint[:]))
+	}
+	if e.Level.IsTrial() {
+		return ^xxhash.Sum64(b[:])
 	}
 	return xxhash.Sum64(b[:])
 }

@@ -6,10 +6,11 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 func FuzzDecodeChunk(f *testing.F) {
-	b := beginChunk(0, 100)
+	b := beginChunk(partition.FirstLevel, 0, 100)
 	b = appendItem(b, &chunkItem{kind: itemHeader, header: snapshotHeader{partition: 1, lineage: 2, applied: entry.Position{Sequence: 3, Epoch: 4}, hash: 5}})
 	b = appendItem(b, &chunkItem{kind: itemValue, key: []byte("k"), stored: appendValue(nil, []byte("k"), entry.Version{Sequence: 1, Expires: 9}, []byte("v"))})
 	b = appendItem(b, &chunkItem{kind: itemSession, origin: 7, stored: (&session{incarnation: 1}).encode(7)})
@@ -17,7 +18,7 @@ func FuzzDecodeChunk(f *testing.F) {
 	b = appendItem(b, &chunkItem{kind: itemEnd, totals: snapshotTotals{1, 1, 1, 2, 3}})
 	f.Add(b)
 	f.Fuzz(func(t *testing.T, body []byte) {
-		again := beginChunk(0, len(body))
+		again := beginChunk(partition.FirstLevel, 0, len(body))
 		if err := decodeChunk(disk.AppendChecksum(bytes.Clone(body), 0), 0, func(i *chunkItem) error {
 			again = appendItem(again, i)
 			return nil

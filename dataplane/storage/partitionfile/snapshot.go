@@ -17,7 +17,7 @@ import (
 
 // A snapshot is sent as numbered chunks. A chunk:
 //
-//	version   1        chunkVersion
+//	level     1 or more, that of the sender's file: see partition.AppendLevel
 //	number    uvarint  from 0
 //	items              each: kind 1, and the fields of the kind
 //	checksum  4        of everything before it
@@ -32,7 +32,6 @@ import (
 //	itemEnd          once: number of values uvarint, of sessions uvarint, of results uvarint,
 //	                 sum of values 8, sum of sessions and results 8
 const (
-	chunkVersion    = 3
 	targetChunkSize = 64 << 10 // a chunk has few bytes, so that building one does not delay requests
 
 	itemHeader      = 1
@@ -76,6 +75,7 @@ func (t *snapshotTotals) add(i *chunkItem) {
 
 // chunkItem is one item of a chunk. The kind determines which fields are set.
 type chunkItem struct {
+	level  partition.Level // the level of the chunk
 	kind   byte
 	header snapshotHeader
 	key    []byte // the key of a value, or the ID of an itemIdempotency
@@ -84,8 +84,8 @@ type chunkItem struct {
 	totals snapshotTotals
 }
 
-func beginChunk(number uint64, capacity int) []byte {
-	b := append(make([]byte, 0, capacity), chunkVersion)
+func beginChunk(level partition.Level, number uint64, capacity int) []byte {
+	b := partition.AppendLevel(make([]byte, 0, capacity), level)
 	return binary.AppendUvarint(b, number)
 }
 
@@ -132,16 +132,17 @@ func decodeChunk(b []byte, number uint64, visit func(*chunkItem) error) error {
 	if err != nil {
 		return err
 	}
+	level, body, err := readLevel(body, what)
+	if err != nil {
+		return err
+	}
 	var r codec.Walker
 	r.Decode(what, disk.ErrCorrupt, body)
-	if v := r.Byte("version"); r.Err() == nil && v != chunkVersion {
-		return fmt.Errorf("%s: %w: it has version %d, this program knows %d; run the same version of holdfast on all nodes", what, disk.ErrUnsupportedFormat, v, chunkVersion)
-	}
 	if n := r.Uvarint("number"); r.Err() == nil && n != number {
 		return fmt.Errorf("%s: %w: it has number %d", what, disk.ErrCorrupt, n)
 	}
 	for len(r.Rest()) > 0 {
-		var i chunkItem
+		i := chunkItem{level: level}
 		if i.walk(&r); r.Err() != nil {
 			break
 		}
@@ -159,7 +160,8 @@ type SnapshotReader struct {
 	Applied        entry.Position
 	EstimatedBytes int64 // size of all chunks, roughly
 
-	file *File
+	file  *File
+	level partition.Level
 
 	mu         sync.Mutex // guards the fields below
 	tx         *bbolt.Tx  // tx is nil once the snapshot has ended
@@ -196,7 +198,7 @@ func (s *SnapshotReader) begin(lineage uint32) (err error) {
 	if err != nil {
 		return err
 	}
-	s.Applied, s.EstimatedBytes = m.Applied, s.tx.Size()
+	s.Applied, s.EstimatedBytes, s.level = m.Applied, s.tx.Size(), m.Level
 	s.items = itemReader{
 		header: snapshotHeader{partition: m.Partition, lineage: lineage, applied: m.Applied, loggedTime: m.LoggedTime, hash: m.Hash},
 		sums:   m.sums, unread: sentBuckets,
@@ -217,7 +219,7 @@ func (s *SnapshotReader) Next() (chunk []byte, err error) {
 		return nil, fmt.Errorf("snapshot of %s: %w", s.items.header.partition, disk.ErrClosed)
 	}
 	s.readahead.advance(s.tx, s.chunkBytes)
-	b := beginChunk(s.nextChunk, targetChunkSize+4096)
+	b := beginChunk(s.level, s.nextChunk, targetChunkSize+4096)
 	err = recoverFault(s.file.path, func() error {
 		for len(b) < targetChunkSize && !s.items.hasEnded {
 			i, err := s.items.next(s.tx)

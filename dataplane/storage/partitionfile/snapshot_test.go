@@ -10,6 +10,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 // TestMixedSnapshotChunksAreRefused replaces one chunk by that of another snapshot, which differs
@@ -27,7 +28,7 @@ func TestMixedSnapshotChunksAreRefused(t *testing.T) {
 		}
 		for n := range items {
 			items[3].totals.add(&items[n])
-			chunks = append(chunks, disk.AppendChecksum(appendItem(beginChunk(uint64(n), 0), &items[n]), 0))
+			chunks = append(chunks, disk.AppendChecksum(appendItem(beginChunk(partition.FirstLevel, uint64(n), 0), &items[n]), 0))
 		}
 		return chunks
 	}
@@ -63,7 +64,7 @@ func TestSnapshotValuesMustBeInOrder(t *testing.T) {
 		r := newWriter(t, at)
 		write := func(i *chunkItem) {
 			end.totals.add(i)
-			err = errors.Join(err, r.Write(disk.AppendChecksum(appendItem(beginChunk(r.decoder.nextChunk, 0), i), 0)))
+			err = errors.Join(err, r.Write(disk.AppendChecksum(appendItem(beginChunk(partition.FirstLevel, r.decoder.nextChunk, 0), i), 0)))
 		}
 		write(&chunkItem{kind: itemHeader, header: snapshotHeader{partition: 1, lineage: lineage, applied: at}})
 		for _, k := range keys {

@@ -12,6 +12,9 @@ import (
 // the file of Finish. A SnapshotWriter is not safe for concurrent use.
 type SnapshotWriter struct {
 	*fileBuilder
+	// OnLevel, if set, is called with the level of the snapshot before the file gets any of its data.
+	OnLevel func(partition.Level) error
+
 	meta Meta // the header must match Partition, Lineage and Applied, and sets LoggedTime and Hash
 
 	decoder SnapshotDecoder
@@ -19,7 +22,7 @@ type SnapshotWriter struct {
 }
 
 // NewSnapshotWriter creates the file for a snapshot, in place of any file at the path. meta is the file's
-// meta record, except for LoggedTime, Hash and LogEnd.
+// meta record, except for Level, LoggedTime, Hash and LogEnd.
 func NewSnapshotWriter(path string, mapSize int64, meta Meta) (*SnapshotWriter, error) {
 	b, err := newFileBuilder(path, mapSize)
 	if err != nil {
@@ -64,7 +67,7 @@ func (r *SnapshotWriter) Write(chunk []byte) error {
 // its arguments until the commit, so keys and values are copied.
 func (r *SnapshotWriter) addItem(i *chunkItem) (err error) {
 	if i.kind == itemHeader {
-		if err := r.setHeader(i.header); err != nil {
+		if err := r.setHeader(i.header, i.level); err != nil {
 			return err
 		}
 	}
@@ -91,8 +94,13 @@ func (r *SnapshotWriter) addItem(i *chunkItem) (err error) {
 	return nil
 }
 
-func (r *SnapshotWriter) setHeader(got snapshotHeader) error {
-	r.meta.LoggedTime, r.meta.Hash = got.loggedTime, got.hash
+func (r *SnapshotWriter) setHeader(got snapshotHeader, level partition.Level) error {
+	r.meta.Level, r.meta.LoggedTime, r.meta.Hash = level, got.loggedTime, got.hash
+	if r.OnLevel != nil {
+		if err := r.OnLevel(level); err != nil {
+			return err
+		}
+	}
 	if got.partition != r.meta.Partition || got.lineage != r.meta.Lineage || got.applied != r.meta.Applied {
 		return fmt.Errorf("%w: it is of %s at %v, want %s at %v", disk.ErrCorrupt, got.partition, got.applied, r.meta.Partition, r.meta.Applied)
 	}

@@ -43,10 +43,12 @@ func (f Format) Add(t reflect.Type) string {
 	case reflect.Struct:
 		position := 0
 		for field := range t.Fields() {
-			if isEncoded(field) {
-				f[fmt.Sprintf("%v %02d %s %s", t, position, field.Name, f.Add(field.Type))] = true
+			switch level := pack.LevelOf(field); {
+			case level.IsTrial():
+			case isEncoded(field):
+				f[fmt.Sprintf("%v %02d %s %s", t, position, field.Name, f.Add(field.Type))+levelSuffix(level)] = true
 				position++
-			} else {
+			default:
 				f[fmt.Sprintf("%v without %s", t, field.Name)] = true
 			}
 		}
@@ -59,7 +61,17 @@ func (f Format) Add(t reflect.Type) string {
 	}
 }
 
-func isEncoded(f reflect.StructField) bool { return f.Tag.Get("codec") != "-" }
+func levelSuffix(level partition.Level) string {
+	if level == partition.FirstLevel {
+		return ""
+	}
+	return fmt.Sprintf(" from level %d", level)
+}
+
+// isEncoded reports whether an encoding of the latest level has the field.
+func isEncoded(f reflect.StructField) bool {
+	return f.Tag.Get("codec") != "-" && !pack.LevelOf(f).IsTrial()
+}
 
 // Compare fails the test unless the format is the one in the file. It creates a file that does not exist.
 func (f Format) Compare(t *testing.T, path string) {
@@ -68,7 +80,7 @@ func (f Format) Compare(t *testing.T, path string) {
 	text, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		if err = os.WriteFile(path, []byte(strings.Join(lines, "\n")+"\n"), 0o600); err == nil {
-			t.Fatalf("%s was created: commit it, and delete the file of the version before", path)
+			t.Fatalf("%s was created: commit it", path)
 		}
 	}
 	if err != nil {
@@ -77,12 +89,12 @@ func (f Format) Compare(t *testing.T, path string) {
 	recorded := strings.Split(strings.TrimSpace(string(text)), "\n")
 	for _, line := range recorded {
 		if !f[line] {
-			t.Errorf("%s has %q, and the code does not: add fields only at the end, or raise the version; after a mere rename, edit the line", path, line)
+			t.Errorf("%s has %q, and the code does not: add fields only at the end; after a mere rename, edit the line", path, line)
 		}
 	}
 	for _, line := range lines {
 		if !slices.Contains(recorded, line) {
-			t.Errorf("%s lacks %q: add the line if older programs may ignore it, or raise the version", path, line)
+			t.Errorf("%s lacks %q: add the line; a field needs the tag of a level that is not released yet", path, line)
 		}
 	}
 }
