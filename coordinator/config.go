@@ -57,10 +57,10 @@ type Config struct {
 	// InitialCluster maps the ID of every member, this one included, to its advertised peer
 	// address.
 	InitialCluster map[string]string
-	// Settings apply when the cluster is created. Later a value other than zero must match the
-	// cluster's.
+	// Settings apply when the cluster is created. Later, Partitions and Ephemeral must be zero or match the
+	// cluster's. The others are ignored then, because an operator can change them.
 	Settings partition.Settings
-	// Application is treated like Settings. Default: DefaultApplication.
+	// Application is treated like Settings.Partitions. Default: DefaultApplication.
 	Application string
 	// ClusterID is the ID of an existing cluster whose coordinators have all lost their
 	// directories. Coordinators with empty directories then continue that cluster. Later it must

@@ -43,8 +43,7 @@ func (c *Coordinator) addGauges(detector *loops.Detector) {
 		return countIf(f.Map().Partitions, func(p *partition.Configuration) bool { return p.Primary == "" })
 	})
 	m.Gauge("partitions_below_min_in_sync", "Partitions with too few replicas in sync for writes.", func() float64 {
-		now := f.Map()
-		return countIf(now.Partitions, func(p *partition.Configuration) bool { return len(p.Replicas) < now.Settings.MinInSync })
+		return countIf(f.Map().Partitions, func(p *partition.Configuration) bool { return len(p.Replicas) < p.MinInSync })
 	})
 	m.Gauge("partitions_under_replicated", "Partitions with fewer replicas in sync than the replication factor.", func() float64 {
 		now := f.Map()

@@ -199,7 +199,7 @@ func TestChangedSettingsAreRefused(t *testing.T) {
 		waitSameCluster(t, g)
 		waitSavedSettings(t, g, "c3")
 		g.Stop("c3")
-		g.Settings.Partitions, g.Settings.ReplicationFactor, g.Application = 16, 0, "other"
+		g.Settings.Partitions, g.Settings.ReplicationFactor, g.Application = 16, 5, "other"
 		_, err := g.TryStart("c3")
 		if err == nil {
 			t.Fatal("got no error")
@@ -210,7 +210,7 @@ func TestChangedSettingsAreRefused(t *testing.T) {
 			}
 		}
 		if strings.Contains(err.Error(), "replication-factor") {
-			t.Errorf("got error %v, want nothing about replication-factor, which was not given", err)
+			t.Errorf("got error %v, want nothing about replication-factor, which counts only at the creation", err)
 		}
 		g.Settings.Partitions, g.Application = 0, ""
 		g.Start("c3")

@@ -123,7 +123,21 @@ func (n *DataNode) setMap(m *partition.Map) {
 	n.links.SetMap(m)
 	n.listener.SetMap(m)
 	n.snapshots.throttle.SetRate(m.Rebalance.Throttle)
+	n.storeSettings(m)
 	n.executors.SetMap(m)
+}
+
+// storeSettings writes changed settings to the data directory, before the replicas act on them. Coordinators
+// that have lost their map take the settings from the nodes.
+func (n *DataNode) storeSettings(m *partition.Map) {
+	if m.Settings == n.storedSettings {
+		return
+	}
+	if err := n.storage.BindCluster(m.ClusterID, m.Settings); err != nil {
+		n.cfg.Logger.Warn("changed settings of the cluster not stored; retrying with the next map", slog.Any("err", err))
+		return
+	}
+	n.storedSettings = m.Settings
 }
 
 // coordinatorStatus returns the latest status of the coordinators. The status is empty until the node

@@ -49,7 +49,8 @@ func (n *DataNode) join(ctx context.Context, join joinFunc) error {
 		return fmt.Errorf("join the cluster: %w", err)
 	}
 	n.cluster.joined.Store(&c)
-	if err := n.storage.BindCluster(c.ClusterID(), c.Map().Settings); err != nil {
+	n.storedSettings = c.Map().Settings
+	if err := n.storage.BindCluster(c.ClusterID(), n.storedSettings); err != nil {
 		return fmt.Errorf("join the cluster: %w", err)
 	}
 	return nil

@@ -19,6 +19,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/peer"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/dataplane/storage"
+	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/access"
 	"github.com/holdfast-io/holdfast/transport/httprelay"
 )
@@ -63,6 +64,8 @@ type DataNode struct {
 
 	findings    findings
 	longestHold atomic.Int64 // the time.Duration of the longest hold of a primary
+	// storedSettings are the cluster's settings in the data directory. After join, only setMap uses the field.
+	storedSettings partition.Settings
 
 	failOnce  sync.Once
 	failed    context.Context // fail ends the context, with the reason as its cause

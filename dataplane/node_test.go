@@ -96,13 +96,12 @@ func TestHasSuccessor(t *testing.T) {
 			{[]partition.NodeID{"n1", "n2"}, 2, false},
 			{[]partition.NodeID{"n1", "n2"}, 1, true},
 			{[]partition.NodeID{"n1"}, 1, false},
-			{[]partition.NodeID{"n1"}, 0, false},
 		} {
-			c := &partition.Configuration{}
+			c := &partition.Configuration{MinInSync: test.minInSync}
 			for _, id := range test.inSync {
 				c.Replicas = append(c.Replicas, partition.Replica{Node: id, Store: 1})
 			}
-			if got := n.hasSuccessor(c, test.minInSync); got != test.want {
+			if got := n.hasSuccessor(c); got != test.want {
 				t.Errorf("%v in sync, min-in-sync %d: got %t, want %t", test.inSync, test.minInSync, got, test.want)
 			}
 		}

@@ -107,7 +107,7 @@ func (c *catchUp) check(m *partition.Map, self partition.NodeID, serves func(*pa
 	defer c.mu.Unlock()
 	for id := range c.pending {
 		p := &m.Partitions[id]
-		isServed := p.InSync(self) && p.Primary != "" && len(p.Replicas) >= m.Settings.MinInSync && serves(p)
+		isServed := p.InSync(self) && p.Primary != "" && len(p.Replicas) >= p.MinInSync && serves(p)
 		if isServed || !p.InSync(self) && !p.IsLearner(self) {
 			delete(c.pending, id)
 		}
@@ -122,14 +122,8 @@ func (c *catchUp) check(m *partition.Map, self partition.NodeID, serves func(*pa
 // conditions must hold: this node serves all its partitions, and each partition of the cluster has
 // one in-sync replica more than writes need, as far as the settings and the number of nodes allow.
 func checkRedundancy(m *partition.Map, self partition.NodeID, suspected []partition.NodeID, serves func(*partition.Configuration) bool) error {
-	active := 0
-	for i := range m.Nodes {
-		if m.Nodes[i].Membership == partition.Active {
-			active++
-		}
-	}
-	want := min(m.Settings.MinInSync+1, m.Settings.ReplicationFactor, max(active, m.Settings.MinInSync))
-	behind, endangered := 0, 0
+	possible := min(m.Settings.ReplicationFactor, m.ActiveNodes())
+	behind, endangered, wanted := 0, 0, 0
 	for i := range m.Partitions {
 		p := &m.Partitions[i]
 		live := 0
@@ -142,15 +136,16 @@ func checkRedundancy(m *partition.Map, self partition.NodeID, suspected []partit
 		if isMissing || p.InSync(self) && !serves(p) {
 			behind++
 		}
+		want := max(p.MinInSync, min(p.MinInSync+1, possible))
 		if live < want || p.Primary == "" || slices.Contains(suspected, p.Primary) {
-			endangered++
+			endangered, wanted = endangered+1, max(wanted, want)
 		}
 	}
 	switch {
 	case behind > 0:
 		return fmt.Errorf("%d partitions of this node are not in sync", behind)
 	case endangered > 0:
-		return fmt.Errorf("%d partitions of the cluster have no primary, or fewer than %d replicas in sync; stopping another node could interrupt writes", endangered, want)
+		return fmt.Errorf("%d partitions of the cluster have no primary, or fewer than %d replicas in sync; stopping another node could interrupt writes", endangered, wanted)
 	}
 	return nil
 }

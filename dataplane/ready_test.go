@@ -22,9 +22,9 @@ func TestNodeIsReadyAfterCatchUp(t *testing.T) {
 	on := replicasOn
 	serving := false
 	m := &partition.Map{Settings: partition.Settings{MinInSync: 2}, Nodes: []partition.Node{{ID: "n1"}}, Partitions: []partition.Configuration{
-		{ID: 0, Primary: "n2", Replicas: on("n2", "n3"), Learners: on("n1")},
-		{ID: 1, Primary: "n1", Replicas: on("n1", "n2")},
-		{ID: 2, Primary: "n2", Replicas: on("n2", "n3")},
+		{ID: 0, MinInSync: 2, Primary: "n2", Replicas: on("n2", "n3"), Learners: on("n1")},
+		{ID: 1, MinInSync: 2, Primary: "n1", Replicas: on("n1", "n2")},
+		{ID: 2, MinInSync: 2, Primary: "n2", Replicas: on("n2", "n3")},
 	}}
 	var c catchUp
 	c.begin(m, "n1")
@@ -102,8 +102,8 @@ func TestCheckRedundancy(t *testing.T) {
 	on := replicasOn
 	serves := true
 	m := &partition.Map{Settings: partition.Settings{MinInSync: 2, ReplicationFactor: 3}, Nodes: make([]partition.Node, 4), Partitions: []partition.Configuration{
-		{ID: 0, Primary: "n1", Replicas: on("n1", "n2", "n3")},
-		{ID: 1, Primary: "n2", Replicas: on("n2", "n3", "n4")},
+		{ID: 0, MinInSync: 2, Primary: "n1", Replicas: on("n1", "n2", "n3")},
+		{ID: 1, MinInSync: 2, Primary: "n2", Replicas: on("n2", "n3", "n4")},
 	}}
 	check := func(want bool, when string, suspected ...partition.NodeID) {
 		t.Helper()
@@ -122,6 +122,6 @@ func TestCheckRedundancy(t *testing.T) {
 	check(false, "learner of a partition that lacks a replica")
 	m.Partitions[1].Primary = ""
 	check(false, "partition without a primary")
-	m.Partitions, m.Nodes = []partition.Configuration{{Primary: "n1", Replicas: on("n1", "n2")}}, m.Nodes[:2]
+	m.Partitions, m.Nodes = []partition.Configuration{{MinInSync: 2, Primary: "n1", Replicas: on("n1", "n2")}}, m.Nodes[:2]
 	check(true, "fewer nodes than the replication factor")
 }

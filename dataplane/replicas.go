@@ -32,7 +32,7 @@ func (n *DataNode) startReplicas(context.Context) error {
 	if err := n.createSnapshots(); err != nil {
 		return err
 	}
-	n.createExecutors(settings, earlierPromise)
+	n.createExecutors(earlierPromise)
 	n.watches = newWatches(n, settings.Partitions)
 	if err := n.loadReplicas(); err != nil {
 		return err
@@ -63,7 +63,7 @@ func (n *DataNode) startReplicas(context.Context) error {
 }
 
 // createExecutors creates the executors, and divides the shards among them.
-func (n *DataNode) createExecutors(s partition.Settings, earlierPromise time.Duration) {
+func (n *DataNode) createExecutors(earlierPromise time.Duration) {
 	startedAt := n.cfg.Clock()
 	for i := range n.executors {
 		n.executors[i] = executor.New(executor.Config{
@@ -73,7 +73,7 @@ func (n *DataNode) createExecutors(s partition.Settings, earlierPromise time.Dur
 		})
 	}
 	for shard := range replica.Shards {
-		n.executors[n.executors.Index(shard)].AddShard(shard, replica.NewShard(n.shardConfig(shard, s, startedAt, earlierPromise)))
+		n.executors[n.executors.Index(shard)].AddShard(shard, replica.NewShard(n.shardConfig(shard, startedAt, earlierPromise)))
 	}
 }
 
@@ -82,10 +82,9 @@ func (n *DataNode) createExecutors(s partition.Settings, earlierPromise time.Dur
 // limit is small, because every in-sync replica has all flushed entries on its disk.
 const retainedShare = 64
 
-func (n *DataNode) shardConfig(shard int, s partition.Settings, startedAt replica.Time, earlierPromise time.Duration) replica.Config {
+func (n *DataNode) shardConfig(shard int, startedAt replica.Time, earlierPromise time.Duration) replica.Config {
 	return replica.Config{
-		Self: n.self, MinInSync: s.MinInSync, ReplicationFactor: s.ReplicationFactor,
-		Timings: n.cfg.Timings, StartedAt: startedAt, EarlierPromise: earlierPromise,
+		Self: n.self, Timings: n.cfg.Timings, StartedAt: startedAt, EarlierPromise: earlierPromise,
 		LogRetention: int(n.cfg.LogRetention / retainedShare / replica.Shards), DegradedLogRetention: int(n.cfg.LogRetention / replica.Shards),
 		ExpiryBatch: expiryBatch(n.cfg.ExpiryRate),
 		Owns:        func(id partition.ID) bool { return replica.ShardOf(id) == shard },

@@ -126,7 +126,7 @@ func (n *DataNode) isHandedOver() bool {
 	}
 	for i := range m.Partitions {
 		c := &m.Partitions[i]
-		if c.InSync(n.cfg.NodeID) && n.hasSuccessor(c, m.Settings.MinInSync) {
+		if c.InSync(n.cfg.NodeID) && n.hasSuccessor(c) {
 			return false
 		}
 	}
@@ -135,8 +135,8 @@ func (n *DataNode) isHandedOver() bool {
 
 // hasSuccessor reports whether the coordinators will remove this node from a partition's in-sync
 // set: enough other replicas are in sync, or a learner is connected and may join the set.
-func (n *DataNode) hasSuccessor(c *partition.Configuration, minInSync int) bool {
-	if len(c.Replicas)-1 >= max(1, minInSync) {
+func (n *DataNode) hasSuccessor(c *partition.Configuration) bool {
+	if len(c.Replicas)-1 >= c.MinInSync {
 		return true
 	}
 	for _, l := range c.Learners {

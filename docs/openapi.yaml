@@ -932,6 +932,34 @@ paths:
             schema: { $ref: "#/components/schemas/RebalanceChange" }
       responses: *commandResponses
 
+  /v1/settings:
+    get:
+      operationId: getClusterSettings
+      x-right: view
+      summary: Show the cluster's settings, and how far the partitions follow them
+      tags: [coordinators]
+      responses:
+        "200":
+          description: The settings.
+          headers: *serverHeaders
+          content:
+            application/json:
+              schema: { $ref: "#/components/schemas/SettingsProgress" }
+        default: { $ref: "#/components/responses/AnyRequest" }
+    post:
+      operationId: changeClusterSettings
+      x-right: admin
+      summary: Change the replication factor, min-in-sync or expect-nodes
+      description: Settings that the request does not have stay as they are. The response does not wait for the partitions.
+      tags: [coordinators]
+      parameters: *commandParameters
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema: { $ref: "#/components/schemas/SettingsChange" }
+      responses: *commandResponses
+
   /v1/new-lineage:
     parameters: *commandParameters
     post:
@@ -2227,7 +2255,7 @@ components:
 
     Partition:
       type: object
-      required: [id, epoch, primary, replicas, learners, eligible]
+      required: [id, epoch, primary, replicas, learners, eligible, min_in_sync]
       properties:
         id: { $ref: "#/components/schemas/PartitionID" }
         epoch: { $ref: "#/components/schemas/Epoch" }
@@ -2235,6 +2263,7 @@ components:
         replicas: { $ref: "#/components/schemas/NodeIDs", description: Nodes with a replica in sync. }
         learners: { $ref: "#/components/schemas/NodeIDs", description: Nodes whose replica is being brought up to date. }
         eligible: { $ref: "#/components/schemas/NodeIDs", description: Learners that have every acknowledged write. }
+        min_in_sync: { type: integer, description: In-sync replicas that a write needs in this epoch. }
     Partitions:
       type: object
       required: [version, partitions]
@@ -2295,7 +2324,7 @@ components:
         http_addr: { type: string, description: Empty if it is unknown. }
         state: { enum: [leader, follower, unreachable, lagging, vacant], description: Only coordinators report the last two. }
     Settings:
-      description: Settings that are fixed when the cluster is created.
+      description: The settings of the cluster.
       type: object
       required: [partitions, replication_factor, min_in_sync, expect_nodes, key_hash]
       properties:
@@ -2305,6 +2334,24 @@ components:
         expect_nodes: { type: integer, description: Nodes that the first placement waits for. }
         ephemeral: { type: boolean, description: Whether the servers keep no data on disk. }
         key_hash: { const: crc16 }
+        fixed_min_in_sync: { type: boolean, description: Whether min-in-sync was set by hand. Otherwise it is the majority of the replication factor. }
+        revision: { type: integer, format: int64, description: Counts the changes of the settings. }
+    SettingsChange:
+      type: object
+      properties:
+        replication_factor: { type: integer, minimum: 1, description: It cannot rise above the number of active nodes. }
+        min_in_sync: { type: integer, minimum: 0, description: "At most the replication factor. With 0 it follows the factor, as its majority." }
+        expect_nodes: { type: integer, minimum: 1, description: At least the replication factor. }
+    SettingsProgress:
+      type: object
+      required: [version, settings, too_few_replicas, too_many_replicas, other_min_in_sync, adopted_version]
+      properties:
+        version: { type: integer, format: int64, description: Version of the partition map. }
+        settings: { $ref: "#/components/schemas/Settings" }
+        too_few_replicas: { type: integer, description: Partitions with fewer replicas in sync than the replication factor. }
+        too_many_replicas: { type: integer, description: Partitions that must still give up a replica. }
+        other_min_in_sync: { type: integer, description: Partitions with another min-in-sync than the settings. }
+        adopted_version: { type: integer, format: int64, description: Version of the oldest map that a primary acts on. }
     Cluster:
       description: The cluster. Only coordinators report the fields from `foreign_nodes` on.
       type: object
@@ -2549,7 +2596,7 @@ components:
       items: { $ref: "#/components/schemas/Replica" }
     Configuration:
       type: object
-      required: [id, epoch, lineage, primary, replicas, learners, eligible, unavailable]
+      required: [id, epoch, lineage, primary, replicas, learners, eligible, unavailable, min_in_sync]
       properties:
         id: { $ref: "#/components/schemas/PartitionID" }
         epoch: { $ref: "#/components/schemas/Epoch" }
@@ -2559,6 +2606,7 @@ components:
         learners: { $ref: "#/components/schemas/Replicas" }
         eligible: { $ref: "#/components/schemas/Replicas" }
         unavailable: { $ref: "#/components/schemas/Replicas" }
+        min_in_sync: { type: integer }
     Override:
       description: An operator's recovery of a partition.
       type: object
@@ -2683,7 +2731,7 @@ components:
         operation_id: { type: string }
     MapRecovery:
       type: object
-      required: [behind, done, version, reported, missing, unapproved_nodes, waiting, lost, frozen, partitions]
+      required: [behind, done, version, reported, missing, unapproved_nodes, waiting, lost, settings, frozen, partitions]
       properties:
         behind: { type: boolean, description: Whether the map is frozen. }
         done: { type: boolean, description: False for a preview. }
@@ -2693,6 +2741,7 @@ components:
         missing: { $ref: "#/components/schemas/NodeIDs", description: "Nodes that must report, or be named lost." }
         unapproved_nodes: { $ref: "#/components/schemas/NodeIDs", description: Nodes that need `accept-start`. }
         access_from: { $ref: "#/components/schemas/NodeIDs", description: "Nodes whose users, tokens and roles are taken over, because the coordinators have lost theirs." }
+        settings: { $ref: "#/components/schemas/Settings", description: The settings after the recovery. }
         waiting: { $ref: "#/components/schemas/NodeIDs", description: Nodes that serve nothing until the recovery. }
         lost: { $ref: "#/components/schemas/NodeIDs", description: Nodes named lost. }
         frozen: { type: array, items: { $ref: "#/components/schemas/PartitionID" }, description: Partitions whose nodes have a newer configuration than the map. }

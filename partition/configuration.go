@@ -44,6 +44,9 @@ type Configuration struct {
 	Eligible []Replica `json:"eligible"`
 	// Unavailable are the replicas that were in sync last, when their disks were lost.
 	Unavailable []Replica `json:"unavailable"`
+	// MinInSync is the number of in-sync replicas that a commit in this epoch needs (rule C10). It differs
+	// from Settings.MinInSync while a change of that setting is under way.
+	MinInSync int `json:"min_in_sync"`
 }
 
 // Clone returns a copy of the configuration, or nil if c is nil. A pointer into a map keeps
@@ -99,7 +102,7 @@ func compareReplicas(a, b Replica) int { return cmp.Compare(a.Node, b.Node) }
 
 // Equal reports whether two configurations are the same in every field.
 func (c *Configuration) Equal(d *Configuration) bool {
-	return c == d || c.ID == d.ID && c.Epoch == d.Epoch && c.Lineage == d.Lineage && c.Primary == d.Primary &&
+	return c == d || c.ID == d.ID && c.Epoch == d.Epoch && c.Lineage == d.Lineage && c.Primary == d.Primary && c.MinInSync == d.MinInSync &&
 		slices.Equal(c.Replicas, d.Replicas) && slices.Equal(c.Learners, d.Learners) &&
 		slices.Equal(c.Eligible, d.Eligible) && slices.Equal(c.Unavailable, d.Unavailable)
 }
@@ -184,9 +187,9 @@ func compareMoves(a, b Move) int { return cmp.Compare(a.Partition, b.Partition) 
 // OutgoingReplica returns the replica that the partition's primary should remove now to
 // complete a move, or "". The replica is removed once its replacement is in sync and
 // min-in-sync replicas remain. It is never the primary: the primary hands over first.
-func OutgoingReplica(move *Move, c *Configuration, minInSync int) NodeID {
+func OutgoingReplica(move *Move, c *Configuration) NodeID {
 	if move.From == "" || move.From == c.Primary || !c.InSync(move.From) || move.To != "" && !c.InSync(move.To) ||
-		len(c.Replicas)-1 < max(1, minInSync) {
+		len(c.Replicas)-1 < max(1, c.MinInSync) {
 		return ""
 	}
 	return move.From

@@ -28,7 +28,7 @@ type Delta struct {
 	Level        Level              `json:"level"`                 // the level of the resulting map
 }
 
-// Cluster is the part of a map that is fixed when the cluster is created.
+// Cluster is the part of a map that describes the whole cluster.
 type Cluster struct {
 	ClusterID   string   `json:"cluster_id"`
 	Application string   `json:"application"`

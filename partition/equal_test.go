@@ -43,6 +43,8 @@ func withField[T any](field string) *T {
 		f.Set(reflect.MakeSlice(f.Type(), 1, 1))
 	case reflect.Map:
 		f.Set(reflect.ValueOf(map[string]string{"kv": ":1"}))
+	case reflect.Int:
+		f.SetInt(1)
 	default:
 		f.SetUint(1)
 	}

@@ -83,18 +83,14 @@ func (m *Map) PrimaryCounts() map[NodeID]int {
 	return counts
 }
 
-// Settings are fixed when the cluster is created.
-type Settings struct {
-	Partitions        int `json:"partitions"`         // a power of two, at most MaxPartitions
-	ReplicationFactor int `json:"replication_factor"` // the replicas of each partition
-	MinInSync         int `json:"min_in_sync"`        // the in-sync replicas that must have a write before it is acknowledged
-	ExpectNodes       int `json:"expect_nodes"`       // the nodes that must have joined before the first placement
-	// Ephemeral means that the servers keep their data in memory, or have none. A server that has
-	// ended, or was cut off for longer than its lease, is removed from the map. A partition that
-	// has lost all replicas starts empty on other servers.
-	Ephemeral bool `json:"ephemeral,omitempty"`
-	// KeyHash maps keys to hash slots. Programs that do not know it refuse the cluster.
-	KeyHash KeyHash `json:"key_hash"`
+// ActiveNodes returns the number of nodes that get their share of the replicas.
+func (m *Map) ActiveNodes() (count int) {
+	for i := range m.Nodes {
+		if m.Nodes[i].Membership == Active {
+			count++
+		}
+	}
+	return count
 }
 
 // RebalanceSettings limit rebalancing. An operator can change them at any time.

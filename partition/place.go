@@ -35,7 +35,7 @@ func Place(nodes []Node, s Settings, newLineage func() uint32) ([]Configuration,
 	primaries := choosePrimaries(sets, p.weights, nil)
 	out := make([]Configuration, s.Partitions)
 	for i, set := range sets {
-		c := Configuration{ID: ID(i), Epoch: 1, Primary: p.nodes[primaries[i]].ID}
+		c := Configuration{ID: ID(i), Epoch: 1, Primary: p.nodes[primaries[i]].ID, MinInSync: s.MinInSync}
 		for c.Lineage == 0 {
 			c.Lineage = newLineage()
 		}

@@ -9,22 +9,6 @@ import (
 // MaxPartitions is the maximum number of partitions of a cluster.
 const MaxPartitions = Slots
 
-// Validate reports all faults of the settings in one error.
-func (s Settings) Validate() error {
-	var faults []error
-	check := func(ok bool, format string, args ...any) {
-		if !ok {
-			faults = append(faults, fmt.Errorf(format, args...))
-		}
-	}
-	check(s.Partitions >= 1 && s.Partitions <= MaxPartitions, "%d partitions: want a power of two, 1 to %d", s.Partitions, MaxPartitions)
-	check(s.KeyHash == CRC16, "%v: this program only knows %v", s.KeyHash, CRC16)
-	check(s.ReplicationFactor >= 1, "replication factor %d: want 1 or more", s.ReplicationFactor)
-	check(s.MinInSync >= 1 && s.MinInSync <= s.ReplicationFactor, "min-in-sync %d: want 1 to the replication factor, %d", s.MinInSync, s.ReplicationFactor)
-	check(s.ExpectNodes >= s.ReplicationFactor, "expect-nodes %d: want the replication factor, %d, or more", s.ExpectNodes, s.ReplicationFactor)
-	return errors.Join(faults...)
-}
-
 // Validate reports all violations of the map's invariants in one error. The map of a
 // cluster that was not created yet is valid if it is empty.
 func (m *Map) Validate() error {
@@ -112,8 +96,8 @@ func (v *validator) checkPartition(index int, c *Configuration) {
 	if int(c.ID) != index {
 		v.addFault("%v is at index %d", c.ID, index)
 	}
-	if c.Epoch == 0 || c.Lineage == 0 {
-		v.addFault("%v: epoch %d and lineage %d must be set", c.ID, c.Epoch, c.Lineage)
+	if c.Epoch == 0 || c.Lineage == 0 || c.MinInSync < 1 {
+		v.addFault("%v: epoch %d, lineage %d and min-in-sync %d must be set", c.ID, c.Epoch, c.Lineage, c.MinInSync)
 	}
 	v.checkReplicas(c, "replicas", c.Replicas, true)
 	v.checkReplicas(c, "learners", c.Learners, true)
@@ -132,7 +116,7 @@ func (v *validator) checkPartition(index int, c *Configuration) {
 			v.addFault("%v: eligible replica on %q is not a learner", c.ID, r.Node)
 		}
 	}
-	if len(c.Eligible) > 0 && len(c.Replicas) >= v.m.Settings.MinInSync {
+	if len(c.Eligible) > 0 && len(c.Replicas) >= c.MinInSync {
 		v.addFault("%v: has eligible replicas and %d in sync, want fewer than min-in-sync", c.ID, len(c.Replicas))
 	}
 	if len(c.Unavailable) > 0 && len(c.Replicas) > 0 {

@@ -37,10 +37,11 @@ type commandLine struct {
 	Partitions partitionsCommand `cmd:"" group:"state" help:"List the partitions and their replicas."`
 	Debug      debugCommand      `cmd:"" group:"state" help:"Write an archive for a bug report, without keys, values or credentials."`
 
-	Drain   drainCommand   `cmd:"" group:"nodes" help:"Move all replicas off a node. The node stays in the cluster."`
-	Undrain undrainCommand `cmd:"" group:"nodes" help:"Cancel drain or remove: the node gets replicas again."`
-	Remove  removeCommand  `cmd:"" group:"nodes" help:"Drain a node and remove it from the cluster."`
-	Weight  weightCommand  `cmd:"" group:"nodes" help:"Set a node's share of the data, relative to other nodes."`
+	Drain    drainCommand    `cmd:"" group:"nodes" help:"Move all replicas off a node. The node stays in the cluster."`
+	Undrain  undrainCommand  `cmd:"" group:"nodes" help:"Cancel drain or remove: the node gets replicas again."`
+	Remove   removeCommand   `cmd:"" group:"nodes" help:"Drain a node and remove it from the cluster."`
+	Weight   weightCommand   `cmd:"" group:"nodes" help:"Set a node's share of the data, relative to other nodes."`
+	Settings settingsCommand `cmd:"" group:"nodes" help:"Show or change the replication factor and min-in-sync."`
 
 	Plan     planCommand     `cmd:"" group:"moves" help:"Show which moves rebalancing would make next."`
 	Moves    movesCommand    `cmd:"" group:"moves" help:"List or cancel moves in progress."`
@@ -79,7 +80,7 @@ var groups = kong.ExplicitGroups([]kong.Group{
 	{Key: "other", Title: "Other:"},
 
 	{Key: "addresses", Title: "Addresses:"},
-	{Key: "cluster", Title: "Cluster settings:", Description: "They take effect when the cluster is created. Later, a coordinator with another value refuses to start."},
+	{Key: "cluster", Title: "Cluster settings:", Description: "They count only when the cluster is created. Later, holdfast settings set changes the replication factor, min-in-sync and expect-nodes. A coordinator with another value of the others refuses to start."},
 	{Key: "failures", Title: "Failures:"},
 	{Key: "memory", Title: "Memory:", Description: "A node lowers the defaults to fit the memory limit of its cgroup."},
 	{Key: "disk", Title: "Disk space:"},

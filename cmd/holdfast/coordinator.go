@@ -42,7 +42,7 @@ type clusterFlags struct {
 // failureFlags say how the cluster recovers from failures of nodes and coordinators.
 type failureFlags struct {
 	ReplaceAfter time.Duration `placeholder:"DURATION" default:"5m" limit:"above 0" help:"Time after which the replicas of a missing node are rebuilt on other nodes."`
-	ClusterID    string        `name:"cluster-id" placeholder:"ID" help:"Continue the cluster with this ID after all coordinators lost their directories. Give it to all coordinators, with empty directories and the original cluster settings. Then run holdfast recover-map."`
+	ClusterID    string        `name:"cluster-id" placeholder:"ID" help:"Continue the cluster with this ID after all coordinators lost their directories. Give it to all coordinators, with empty directories and the original --partitions and --application. Then run holdfast recover-map."`
 }
 
 // Run runs the coordinator until ctx ends or it fails.

@@ -93,6 +93,7 @@ func printMapRecovery(w io.Writer, p *coordinator.MapRecovery) {
 	line("Nodes that serve nothing:", p.Waiting)
 	line("Nodes named lost:", p.Lost)
 	line("Users and tokens are those of:", p.AccessFrom)
+	fmt.Fprintf(w, "The cluster continues with replication factor %d and min-in-sync %s.\n", p.Settings.ReplicationFactor, minInSyncText(p.Settings))
 	fmt.Fprintf(w, "%s a newer configuration than the map.\n", plural(len(p.Frozen), "partition has", "partitions have"))
 	losses := 0
 	for i := range p.Partitions {
@@ -140,7 +141,7 @@ func (c *forkCommand) Run(_ context.Context, t *terminal) error {
 	}
 	return c.printResult(t, map[string]any{"cluster_id": c.ClusterID, "settings": s}, fmt.Sprintf(`Forked %s into cluster %s. When all nodes are forked:
   1. Start new coordinators with empty directories and
-     --cluster-id %[2]s --partitions %d --replication-factor %d --min-in-sync %d
+     --cluster-id %[2]s --partitions %d
   2. Start the nodes.
-  3. Run holdfast recover-map, with --server at a new coordinator.`, plural(len(dirs), "node", "nodes"), c.ClusterID, s.Partitions, s.ReplicationFactor, s.MinInSync))
+  3. Run holdfast recover-map, with --server at a new coordinator.`, plural(len(dirs), "node", "nodes"), c.ClusterID, s.Partitions))
 }

@@ -79,8 +79,8 @@ type Config struct {
 	// fails with its error.
 	OnAccepted func(mapVersion uint64) error
 	// ClusterID is the cluster that the store belongs to, or "" for a new store. Settings
-	// are the settings of that cluster, as Map returned them, or zero. The coordinators
-	// need the settings only if they have lost all their data directories.
+	// are the settings of that cluster, as Map returned them last, or zero. The coordinators
+	// need the settings only if they have lost all their data directories, or were restored from a backup.
 	ClusterID string
 	Settings  partition.Settings
 	// StoredReplicas are the replicas on the store when the program starts. The list includes partitions that

@@ -61,7 +61,7 @@ func (c *Client) changeForMove(m *partition.Map, v *partition.Move) (change part
 		change.Primary, change.Reason = successor, fmt.Sprintf("hands over to %s", successor)
 		return change, true
 	}
-	outgoing := partition.OutgoingReplica(v, p, m.Settings.MinInSync)
+	outgoing := partition.OutgoingReplica(v, p)
 	change.Replicas = slices.DeleteFunc(slices.Clone(p.Replicas), func(r partition.Replica) bool { return r.Node == outgoing })
 	change.Reason = fmt.Sprintf("the replica on %s moves away", outgoing)
 	return change, outgoing != ""

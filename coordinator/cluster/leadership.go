@@ -20,10 +20,9 @@ const noSequence = 0
 // leadership is a continuous period in which this incarnation is a partition's primary. It
 // spans consecutive epochs that all name this incarnation as the primary.
 type leadership struct {
-	c         *Client
-	id        partition.ID
-	since     partition.Epoch // the leadership began in this epoch
-	minInSync int             // minInSync is the cluster's setting
+	c     *Client
+	id    partition.ID
+	since partition.Epoch // the leadership began in this epoch
 	// takeoverLock holds one element while a Write runs the takeover.
 	takeoverLock chan struct{}
 
@@ -49,8 +48,8 @@ type leadership struct {
 	}
 }
 
-func newLeadership(c *Client, v *view, p *Partition, last uint64) *leadership {
-	l := &leadership{c: c, id: p.Number, since: p.Epoch, minInSync: v.m.Settings.MinInSync, takeoverLock: make(chan struct{}, 1)}
+func newLeadership(c *Client, p *Partition, last uint64) *leadership {
+	l := &leadership{c: c, id: p.Number, since: p.Epoch, takeoverLock: make(chan struct{}, 1)}
 	l.mu.p = p
 	l.mu.changed = make(chan struct{})
 	l.mu.open = make(map[*Write]context.CancelFunc)

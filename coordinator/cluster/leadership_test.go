@@ -19,7 +19,7 @@ var (
 // is a learner. change may modify the partition.
 func mapAtEpoch(epoch partition.Epoch, change func(*partition.Configuration)) *partition.Map {
 	conf := partition.Configuration{
-		ID: 0, Epoch: epoch, Lineage: 7, Primary: "n1",
+		ID: 0, Epoch: epoch, Lineage: 7, MinInSync: 2, Primary: "n1",
 		Replicas: []partition.Replica{{Node: "n1", Store: 1}, {Node: "n2", Store: 2}},
 		Learners: []partition.Replica{{Node: "n3", Store: 3}},
 	}

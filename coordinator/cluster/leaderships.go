@@ -84,7 +84,7 @@ func (l *leaderships) leadership(id partition.ID) (*leadership, error) {
 		return nil, fmt.Errorf("%v at epoch %d: %w", id, p.Epoch, ErrNotPrimary)
 	}
 	if lead == nil {
-		lead = newLeadership(l.c, v, p, l.mu.lastSequences[id])
+		lead = newLeadership(l.c, p, l.mu.lastSequences[id])
 		l.mu.active[id] = lead
 	}
 	return lead, nil

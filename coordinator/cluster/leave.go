@@ -28,13 +28,7 @@ func (c *Client) isReady(m *partition.Map) bool {
 	}
 	wanted := 0
 	if m.Settings.Ephemeral {
-		active := 0
-		for i := range m.Nodes {
-			if m.Nodes[i].Membership == partition.Active {
-				active++
-			}
-		}
-		wanted = min(m.Settings.ReplicationFactor, active)
+		wanted = min(m.Settings.ReplicationFactor, m.ActiveNodes())
 	}
 	for i := range m.Partitions {
 		if p := &m.Partitions[i]; p.IsLearner(c.config.NodeID) || len(p.Replicas) < wanted {
@@ -131,7 +125,7 @@ func (c *Client) hasHandedOver(m *partition.Map) bool {
 		if m.Settings.Ephemeral && len(p.Replicas) == 1 {
 			continue // the partition starts empty elsewhere when this node has left
 		}
-		if p.Primary == c.config.NodeID || p.InSync(c.config.NodeID) && len(p.Replicas) > max(1, m.Settings.MinInSync) {
+		if p.Primary == c.config.NodeID || p.InSync(c.config.NodeID) && len(p.Replicas) > p.MinInSync {
 			return false
 		}
 	}

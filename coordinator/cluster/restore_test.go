@@ -76,7 +76,7 @@ func TestRestoreFromBackup(t *testing.T) {
 				frozenReports.Add(1)
 			}
 			return []cluster.StoredReplica{{Partition: 0, Epoch: 7, Lineage: 5, Configuration: &partition.Configuration{
-				Epoch: 7, Lineage: 5, Primary: "n1", Replicas: []partition.Replica{{Node: "n1", Store: first.Store}},
+				Epoch: 7, Lineage: 5, MinInSync: 1, Primary: "n1", Replicas: []partition.Replica{{Node: "n1", Store: first.Store}},
 			}}}
 		}
 		first.Store, first.Incarnation = 77, partition.Incarnation{Number: 1, ID: 5}

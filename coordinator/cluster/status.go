@@ -74,7 +74,7 @@ func (c *Client) healthOf(m *partition.Map) Health {
 		if len(p.Replicas) < m.Settings.ReplicationFactor {
 			h.Degraded++
 		}
-		if len(p.Replicas) < m.Settings.MinInSync {
+		if len(p.Replicas) < p.MinInSync {
 			h.BelowMinInSync++
 		}
 		if p.Primary == "" {

@@ -226,7 +226,7 @@ func (l *leadership) tryBegin(ctx context.Context, cancel context.CancelFunc, ta
 		return nil, nil, 0, ErrNotPrimary
 	case len(l.mu.failedNodes) > 0, pause > 0:
 		return nil, l.mu.changed, pause, nil
-	case len(p.Configuration.Replicas) < l.minInSync:
+	case len(p.Configuration.Replicas) < p.Configuration.MinInSync:
 		return nil, nil, 0, l.tooFewInSync()
 	}
 	sequence := l.nextSequence()
@@ -244,7 +244,7 @@ func (l *leadership) tryBegin(ctx context.Context, cancel context.CancelFunc, ta
 
 // tooFewInSync returns ErrTooFewInSync with the numbers. The caller holds mu.
 func (l *leadership) tooFewInSync() error {
-	return fmt.Errorf("%w: %d, want at least %d", ErrTooFewInSync, len(l.mu.p.Configuration.Replicas), l.minInSync)
+	return fmt.Errorf("%w: %d, want at least %d", ErrTooFewInSync, len(l.mu.p.Configuration.Replicas), l.mu.p.Configuration.MinInSync)
 }
 
 // targets returns the nodes that must store a write. The caller holds mu.
@@ -288,7 +288,7 @@ func (l *leadership) failure(w *Write) error {
 	if len(l.mu.failedNodes) > 0 {
 		return nil // the next epoch decides
 	}
-	if len(p.Configuration.Replicas) < l.minInSync {
+	if len(p.Configuration.Replicas) < p.Configuration.MinInSync {
 		return l.tooFewInSync()
 	}
 	if len(p.replicas)+1 != len(p.Configuration.Replicas) {

@@ -147,7 +147,7 @@ func (p *failoverPlanner) removedReplicas(c *partition.Configuration) (removed m
 	removed = map[partition.NodeID]bool{}
 	for turn := range healthy {
 		for _, r := range c.Replicas {
-			if rank(r.Node) == turn && (turn == failed || len(c.Replicas)-len(removed) > max(1, p.m.Settings.MinInSync)) {
+			if rank(r.Node) == turn && (turn == failed || len(c.Replicas)-len(removed) > c.MinInSync) {
 				removed[r.Node] = true
 			}
 		}
@@ -293,7 +293,7 @@ func (d *Detector) nodesWithUnserved(m *partition.Map, health map[partition.Node
 func (d *Detector) JudgeAccusation(now time.Duration, m *partition.Map, c partition.Change) (partition.Change, bool) {
 	current, placed := m.Partition(c.Partition)
 	if !placed || c.Proposer == "" || c.Proposer != current.Primary || c.Epoch != current.Epoch || c.Primary != c.Proposer ||
-		len(c.Replicas) >= m.Settings.MinInSync {
+		len(c.Replicas) >= current.MinInSync {
 		return c, true
 	}
 	health := d.Survey(now, m)

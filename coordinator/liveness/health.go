@@ -201,7 +201,7 @@ func (d *Detector) notServing(now time.Duration, m *partition.Map, health map[pa
 		}
 		for _, s := range d.incarnations[IncarnationOf(n)].report.NotServing {
 			c, placed := m.Partition(s.Partition)
-			if !placed || c.Epoch != s.Epoch || c.Primary != n.ID || !couldServe(c, m.Settings.MinInSync, health) {
+			if !placed || c.Epoch != s.Epoch || c.Primary != n.ID || !couldServe(c, health) {
 				continue
 			}
 			unserved, known := d.unservedPartitions[s.Partition]
@@ -221,8 +221,8 @@ func (d *Detector) notServing(now time.Duration, m *partition.Map, health map[pa
 // couldServe reports whether a healthy primary would serve the partition, and another replica could
 // take over. A primary cannot serve below min-in-sync, and may be waiting for the removal of a
 // replica that is not live.
-func couldServe(c *partition.Configuration, minInSync int, health map[partition.NodeID]Health) bool {
-	if len(c.Replicas) < max(2, minInSync) {
+func couldServe(c *partition.Configuration, health map[partition.NodeID]Health) bool {
+	if len(c.Replicas) < max(2, c.MinInSync) {
 		return false
 	}
 	for _, r := range c.Replicas {

@@ -51,7 +51,7 @@ func newTestDetector(t testing.TB, nodes, minInSync int, partitions ...string) *
 	for i, p := range partitions {
 		set := strings.Fields(p)
 		list = append(list, partition.Configuration{
-			ID: partition.ID(i), Epoch: 1, Lineage: 7, Primary: partition.NodeID(set[0]), Replicas: w.replicasOf(set...),
+			ID: partition.ID(i), Epoch: 1, Lineage: 7, MinInSync: minInSync, Primary: partition.NodeID(set[0]), Replicas: w.replicasOf(set...),
 		})
 	}
 	w.apply(state.PlacePartitions{Configurations: list})

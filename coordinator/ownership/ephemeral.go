@@ -114,7 +114,7 @@ func (l *Lessor) LostPartitions(now time.Duration, m *partition.Map, live []part
 			continue
 		}
 		n := candidates.next()
-		next := partition.Configuration{ID: c.ID, Epoch: c.Epoch + 1, Primary: n.ID, Replicas: []partition.Replica{{Node: n.ID, Store: n.Store}}}
+		next := partition.Configuration{ID: c.ID, Epoch: c.Epoch + 1, Primary: n.ID, Replicas: []partition.Replica{{Node: n.ID, Store: n.Store}}, MinInSync: c.MinInSync}
 		for next.Lineage == 0 || next.Lineage == c.Lineage {
 			next.Lineage = newLineage()
 		}

@@ -17,7 +17,7 @@ func ephemeralMap(partitions int, lost ...int) *partition.Map {
 		m.Nodes = append(m.Nodes, partition.Node{ID: partition.NodeID(fmt.Sprint("n", i)), Store: partition.StoreID(i), IncarnationNumber: 1, IncarnationID: 5, Weight: 1})
 	}
 	for i := range partitions {
-		m.Partitions = append(m.Partitions, partition.Configuration{ID: partition.ID(i), Epoch: 1, Lineage: 1, Primary: "n1", Replicas: []partition.Replica{{Node: "n1", Store: 1}}})
+		m.Partitions = append(m.Partitions, partition.Configuration{ID: partition.ID(i), Epoch: 1, Lineage: 1, MinInSync: 1, Primary: "n1", Replicas: []partition.Replica{{Node: "n1", Store: 1}}})
 	}
 	for _, i := range lost {
 		m.Partitions[i].Primary, m.Partitions[i].Replicas = "", nil

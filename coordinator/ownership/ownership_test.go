@@ -36,7 +36,7 @@ func newPair(t *testing.T) *pair {
 	in := []partition.Replica{{Node: "n1", Store: 9}}
 	p.apply(state.CreateCluster{ClusterID: "c", Application: "a", Settings: partition.Settings{Partitions: 2, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 1}})
 	p.apply(state.RegisterNode{Node: n})
-	p.apply(state.PlacePartitions{Configurations: []partition.Configuration{{ID: 0, Epoch: 1, Lineage: 1, Primary: "n1", Replicas: in}, {ID: 1, Epoch: 1, Lineage: 1, Primary: "n1", Replicas: in}}})
+	p.apply(state.PlacePartitions{Configurations: []partition.Configuration{{ID: 0, Epoch: 1, Lineage: 1, MinInSync: 1, Primary: "n1", Replicas: in}, {ID: 1, Epoch: 1, Lineage: 1, MinInSync: 1, Primary: "n1", Replicas: in}}})
 	return p
 }
 

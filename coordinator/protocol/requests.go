@@ -165,11 +165,12 @@ const (
 	ActionNewLineage
 	ActionFinishUpgrade
 	ActionHoldUpgrade
+	ActionSettings
 )
 
 var adminActionNames = [...]string{ActionDrain: "drain", ActionUndrain: "undrain", ActionRemove: "remove", ActionWeight: "weight", ActionRebalance: "rebalance",
 	ActionAddCoordinator: "add coordinator", ActionRemoveCoordinator: "remove coordinator", ActionAcceptStart: "accept-start", ActionCancelMoves: "cancel moves",
-	ActionNewLineage: "new-lineage", ActionFinishUpgrade: "upgrade finish", ActionHoldUpgrade: "upgrade hold"}
+	ActionNewLineage: "new-lineage", ActionFinishUpgrade: "upgrade finish", ActionHoldUpgrade: "upgrade hold", ActionSettings: "settings set"}
 
 // String returns the action's name, as the command line has it.
 func (a AdminAction) String() string {
@@ -179,7 +180,7 @@ func (a AdminAction) String() string {
 	return adminActionNames[a]
 }
 
-// AdminRequest is an operator's command about a node, a coordinator or the rebalancing.
+// AdminRequest is an operator's command about a node, a coordinator or settings.
 type AdminRequest struct {
 	Action AdminAction
 	Node   partition.NodeID // the ID of the node or of the coordinator
@@ -198,6 +199,7 @@ type AdminRequest struct {
 	// IncarnationNumber, of ActionRemove with DiskLost, is the incarnation that the operator
 	// decided about; 0 for the current one.
 	IncarnationNumber uint64
+	Settings          partition.SettingsChange // the argument of ActionSettings
 }
 
 // RecoverPartitionRequest is an operator's command for a partition without a primary.

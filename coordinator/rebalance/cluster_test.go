@@ -138,7 +138,7 @@ func (w *testCluster) actAsPrimaries(acts func() bool) {
 		change := partition.Change{Partition: c.ID, Epoch: c.Epoch, Primary: c.Primary, Replicas: c.Replicas, Proposer: c.Primary, Reason: "test"}
 		w.addLearner(m, c, &change)
 		if v, moving := m.Move(c.ID); moving && len(change.Replicas) == len(c.Replicas) {
-			successor, outgoing := partition.Successor(v, c), partition.OutgoingReplica(v, c, m.Settings.MinInSync)
+			successor, outgoing := partition.Successor(v, c), partition.OutgoingReplica(v, c)
 			switch {
 			case successor != "":
 				change.Primary = successor

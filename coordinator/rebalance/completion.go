@@ -22,7 +22,7 @@ func (r *Rebalancer) finishedMoves(now time.Duration, m *partition.Map, health N
 		id := moveID{v.Partition, v.StartVersion}
 		end := state.MoveEnd{Partition: v.Partition, StartVersion: v.StartVersion, Reason: "done"}
 		switch {
-		case !isDone(m, c, v):
+		case !isDone(c, v):
 			end.Cancel = true
 			if end.Reason = cancelReason(m, c, v, health); end.Reason == "" {
 				end.Reason = r.stuckReason(m, c, v, health)
@@ -58,7 +58,7 @@ func isCopying(c *partition.Configuration, v *partition.Move) bool {
 
 // isDone reports whether only the end of the move is left: the incoming replica is in sync, and
 // the outgoing one is neither primary nor needed.
-func isDone(m *partition.Map, c *partition.Configuration, v *partition.Move) bool {
+func isDone(c *partition.Configuration, v *partition.Move) bool {
 	if v.Primary != "" {
 		return c.Primary == v.Primary
 	}
@@ -68,7 +68,7 @@ func isDone(m *partition.Map, c *partition.Configuration, v *partition.Move) boo
 	if _, eligible := partition.FindReplica(c.Eligible, v.From); eligible {
 		return false
 	}
-	return !c.InSync(v.From) || len(c.Replicas)-1 >= max(1, m.Settings.MinInSync)
+	return !c.InSync(v.From) || len(c.Replicas)-1 >= c.MinInSync
 }
 
 // cancelReason returns why a move cannot be completed, or "".
@@ -86,7 +86,7 @@ func cancelReason(m *partition.Map, c *partition.Configuration, v *partition.Mov
 		return fmt.Sprintf("%s has no replica any more", v.From)
 	}
 	if v.To == "" {
-		if others := countOtherReplicas(m, c, v.From, health); others < min(m.Settings.ReplicationFactor, countActiveNodes(m)) {
+		if others := countOtherReplicas(m, c, v.From, health); others < min(m.Settings.ReplicationFactor, m.ActiveNodes()) {
 			return fmt.Sprintf("the partition has only %d other replicas now", others)
 		}
 		return ""
@@ -94,7 +94,7 @@ func cancelReason(m *partition.Map, c *partition.Configuration, v *partition.Mov
 	if c.InSync(v.To) {
 		// The outgoing replica must stay while too few others are in sync. If some of those will
 		// not return, the partition needs another move first.
-		if held := countActiveReplicas(m, c, health); c.InSync(v.From) && len(c.Replicas)-1 < m.Settings.MinInSync && held < m.Settings.ReplicationFactor {
+		if held := countActiveReplicas(m, c, health); c.InSync(v.From) && len(c.Replicas)-1 < c.MinInSync && held < m.Settings.ReplicationFactor {
 			return fmt.Sprintf("only %d replicas of the partition are on active nodes", held)
 		}
 		return ""
@@ -126,15 +126,6 @@ func countOtherReplicas(m *partition.Map, c *partition.Configuration, node parti
 	if c.InSync(node) || c.IsLearner(node) && !health[node].DiskFull {
 		if ineligibleReason(m, node) == "" {
 			count--
-		}
-	}
-	return count
-}
-
-func countActiveNodes(m *partition.Map) (count int) {
-	for i := range m.Nodes {
-		if m.Nodes[i].Membership == partition.Active {
-			count++
 		}
 	}
 	return count

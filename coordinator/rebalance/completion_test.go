@@ -217,7 +217,7 @@ func TestMoveDoesNotWaitForLearnerOnFullNode(t *testing.T) {
 	w := newTestCluster(t, 5, threeReplicas(1))
 	m := w.m.Map()
 	r := func(i int) partition.Replica { return partition.Replica{Node: nodeID(i)} }
-	c := &partition.Configuration{Primary: nodeID(1), Replicas: []partition.Replica{r(1), r(2)}, Learners: []partition.Replica{r(3)}}
+	c := &partition.Configuration{MinInSync: 2, Primary: nodeID(1), Replicas: []partition.Replica{r(1), r(2)}, Learners: []partition.Replica{r(3)}}
 	v := &partition.Move{From: nodeID(1), To: nodeID(2)}
 	if reason := cancelReason(m, c, v, w.health); reason != "" {
 		t.Errorf("with a live learner: got %q, want no reason to cancel", reason)

@@ -16,7 +16,7 @@ import (
 // while the coordinator is stopped, because it could not notice a return meanwhile.
 func (r *Rebalancer) updateReplaced(now time.Duration, m *partition.Map, health NodeHealth) (commands []state.Command) {
 	suspected := make(map[nodeIncarnation]bool, len(m.Nodes))
-	active := countActiveNodes(m)
+	active := m.ActiveNodes()
 	r.notReplaced = nil
 	for i := range m.Nodes {
 		n := &m.Nodes[i]

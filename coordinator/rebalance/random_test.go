@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// After any sequence of joins, failures, drains and full disks, the cluster becomes balanced once
+// After any sequence of joins, failures, drains, full disks and changed settings, the cluster becomes balanced once
 // all nodes are live.
 func TestRandomEventsEndInBalance(t *testing.T) {
 	t.Parallel()
@@ -37,12 +37,15 @@ func TestRandomEventsEndInBalance(t *testing.T) {
 		w.now += cancelAfter // no node is avoided any more
 		w.apply(state.SetRebalance{Change: partition.DefaultRebalance.AsChange()})
 		w.runUntilIdle()
+		if p := w.progress(); p.TooFewReplicas+p.TooManyReplicas+p.OtherMinInSync > 0 {
+			t.Fatalf("got %+v, want no partition left", p)
+		}
 	})
 }
 
 // randomEvent applies one event to a random node. nodes is the number of nodes that ever joined.
 func (w *testCluster) randomEvent(t *rapid.T, nodes *int) {
-	kind := rapid.IntRange(0, 11).Draw(t, "event")
+	kind := rapid.IntRange(0, 13).Draw(t, "event")
 	m := w.m.Map()
 	n := m.Nodes[rapid.IntRange(0, len(m.Nodes)-1).Draw(t, "node")]
 	otherLive, otherActive := 0, 0
@@ -80,6 +83,10 @@ func (w *testCluster) randomEvent(t *rapid.T, nodes *int) {
 		w.restart(n.ID)
 	case 9:
 		w.apply(state.SetRebalance{Change: partition.RebalanceSettings{Paused: rapid.Bool().Draw(t, "paused"), MaxConcurrentMoves: 3, MaxConcurrentMovesPerNode: 1}.AsChange()})
+	case 12:
+		w.apply(state.ChangeSettings{Change: partition.SettingsChange{ReplicationFactor: new(rapid.IntRange(1, 3).Draw(t, "new factor"))}})
+	case 13:
+		w.apply(state.ChangeSettings{Change: partition.SettingsChange{MinInSync: new(rapid.IntRange(0, 3).Draw(t, "min-in-sync"))}})
 	case 10, 11:
 		h := w.health[n.ID]
 		h.DiskFull = !h.DiskFull

@@ -42,6 +42,7 @@ type Rebalancer struct {
 	removableSince map[moveID]time.Duration          // since when the outgoing replica is not needed any more
 	nextPlan       time.Duration                     // no plan is made before
 	idleMap        *partition.Map                    // a plan for this map, with all nodes live, had no moves
+	adjustedMap    *partition.Map                    // no partition of this map can get another min-in-sync
 	countedMap     *partition.Map                    // the map that replicaCounts is about
 	replicaCounts  map[partition.NodeID]int64        // the number of in-sync replicas on each node
 	notReplaced    []partition.NodeID                // see Outlook
@@ -87,6 +88,9 @@ func (r *Rebalancer) Tick(now time.Duration, m *partition.Map, health NodeHealth
 	}
 	if len(commands) > 0 || now < r.nextPlan || !m.Placed() {
 		return commands // a plan of this map would soon be outdated
+	}
+	if ids := r.partitionsToAdjust(now, m, health); len(ids) > 0 {
+		return []state.Command{state.AdjustMinInSync{Partitions: ids}}
 	}
 	if moves := r.beginMoves(now, m, health); len(moves) > 0 {
 		commands = append(commands, state.BeginMoves{Version: m.Version, Moves: moves})

@@ -38,7 +38,7 @@ type bookkeeping struct {
 	RetiredStores []retiredStore         // the oldest comes first
 	RemovedStores []partition.Replica    // the oldest comes first
 	Unsettled     []UnsettledIncarnation // Unsettled is sorted by node and store
-	// PlanInputsVersion is the version of the last map that changed a node or a rebalancing
+	// PlanInputsVersion is the version of the last map that changed a node or a
 	// setting. Moves that were planned from an older map are refused.
 	PlanInputsVersion uint64
 	EpochHashes       [][]epochHash     // the last epochs of each partition, oldest first
@@ -240,6 +240,7 @@ func hashConfiguration(c *partition.Configuration) uint64 {
 	b = binary.AppendUvarint(b, uint64(c.Epoch))
 	b = binary.AppendUvarint(b, uint64(c.Lineage))
 	b = appendText(b, string(c.Primary))
+	b = binary.AppendUvarint(b, uint64(c.MinInSync))
 	for _, list := range [][]partition.Replica{c.Replicas, c.Learners, c.Eligible, c.Unavailable} {
 		b = binary.AppendUvarint(b, uint64(len(list)))
 		for _, r := range list {

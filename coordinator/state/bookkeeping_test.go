@@ -14,7 +14,7 @@ func TestResultsKeepNoOldMapInMemory(t *testing.T) {
 	c := newCluster(t, partition.Settings{Partitions: 64, ReplicationFactor: 3, MinInSync: 2, ExpectNodes: 3}, 3)
 	var placed []partition.Configuration
 	for i := range 64 {
-		placed = append(placed, partition.Configuration{ID: partition.ID(i), Epoch: 1, Lineage: 7, Primary: "n1", Replicas: replicas(1, 2, 3)})
+		placed = append(placed, partition.Configuration{ID: partition.ID(i), Epoch: 1, Lineage: 7, MinInSync: 2, Primary: "n1", Replicas: replicas(1, 2, 3)})
 	}
 	c.mustApply(PlacePartitions{Configurations: placed})
 	var versions []weak.Pointer[partition.Configuration]

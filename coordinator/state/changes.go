@@ -40,7 +40,7 @@ func (t *txn) changePartition(c *partition.Change) error {
 	if err := t.checkChange(c, cur); err != nil {
 		return fmt.Errorf("change %v in epoch %d: %w", c.Partition, c.Epoch, err)
 	}
-	next := reconfigure(cur, slices.Clone(c.Replicas), c.Primary, t.old.Settings.MinInSync)
+	next := reconfigure(cur, slices.Clone(c.Replicas), c.Primary)
 	t.completeMoveWith(cur, &next)
 	t.setPartition(next)
 	if c.Proposer != "" {
@@ -107,7 +107,7 @@ func (t *txn) recoverPartition(c RecoverPartition) error {
 	if !found {
 		return fmt.Errorf("recover %v on node %q: %w; eligible are %v", c.Partition, c.Node, ErrNotEligible, partition.NodeIDs(cur.Eligible))
 	}
-	next := reconfigure(cur, []partition.Replica{r}, r.Node, t.old.Settings.MinInSync)
+	next := reconfigure(cur, []partition.Replica{r}, r.Node)
 	t.applyOverride(cur, next, r, false)
 	return nil
 }
@@ -131,7 +131,7 @@ func (t *txn) unsafeRecoverPartition(c UnsafeRecoverPartition) error {
 		return fmt.Errorf("unsafe-recover %v on node %q: %w", c.Partition, c.Node, ErrNoReplica)
 	}
 	next := partition.Configuration{
-		ID: cur.ID, Epoch: cur.Epoch + 1, Lineage: c.Lineage, Primary: r.Node,
+		ID: cur.ID, Epoch: cur.Epoch + 1, Lineage: c.Lineage, Primary: r.Node, MinInSync: cur.MinInSync,
 		Replicas: []partition.Replica{r}, Learners: exclude(all, []partition.Replica{r}),
 	}
 	t.applyOverride(cur, next, r, true)

@@ -124,9 +124,9 @@ func TestFailNodeAppliesEachChangeOnItsOwn(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, partition.Settings{Partitions: 3, ReplicationFactor: 2, MinInSync: 1, ExpectNodes: 3}, 3)
 	c.mustApply(PlacePartitions{[]partition.Configuration{
-		{ID: 0, Epoch: 1, Lineage: 7, Primary: "n1", Replicas: replicas(1, 2)},
-		{ID: 1, Epoch: 1, Lineage: 7, Primary: "n1", Replicas: replicas(1, 3)},
-		{ID: 2, Epoch: 1, Lineage: 7, Primary: "n2", Replicas: replicas(1, 2)},
+		{ID: 0, Epoch: 1, Lineage: 7, MinInSync: 1, Primary: "n1", Replicas: replicas(1, 2)},
+		{ID: 1, Epoch: 1, Lineage: 7, MinInSync: 1, Primary: "n1", Replicas: replicas(1, 3)},
+		{ID: 2, Epoch: 1, Lineage: 7, MinInSync: 1, Primary: "n2", Replicas: replicas(1, 2)},
 	}})
 	fail := FailNode{Node: "n1", IncarnationNumber: 1, Changes: []partition.Change{
 		{Partition: 0, Epoch: 1, Primary: "n2", Replicas: replicas(2), Reason: "silent"},
@@ -167,7 +167,7 @@ func TestEligibleReplicas(t *testing.T) {
 	t.Run("replicas that later commands remove", func(t *testing.T) {
 		t.Parallel()
 		c := newCluster(t, partition.Settings{Partitions: 1, ReplicationFactor: 3, MinInSync: 3, ExpectNodes: 3}, 3)
-		c.mustApply(PlacePartitions{[]partition.Configuration{{Epoch: 1, Lineage: 7, Primary: "n1", Replicas: replicas(1, 2, 3)}}})
+		c.mustApply(PlacePartitions{[]partition.Configuration{{Epoch: 1, Lineage: 7, MinInSync: 3, Primary: "n1", Replicas: replicas(1, 2, 3)}}})
 		c.mustApply(c.changePartition("n1", 1, 2))
 		c.wantPartition("2 n1 [n1 n2] [n3] [n3] []")
 		c.mustApply(c.changePartition("n1", 1))

@@ -61,6 +61,8 @@ func sampleCommands() []Command {
 		AdminCommand{ID: "b", Refused: "no"},
 		SetRebalance{Change: partition.RebalanceSettings{Paused: true, MaxConcurrentMoves: 5, MaxConcurrentMovesPerNode: 2, Throttle: 1 << 40}.AsChange()},
 		SetRebalance{},
+		ChangeSettings{Change: partition.SettingsChange{ReplicationFactor: new(5), MinInSync: new(partition.FollowMajority), ExpectNodes: new(7)}},
+		AdjustMinInSync{Partitions: []partition.ID{0, 300}},
 		ChangeOwners{
 			Session: session(1), Acquire: []partition.ID{0, 5}, Release: []partition.OwnerToken{{Partition: 1, Token: 1 << 50}},
 			Revoke: []partition.OwnerToken{{Partition: 2, Token: 3}}, Time: 1 << 50,

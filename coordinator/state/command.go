@@ -170,7 +170,7 @@ type RemoveNode struct {
 // becomes a learner.
 type BeginMoves struct {
 	// Version is that of the map that the moves were planned from. The command is refused if
-	// a node or a rebalancing setting has changed since. So no move starts after an operator
+	// a node or a setting has changed since. So no move starts after an operator
 	// has paused rebalancing or cancelled a drain.
 	Version uint64
 	Moves   []partition.Move // their StartVersion is ignored

@@ -45,6 +45,8 @@ var commands = pack.Kinds[Command]{
 	29: RecordCoordinators{},
 	30: SetLevel{},
 	31: HoldLevel{},
+	32: ChangeSettings{},
+	33: AdjustMinInSync{},
 }
 
 func (CreateCluster) isCommand()          {}
@@ -75,6 +77,8 @@ func (PlaceEmpty) isCommand()             {}
 func (ChangeAccess) isCommand()           {}
 func (AdoptAccess) isCommand()            {}
 func (RecordEvents) isCommand()           {}
+func (ChangeSettings) isCommand()         {}
+func (AdjustMinInSync) isCommand()        {}
 
 // Encode is EncodeAt for the first level.
 func Encode(c Command) ([]byte, error) { return EncodeAt(partition.FirstLevel, c) }
@@ -157,6 +161,10 @@ func validateCommand(c Command) error {
 		}
 	case SetRebalance:
 		return c.Change.ApplyTo(partition.DefaultRebalance).Validate()
+	case AdjustMinInSync:
+		if len(c.Partitions) > MaxAdjustedPartitions {
+			return fmt.Errorf("%w: %d partitions: want at most %d", ErrInvalid, len(c.Partitions), MaxAdjustedPartitions)
+		}
 	case ChangeAccess:
 		if c.Change == nil {
 			return fmt.Errorf("%w: no change of the access table", ErrInvalid)

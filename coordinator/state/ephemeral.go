@@ -103,6 +103,8 @@ func (t *txn) checkEmpty(next *partition.Configuration) error {
 		return ErrNotPlaced
 	case next.Epoch != cur.Epoch+1:
 		return &StaleError{ProposedEpoch: next.Epoch - 1, Current: cur.Clone()}
+	case next.MinInSync != cur.MinInSync:
+		return fmt.Errorf("%w: want min-in-sync %d", ErrInvalid, cur.MinInSync)
 	case len(cur.Replicas)+len(cur.Eligible) > 0:
 		return fmt.Errorf("%w: it still has replicas", ErrStale)
 	case next.Lineage == 0, next.Lineage == cur.Lineage, next.Primary == "", len(next.Replicas) != 1, next.Replicas[0].Node != next.Primary, len(next.Learners)+len(next.Eligible)+len(next.Unavailable) > 0:

@@ -15,7 +15,7 @@ func ephemeralCluster(t *testing.T) *cluster {
 	for i := 1; i <= 2; i++ {
 		c.mustApply(RegisterNode{Node: node(i), StartsEmpty: true, Stateless: true})
 	}
-	c.mustApply(PlacePartitions{Configurations: []partition.Configuration{{ID: 0, Epoch: 1, Lineage: 7, Primary: "n1", Replicas: replicas(1)}}})
+	c.mustApply(PlacePartitions{Configurations: []partition.Configuration{{ID: 0, Epoch: 1, Lineage: 7, MinInSync: 1, Primary: "n1", Replicas: replicas(1)}}})
 	return c
 }
 
@@ -69,7 +69,7 @@ func TestNodeExpiresInItsTermOnly(t *testing.T) {
 func TestLostPartitionStartsEmpty(t *testing.T) {
 	t.Parallel()
 	c := ephemeralCluster(t)
-	empty := partition.Configuration{ID: 0, Epoch: 2, Lineage: 8, Primary: "n2", Replicas: replicas(2)}
+	empty := partition.Configuration{ID: 0, Epoch: 2, Lineage: 8, MinInSync: 1, Primary: "n2", Replicas: replicas(2)}
 	place := func(change func(p *partition.Configuration)) PlaceEmpty {
 		p := empty
 		change(&p)
@@ -118,7 +118,7 @@ func TestEphemeralRecoveryLeavesNoRecord(t *testing.T) {
 	for i := 1; i <= 2; i++ {
 		c.mustApply(RegisterNode{Node: node(i), StartsEmpty: true, Stateless: true})
 	}
-	c.mustApply(PlacePartitions{Configurations: []partition.Configuration{{ID: 0, Epoch: 1, Lineage: 7, Primary: "n1", Replicas: replicas(1, 2)}}})
+	c.mustApply(PlacePartitions{Configurations: []partition.Configuration{{ID: 0, Epoch: 1, Lineage: 7, MinInSync: 2, Primary: "n1", Replicas: replicas(1, 2)}}})
 	c.mustApply(c.changePartition("n2", 2))
 	c.mustApply(expire(2))
 	c.mustApply(RecoverPartition{Partition: 0, Node: "n1", Epoch: c.partition(0).Epoch})

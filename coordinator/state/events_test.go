@@ -23,7 +23,7 @@ func newStory(t *testing.T, partitions int) *story {
 	c := newCluster(t, partition.Settings{Partitions: partitions, ReplicationFactor: 3, MinInSync: 2, ExpectNodes: 3}, 4)
 	var place PlacePartitions
 	for id := range partition.ID(partitions) {
-		place.Configurations = append(place.Configurations, partition.Configuration{ID: id, Epoch: 1, Lineage: 7, Primary: "n1", Replicas: replicas(1, 2, 3)})
+		place.Configurations = append(place.Configurations, partition.Configuration{ID: id, Epoch: 1, Lineage: 7, MinInSync: 2, Primary: "n1", Replicas: replicas(1, 2, 3)})
 	}
 	c.mustApply(place)
 	c.mustApply(ConfirmReplicas{Nodes: replicas(1, 2, 3, 4)})

@@ -33,7 +33,7 @@ func threeReplicas(t testing.TB, nodes int) *cluster {
 	t.Helper()
 	c := newCluster(t, partition.Settings{Partitions: 1, ReplicationFactor: 3, MinInSync: 2, ExpectNodes: 3}, nodes)
 	c.mustApply(PlacePartitions{Configurations: []partition.Configuration{
-		{ID: 0, Epoch: 1, Lineage: 7, Primary: "n1", Replicas: replicas(1, 2, 3)},
+		{ID: 0, Epoch: 1, Lineage: 7, MinInSync: 2, Primary: "n1", Replicas: replicas(1, 2, 3)},
 	}})
 	c.mustApply(ConfirmReplicas{Nodes: replicas(1, 2, 3, 4)})
 	return c

@@ -24,7 +24,7 @@ func TestLastReplicaIsRemoved(t *testing.T) {
 	t.Run("without another node", func(t *testing.T) {
 		t.Parallel()
 		c := newCluster(t, partition.Settings{Partitions: 1, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 1}, 1)
-		c.mustApply(PlacePartitions{Configurations: []partition.Configuration{{Epoch: 1, Lineage: 7, Primary: "n1", Replicas: replicas(1)}}})
+		c.mustApply(PlacePartitions{Configurations: []partition.Configuration{{Epoch: 1, Lineage: 7, MinInSync: 1, Primary: "n1", Replicas: replicas(1)}}})
 		c.mustApply(c.removeLostNode("n1"))
 		replacement := RegisterNode{Node: node(1)} // the runbook says so
 		replacement.Node.Store, replacement.Node.IncarnationID, replacement.Node.PeerAddr = 999, 999, "host9:7071"

@@ -123,7 +123,7 @@ func (m *Machine) apply(index uint64, c Command, operator string) Result {
 			_, recovers := c.(RecoverMap)
 			m.bookkeeping.recordEpochs(t.old, next, recovers)
 		}
-		if _, described := c.(SetMetadata); !described && (t.nodes != nil || t.rebalance != nil) {
+		if _, described := c.(SetMetadata); !described && (t.nodes != nil || t.rebalance != nil || t.settings != nil) {
 			m.bookkeeping.PlanInputsVersion = next.Version
 		}
 		t.revokeMovedOwners(next)
@@ -190,6 +190,11 @@ func (t *txn) execute(c Command) Result {
 		return Result{Err: t.acceptIncarnation(c)}
 	case SetRebalance:
 		return Result{Err: t.setRebalance(c)}
+	case ChangeSettings:
+		return Result{Err: t.changeSettings(c)}
+	case AdjustMinInSync:
+		t.adjustMinInSync(c)
+		return Result{}
 	case ChangeOwners:
 		t.changeOwners(c)
 		return Result{}

@@ -6,11 +6,11 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// beginMoves starts moves, unless the nodes or the rebalancing settings have changed since the
+// beginMoves starts moves, unless the nodes or the settings have changed since the
 // moves were planned.
 func (t *txn) beginMoves(c BeginMoves) Result {
 	if c.Version < t.bookkeeping.PlanInputsVersion {
-		return Result{Err: fmt.Errorf("start moves planned from version %d: %w: the nodes or the rebalancing settings changed in version %d",
+		return Result{Err: fmt.Errorf("start moves planned from version %d: %w: the nodes or the settings changed in version %d",
 			c.Version, ErrStale, t.bookkeeping.PlanInputsVersion)}
 	}
 	results := make([]PartitionResult, len(c.Moves))
@@ -135,8 +135,8 @@ func (t *txn) completeMove(c *partition.Configuration, move partition.Move) erro
 		return fmt.Errorf("%w: %q is primary", ErrMoveNotDone, move.From)
 	}
 	outgoing, ok := partition.FindReplica(c.Replicas, move.From)
-	if ok && len(c.Replicas)-1 < max(1, t.old.Settings.MinInSync) {
-		return fmt.Errorf("%w: %d replicas would remain in sync, min-in-sync is %d", ErrMoveNotDone, len(c.Replicas)-1, t.old.Settings.MinInSync)
+	if ok && len(c.Replicas)-1 < c.MinInSync {
+		return fmt.Errorf("%w: %d replicas would remain in sync, min-in-sync is %d", ErrMoveNotDone, len(c.Replicas)-1, c.MinInSync)
 	}
 	if _, eligible := partition.FindReplica(c.Eligible, move.From); eligible {
 		return fmt.Errorf("%w: %q is eligible", ErrMoveNotDone, move.From)
@@ -150,7 +150,7 @@ func (t *txn) completeMove(c *partition.Configuration, move partition.Move) erro
 	removed := []partition.Replica{outgoing}
 	next := *c
 	if c.InSync(move.From) {
-		next = reconfigure(c, exclude(c.Replicas, removed), c.Primary, t.old.Settings.MinInSync)
+		next = reconfigure(c, exclude(c.Replicas, removed), c.Primary)
 	} else {
 		next.Epoch++
 	}
@@ -166,7 +166,7 @@ func (t *txn) completeMove(c *partition.Configuration, move partition.Move) erro
 func (t *txn) completeMoveWith(cur, next *partition.Configuration) {
 	move, moving := t.move(cur.ID)
 	if !moving || move.From == "" || !cur.InSync(move.From) || next.InSync(move.From) || move.To != "" && !next.InSync(move.To) ||
-		len(next.Replicas) < max(1, t.old.Settings.MinInSync) {
+		len(next.Replicas) < next.MinInSync {
 		return
 	}
 	next.Learners = exclude(next.Learners, []partition.Replica{{Node: move.From}})

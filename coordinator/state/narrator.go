@@ -76,6 +76,10 @@ func (n *narrator) mapChange(c Command, r Result) {
 		n.sayOf(c.Node, Event{Kind: "setting", Text: fmt.Sprintf("Weight changed from %d to %d", before.Weight, c.Weight)})
 	case SetRebalance:
 		n.say(Event{Kind: "setting", Subject: "moves", Text: describeRebalance(n.old.Rebalance, n.next.Rebalance)})
+	case ChangeSettings:
+		n.say(Event{Kind: "setting", Subject: "cluster", Text: describeSettings(n.old.Settings, n.next.Settings)})
+	case AdjustMinInSync:
+		n.adjustMinInSync()
 	case RemoveNode:
 		if c.DiskLost {
 			n.removeNode(c.Node, Event{Level: levelWarning, Text: "Removed with its disk: its replicas are given up"})
@@ -200,16 +204,21 @@ func describeRebalance(old, next partition.RebalanceSettings) string {
 	if old.Paused != next.Paused {
 		parts = append(parts, map[bool]string{true: "Paused", false: "Resumed"}[next.Paused])
 	}
-	for _, s := range [][3]string{
+	return strings.Join(append(parts, describeChanges([][3]string{
 		{"Throttle", describeRate(old.Throttle), describeRate(next.Throttle)},
 		{"Concurrent moves", strconv.Itoa(old.MaxConcurrentMoves), strconv.Itoa(next.MaxConcurrentMoves)},
 		{"Concurrent moves for each node", strconv.Itoa(old.MaxConcurrentMovesPerNode), strconv.Itoa(next.MaxConcurrentMovesPerNode)},
-	} {
+	})...), ". ")
+}
+
+// describeChanges returns a sentence for each setting that differs. A row has the name, the old value and the new one.
+func describeChanges(rows [][3]string) (parts []string) {
+	for _, s := range rows {
 		if s[1] != s[2] {
 			parts = append(parts, fmt.Sprintf("%s changed from %s to %s", s[0], s[1], s[2]))
 		}
 	}
-	return strings.Join(parts, ". ")
+	return parts
 }
 
 // describeRate returns a throttle in the largest unit that divides it.

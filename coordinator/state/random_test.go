@@ -14,7 +14,13 @@ import (
 
 // drawCommand draws a command. It is often valid for the map, and often not.
 func drawCommand(t *rapid.T, m *partition.Map) Command {
-	switch rapid.IntRange(0, 23).Draw(t, "command") {
+	switch rapid.IntRange(0, 27).Draw(t, "command") {
+	case 24:
+		return ChangeSettings{Change: partition.SettingsChange{ReplicationFactor: new(rapid.IntRange(0, 4).Draw(t, "factor"))}}
+	case 25:
+		return ChangeSettings{Change: partition.SettingsChange{MinInSync: new(rapid.IntRange(0, 3).Draw(t, "min-in-sync"))}}
+	case 26:
+		return AdjustMinInSync{Partitions: []partition.ID{drawID(t), drawID(t), drawID(t)}}
 	case 23:
 		kind := func() ConditionKind { return ConditionKind(rapid.IntRange(0, int(draining)+1).Draw(t, "condition")) }
 		return RecordEvents{
@@ -267,7 +273,7 @@ func checkTransition(t *rapid.T, cmd Command, old, next *partition.Map, m *Machi
 	if _, ends := cmd.(EndMoves); ends {
 		for i := range next.Partitions {
 			was, is := &old.Partitions[i], &next.Partitions[i]
-			if len(is.Replicas) < len(was.Replicas) && len(is.Replicas) < old.Settings.MinInSync {
+			if len(is.Replicas) < len(was.Replicas) && len(is.Replicas) < is.MinInSync {
 				t.Fatalf("%+v left fewer than min-in-sync replicas: %+v after %+v", cmd, is, was)
 			}
 		}
@@ -281,6 +287,8 @@ func checkTransition(t *rapid.T, cmd Command, old, next *partition.Map, m *Machi
 			t.Fatalf("%+v took %v from epoch %d to %d", cmd, is.ID, was.Epoch, is.Epoch)
 		case is.Primary != "" && !was.InSync(is.Primary) && !unsafe && !recovers:
 			t.Fatalf("%+v promoted %q, which was not in sync: %+v", cmd, is.Primary, was)
+		case is.MinInSync != was.MinInSync && is.MinInSync != old.Settings.MinInSync, is.MinInSync > max(was.MinInSync, len(is.Replicas)):
+			t.Fatalf("%+v changed min-in-sync from %d: %+v", cmd, was.MinInSync, is)
 		case is.Lineage != was.Lineage && !unsafe:
 			t.Fatalf("%+v changed the lineage of %v", cmd, is.ID)
 		case len(is.Replicas) == 0 && len(was.Replicas) > 0 && len(is.Unavailable)+len(is.Eligible) == 0:
@@ -289,7 +297,7 @@ func checkTransition(t *rapid.T, cmd Command, old, next *partition.Map, m *Machi
 		if _, in := partition.FindReplica(was.Eligible, is.Primary); recovers && is.Epoch > was.Epoch && !in {
 			t.Fatalf("%+v promoted %q, which was not eligible: %+v", cmd, is.Primary, was)
 		}
-		checkEligible(t, cmd, was, is, old.Settings.MinInSync, unsafe, registers)
+		checkEligible(t, cmd, was, is, unsafe, registers)
 		for _, r := range union(was.Replicas, was.Learners) {
 			if !is.Contains(r.Node) && !mayRemoveReplica(cmd, old, next, is.ID, r.Node) {
 				t.Fatalf("%+v removed node %q from %+v", cmd, r.Node, was)
@@ -302,13 +310,13 @@ func checkTransition(t *rapid.T, cmd Command, old, next *partition.Map, m *Machi
 }
 
 // checkEligible checks rule C5.
-func checkEligible(t *rapid.T, cmd Command, was, is *partition.Configuration, minInSync int, unsafe, registers bool) {
+func checkEligible(t *rapid.T, cmd Command, was, is *partition.Configuration, unsafe, registers bool) {
 	if is.Epoch == was.Epoch || unsafe {
 		return
 	}
 	for _, r := range union(was.Eligible, exclude(was.Replicas, is.Replicas)) {
 		_, listed := partition.FindReplica(is.Eligible, r.Node)
-		want := len(is.Replicas) < minInSync && !is.InSync(r.Node)
+		want := len(is.Replicas) < is.MinInSync && !is.InSync(r.Node)
 		if listed != want && !registers {
 			t.Fatalf("%+v made %+v of %+v: got %q eligible=%v, want %v", cmd, is, was, r.Node, listed, want)
 		}

@@ -28,7 +28,8 @@ type RecoveryPlan struct {
 	// operator must approve them with AcceptIncarnation, or name them lost.
 	UnapprovedNodes []partition.NodeID
 	Partitions      []RecoveredPartition
-	nodes           []partition.Node // the nodes after the recovery, if no node is missing
+	Settings        partition.Settings // the settings after the recovery
+	nodes           []partition.Node   // the nodes after the recovery, if no node is missing
 }
 
 // RecoveredPartition is a partition before and after a recovery of the map.
@@ -63,7 +64,7 @@ func (t *txn) recoverMap(c RecoverMap) error {
 		return fmt.Errorf("recover-map: %w", ErrBadSignature)
 	}
 	next := *t.old
-	next.Nodes, next.Partitions, next.Moves = p.nodes, nil, nil
+	next.Nodes, next.Partitions, next.Moves, next.Settings = p.nodes, nil, nil, p.Settings
 	for i := range p.Partitions {
 		next.Partitions = append(next.Partitions, p.Partitions[i].After)
 	}
@@ -76,6 +77,7 @@ func (t *txn) recoverMap(c RecoverMap) error {
 		}
 	}
 	t.nodes, t.partitions, t.moves, t.movesChanged, t.version = next.Nodes, next.Partitions, nil, true, p.Version
+	t.settings = &next.Settings
 	for i := range t.bookkeeping.Frozen.Reports {
 		t.bookkeeping.forgetUnsettled(t.bookkeeping.Frozen.Reports[i].Node.ID, allStores)
 	}
@@ -106,7 +108,8 @@ func (t *txn) planRecovery(lostNodes []partition.NodeID) (RecoveryPlan, error) {
 			v.reports, v.reportOf[r.Node.ID] = append(v.reports, r), r
 		}
 	}
-	p.nodes = v.planNodes()
+	v.newSettings = v.planSettings()
+	p.nodes, p.Settings = v.planNodes(), v.newSettings
 	sources, err := v.findSources()
 	if err != nil {
 		return RecoveryPlan{}, err
@@ -136,7 +139,7 @@ func (v *recoveryPlanner) planLearners(from, next *partition.Configuration, rest
 	for _, withReplica := range []bool{true, false} { // nodes that have a replica come first
 		for _, m := range from.Learners {
 			r, reported := v.report(m.Node)
-			if !reported || len(next.Replicas)+len(out) >= v.old.Settings.ReplicationFactor || next.InSync(m.Node) {
+			if !reported || len(next.Replicas)+len(out) >= v.newSettings.ReplicationFactor || next.InSync(m.Node) {
 				continue
 			}
 			if _, listed := partition.FindReplica(out, m.Node); listed {
@@ -174,13 +177,13 @@ const placeholderLineage = 1
 // placeEmpty places a partition that no remaining node has. It has only learners, on nodes that have
 // reported. UnsafeRecoverPartition can then start it empty.
 func (v *recoveryPlanner) placeEmpty(id partition.ID) *partition.Configuration {
-	c := &partition.Configuration{ID: id, Epoch: 1, Lineage: placeholderLineage}
+	c := &partition.Configuration{ID: id, Epoch: 1, Lineage: placeholderLineage, MinInSync: v.newSettings.MinInSync}
 	for i := range v.reports {
 		n := &v.reports[(int(id)+i)%len(v.reports)].Node
 		if known, ok := v.old.Node(n.ID); ok && known.Membership != partition.Active && known.Membership != partition.Replaced {
 			continue
 		}
-		if len(c.Learners) < v.old.Settings.ReplicationFactor {
+		if len(c.Learners) < v.newSettings.ReplicationFactor {
 			c.Learners = union(c.Learners, []partition.Replica{{Node: n.ID, Store: n.Store}})
 		}
 	}
@@ -237,7 +240,7 @@ func (v *recoveryPlanner) describeLoss(s *partitionSource, next *partition.Confi
 // configuration of the lost history descends from a replica that the source has in sync or
 // eligible. So nothing is lost while all of those are there, or while fewer disks are lost than
 // acknowledge a write. All lost nodes count: a configuration that no node has reported may have
-// included them.
+// included them. Such a configuration may also have had the lower min-in-sync of the settings.
 func (v *recoveryPlanner) mayHaveLostWrites(s *partitionSource) bool {
 	lost := map[partition.NodeID]bool{}
 	for _, m := range slices.Concat(s.configuration.Replicas, s.configuration.Eligible) {
@@ -260,7 +263,7 @@ func (v *recoveryPlanner) mayHaveLostWrites(s *partitionSource) bool {
 			v.addLostDisks(replica.Configuration, lost)
 		}
 	}
-	return len(lost) >= v.old.Settings.MinInSync
+	return len(lost) >= min(s.configuration.MinInSync, v.newSettings.MinInSync)
 }
 
 // addLostDisks adds the nodes of a configuration whose store was replaced, or whose replica is

@@ -19,7 +19,8 @@ type recoveryPlanner struct {
 	reportOf map[partition.NodeID]*RecoveryReport
 	// unapproved are the nodes that have the only replicas of a partition, and have moved to
 	// another address.
-	unapproved map[partition.NodeID]bool
+	unapproved  map[partition.NodeID]bool
+	newSettings partition.Settings // the result of planSettings
 }
 
 // counts reports whether a node's report counts. If its certificates are revoked, the report may be that of a thief.
@@ -108,9 +109,8 @@ func (v *recoveryPlanner) findSources() ([]partitionSource, error) {
 	return out, nil
 }
 
-// checkSettings compares the settings of recreated coordinators with those that the nodes know.
-// With another number of partitions, keys would belong to other partitions. With another
-// min-in-sync, it would be unknown which replicas have every acknowledged write.
+// checkSettings compares the number of partitions of recreated coordinators with the one that the nodes
+// know. With another number, keys would belong to other partitions.
 func (v *recoveryPlanner) checkSettings() error {
 	if !v.bookkeeping.Recreated || len(v.old.Partitions) > 0 {
 		return nil
@@ -128,9 +128,9 @@ func (v *recoveryPlanner) checkSettings() error {
 		if s == (partition.Settings{}) {
 			continue
 		}
-		if known = true; s.Partitions != configured.Partitions || s.ReplicationFactor != configured.ReplicationFactor || s.MinInSync != configured.MinInSync {
-			return fmt.Errorf("%w: node %s knows other settings of the cluster; start the coordinators again with empty data directories and --partitions %d --replication-factor %d --min-in-sync %d",
-				ErrInvalid, r.Node.ID, s.Partitions, s.ReplicationFactor, s.MinInSync)
+		if known = true; s.Partitions != configured.Partitions {
+			return fmt.Errorf("%w: node %s knows other settings of the cluster; start the coordinators again with empty data directories and --partitions %d",
+				ErrInvalid, r.Node.ID, s.Partitions)
 		}
 	}
 	if !known && count != configured.Partitions {
@@ -207,7 +207,7 @@ func (v *recoveryPlanner) missingNodes(sources []partitionSource) []partition.No
 // Primaries counts the partitions that each node is primary of so far.
 func (v *recoveryPlanner) planPartition(s *partitionSource, primaries map[partition.NodeID]int) (partition.Configuration, string) {
 	base := s.configuration
-	next := partition.Configuration{ID: base.ID, Lineage: base.Lineage, Epoch: max(s.highestEpoch, base.Epoch) + recoveryEpochGap}
+	next := partition.Configuration{ID: base.ID, Lineage: base.Lineage, Epoch: max(s.highestEpoch, base.Epoch) + recoveryEpochGap, MinInSync: base.MinInSync}
 	var moved, restarted []partition.Replica // moved replicas are at another address, restarted ones are copied again
 	for _, m := range base.Replicas {
 		switch r, reported := v.report(m.Node); {
@@ -226,7 +226,7 @@ func (v *recoveryPlanner) planPartition(s *partitionSource, primaries map[partit
 	if len(next.Replicas) == 0 {
 		v.requireApproval(moved)
 	}
-	if len(next.Replicas) < v.old.Settings.MinInSync && !s.isForked && !v.mayHaveLostWrites(s) {
+	if len(next.Replicas) < next.MinInSync && !s.isForked && !v.mayHaveLostWrites(s) {
 		next.Eligible = v.planEligible(base, &next)
 	}
 	next.Learners = v.planLearners(base, &next, union(restarted, exclude(moved, next.Replicas)))

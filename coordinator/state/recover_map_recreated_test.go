@@ -15,8 +15,8 @@ func TestRecoverMapPlacesPartitionWithoutReplicas(t *testing.T) {
 	settings := partition.Settings{Partitions: 2, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 2}
 	h := newBackupCluster(newCluster(t, settings, 2))
 	h.mustApply(PlacePartitions{Configurations: []partition.Configuration{
-		{ID: 0, Epoch: 1, Lineage: 7, Primary: "n1", Replicas: replicas(1)},
-		{ID: 1, Epoch: 1, Lineage: 8, Primary: "n2", Replicas: replicas(2)},
+		{ID: 0, Epoch: 1, Lineage: 7, MinInSync: 1, Primary: "n1", Replicas: replicas(1)},
+		{ID: 1, Epoch: 1, Lineage: 8, MinInSync: 1, Primary: "n2", Replicas: replicas(2)},
 	}})
 	later := h.restoreBackup()
 	h.apply(reportOf(later, 1, false))
@@ -41,10 +41,10 @@ func TestRecreatedCoordinators(t *testing.T) {
 	settings := partition.Settings{Partitions: 2, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 2}
 	before := newCluster(t, settings, 3)
 	before.mustApply(PlacePartitions{Configurations: []partition.Configuration{
-		{ID: 0, Epoch: 1, Lineage: 7, Primary: "n1", Replicas: replicas(1)},
-		{ID: 1, Epoch: 1, Lineage: 8, Primary: "n2", Replicas: replicas(2)},
+		{ID: 0, Epoch: 1, Lineage: 7, MinInSync: 1, Primary: "n1", Replicas: replicas(1)},
+		{ID: 1, Epoch: 1, Lineage: 8, MinInSync: 1, Primary: "n2", Replicas: replicas(2)},
 	}})
-	right := "--partitions 2 --replication-factor 1 --min-in-sync 1"
+	right := "--partitions 2"
 	for name, test := range map[string]struct {
 		change func(*partition.Settings)
 		nodes  []int // those that report
@@ -54,7 +54,7 @@ func TestRecreatedCoordinators(t *testing.T) {
 		"the same settings":   {func(*partition.Settings) {}, []int{1, 2}, true, ""},
 		"fewer partitions":    {func(s *partition.Settings) { s.Partitions = 1 }, []int{1, 2}, true, right},
 		"more partitions":     {func(s *partition.Settings) { s.Partitions = 3 }, []int{1, 2}, true, right},
-		"another min-in-sync": {func(s *partition.Settings) { s.ReplicationFactor, s.MinInSync = 2, 2 }, []int{1, 2}, true, right},
+		"another min-in-sync": {func(s *partition.Settings) { s.ReplicationFactor, s.MinInSync = 2, 2 }, []int{1, 2}, true, ""},
 		"no reports":          {func(*partition.Settings) {}, nil, true, "start the nodes"},
 		"only a node without replicas has reported": {func(*partition.Settings) {}, []int{3}, true, "start the nodes"},
 		"only one node with replicas has reported":  {func(*partition.Settings) {}, []int{1}, true, "start the nodes"},
@@ -91,6 +91,9 @@ func TestRecreatedCoordinators(t *testing.T) {
 		}
 		c.m = restored
 		c.mustApply(RecoverMap{ReportsRevision: p.ReportsRevision})
+		if got := c.m.Map().Settings; got != settings {
+			t.Errorf("%s: got %+v, want the nodes' settings", name, got)
+		}
 		for i, node := range []partition.NodeID{"n1", "n2"} {
 			if at, _ := c.m.Map().Partition(partition.ID(i)); at.Primary != node || at.Lineage != uint32(7+i) {
 				t.Errorf("%s: got %+v, want primary %s and lineage %d", name, at, node, 7+i)

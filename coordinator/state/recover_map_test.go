@@ -315,8 +315,8 @@ func TestRecoverMapBeforePlacement(t *testing.T) {
 	t.Parallel()
 	settings := partition.Settings{Partitions: 2, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 2}
 	placed := []partition.Configuration{
-		{ID: 0, Epoch: 1, Lineage: 7, Primary: "n1", Replicas: replicas(1)},
-		{ID: 1, Epoch: 1, Lineage: 8, Primary: "n2", Replicas: replicas(2)},
+		{ID: 0, Epoch: 1, Lineage: 7, MinInSync: 1, Primary: "n1", Replicas: replicas(1)},
+		{ID: 1, Epoch: 1, Lineage: 8, MinInSync: 1, Primary: "n2", Replicas: replicas(2)},
 	}
 	h := newBackupCluster(newCluster(t, settings, 2))
 	h.mustApply(PlacePartitions{Configurations: placed})

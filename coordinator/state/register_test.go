@@ -95,7 +95,7 @@ func TestRegisterSpreadsPrimaries(t *testing.T) {
 	c := newCluster(t, partition.Settings{Partitions: 5, ReplicationFactor: 3, MinInSync: 2, ExpectNodes: 3}, 3)
 	var list []partition.Configuration
 	for i := range 5 {
-		list = append(list, partition.Configuration{ID: partition.ID(i), Epoch: 1, Lineage: 7, Primary: "n1", Replicas: replicas(1, 2, 3)})
+		list = append(list, partition.Configuration{ID: partition.ID(i), Epoch: 1, Lineage: 7, MinInSync: 2, Primary: "n1", Replicas: replicas(1, 2, 3)})
 	}
 	list[4].Primary = "n2"
 	c.mustApply(PlacePartitions{list})
@@ -230,7 +230,7 @@ func TestFirstReplicasMayBeMissing(t *testing.T) {
 	t.Parallel()
 	first := func(t *testing.T) *cluster {
 		c := newCluster(t, partition.Settings{Partitions: 1, ReplicationFactor: 3, MinInSync: 2, ExpectNodes: 3}, 3)
-		c.mustApply(PlacePartitions{[]partition.Configuration{{Epoch: 1, Lineage: 7, Primary: "n1", Replicas: replicas(1, 2, 3)}}})
+		c.mustApply(PlacePartitions{[]partition.Configuration{{Epoch: 1, Lineage: 7, MinInSync: 2, Primary: "n1", Replicas: replicas(1, 2, 3)}}})
 		return c
 	}
 	empty := func(c *cluster, i int) RegisterNode { r := c.nextIncarnation(i); r.Replicas = nil; return r }

@@ -17,6 +17,7 @@ type txn struct {
 	nodes         []partition.Node             // nodes is nil if unchanged
 	partitions    []partition.Configuration    // partitions is nil if unchanged
 	rebalance     *partition.RebalanceSettings // rebalance is nil if unchanged
+	settings      *partition.Settings          // settings is nil if unchanged
 	moves         []partition.Move             // moves is valid if movesChanged
 	movesChanged  bool
 	primaryCounts map[partition.NodeID]int // primaryCounts is nil until fewestPrimaries is called
@@ -28,7 +29,7 @@ type txn struct {
 
 // commit returns the new map, or the old one if nothing has changed.
 func (t *txn) commit() *partition.Map {
-	if t.created == nil && t.nodes == nil && t.partitions == nil && t.rebalance == nil && !t.movesChanged && t.level <= t.old.Level {
+	if t.created == nil && t.nodes == nil && t.partitions == nil && t.rebalance == nil && t.settings == nil && !t.movesChanged && t.level <= t.old.Level {
 		return t.old
 	}
 	next := *t.old
@@ -53,6 +54,9 @@ func (t *txn) commit() *partition.Map {
 	}
 	if t.rebalance != nil {
 		next.Rebalance = *t.rebalance
+	}
+	if t.settings != nil {
+		next.Settings = *t.settings
 	}
 	if t.movesChanged {
 		next.Moves = t.moves
@@ -145,14 +149,14 @@ func (t *txn) fewestPrimaries(candidates []partition.Replica, allowed func(parti
 
 // reconfigure returns the partition's next configuration with these in-sync replicas and this
 // primary. Replicas that are no longer in sync become learners, to be brought up to date.
-func reconfigure(cur *partition.Configuration, replicas []partition.Replica, primary partition.NodeID, minInSync int) partition.Configuration {
+func reconfigure(cur *partition.Configuration, replicas []partition.Replica, primary partition.NodeID) partition.Configuration {
 	removed := exclude(cur.Replicas, replicas)
 	next := *cur
 	next.Epoch++
 	next.Primary = primary
 	next.Replicas = replicas
 	next.Learners = union(exclude(cur.Learners, replicas), removed)
-	next.Eligible = eligibleReplicas(cur, replicas, removed, minInSync)
+	next.Eligible = eligibleReplicas(cur, replicas, removed, cur.MinInSync)
 	if len(replicas) > 0 {
 		next.Unavailable = nil
 	}

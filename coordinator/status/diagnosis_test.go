@@ -43,7 +43,7 @@ func healthyScene() *scene {
 		s.nodes[string(id)] = answer[Report]{value: &Report{Node: id, Figures: Figures{MaxConnections: 100, CertificateExpires: s.now.Add(365 * day)}}}
 	}
 	for i := range 4 {
-		p := partition.Configuration{ID: partition.ID(i), Primary: s.m.Nodes[(i+1)%4].ID}
+		p := partition.Configuration{ID: partition.ID(i), MinInSync: 2, Primary: s.m.Nodes[(i+1)%4].ID}
 		for _, n := range slices.Delete(slices.Clone(s.m.Nodes), i, i+1) {
 			p.Replicas = append(p.Replicas, partition.Replica{Node: n.ID})
 		}
@@ -143,7 +143,7 @@ var faultCases = map[string]struct {
 		s.m.Nodes, s.unreachable = append(s.m.Nodes, partition.Node{ID: "n5", Membership: partition.Replaced}), []partition.NodeID{"n5"}
 	}, "info node-replaced", []string{"`holdfast remove n5 --lost`"}},
 	"node back": {func(s *scene) { s.leaveSync(4) }, "warning under-replicated", []string{"catching up", "3 partitions have fewer than 3"}},
-	"no primary": {func(s *scene) { s.m.Partitions[1] = partition.Configuration{ID: 1} },
+	"no primary": {func(s *scene) { s.m.Partitions[1] = partition.Configuration{ID: 1, MinInSync: 2} },
 		"critical no-primary", []string{"cannot be read or written: partition-1", "holdfast unsafe-recover"}},
 	"wrong peer address": {func(s *scene) {
 		s.node(3).UnreachableFrom, s.unreachable = []partition.NodeID{"n1", "n2"}, []partition.NodeID{"n3"}
@@ -173,7 +173,7 @@ var faultCases = map[string]struct {
 		"warning no-report", []string{"whether the partition map is frozen", "c1: refused"}},
 	"no coordinator has answered a page yet": {func(s *scene) { s.coordinators["c1"], s.isHasty = answer[CoordinatorReport]{}, true }, "info no-report", nil},
 	"no coordinator has answered in time":    {func(s *scene) { s.coordinators["c1"] = answer[CoordinatorReport]{} }, "warning no-report", nil},
-	"before the first placement":             {func(s *scene) { s.m.Partitions, s.m.Nodes = nil, s.m.Nodes[:1] }, "critical not-placed", []string{"waits for 3 nodes, has 1", "--expect-nodes"}},
+	"before the first placement":             {func(s *scene) { s.m.Partitions, s.m.Nodes = nil, s.m.Nodes[:1] }, "critical not-placed", []string{"waits for 3 nodes, has 1", "expect-nodes"}},
 	"frozen map": {func(s *scene) {
 		s.leader.FrozenMap = &FrozenMap{Frozen: []partition.ID{3}, Waiting: []partition.NodeID{"n2"}, Missing: []partition.NodeID{"n3"}}
 		s.leader.Unsettled = []state.UnsettledIncarnation{{Node: "n2", AddressChanged: true}} // recover-map does not ask for its approval
@@ -229,9 +229,10 @@ var faultCases = map[string]struct {
 	}, "info upgrade", nil},
 	"held level":               {func(s *scene) { s.leader.Cluster.Upgrade = &mapjson.Upgrade{Held: true} }, "info upgrade", nil},
 	"stranger that is refused": {func(s *scene) { s.leader.Cluster.Refused = []mapjson.RefusedProcess{{Name: "n9", Since: s.now}} }, "info wrong-settings", nil},
-	"no spare replica":         {func(s *scene) { s.m.Settings.MinInSync = 3 }, "info no-spare-replica", []string{"Writes stop when a node fails"}},
-	"no spare replica, and a node gone": {func(s *scene) { s.m.Settings.MinInSync = 3; s.kill(4) },
-		"critical node-down, info no-spare-replica", []string{"`--min-in-sync` is 3", "3 partitions refuse writes"}},
+	"min-in-sync rises":        {func(s *scene) { s.m.Partitions[2].MinInSync = 1 }, "info min-in-sync-pending", []string{"Min-in-sync 2 does not hold yet for 1 partition"}},
+	"no spare replica":         {func(s *scene) { s.setMinInSync(3) }, "info no-spare-replica", []string{"Writes stop when a node fails"}},
+	"no spare replica, and a node gone": {func(s *scene) { s.setMinInSync(3); s.kill(4) },
+		"critical node-down, info no-spare-replica", []string{"`min-in-sync` is 3", "3 partitions refuse writes"}},
 	"too few nodes": {func(s *scene) { s.m.Settings.ReplicationFactor = 5 }, "warning under-replicated", []string{"4 active nodes for 5 replicas", "4 partitions have fewer than 5 replicas in sync. ", "Add a node"}},
 	"insecure": {func(s *scene) { s.local.Cluster.Security = mapjson.SecurityLoopback },
 		"info insecure", []string{"c1, c2, n1, n2, n3 and n4 were started with `--insecure`"}},
@@ -330,4 +331,11 @@ func readDocument(t *testing.T, name string) string {
 		t.Fatal(err)
 	}
 	return string(text)
+}
+
+func (s *scene) setMinInSync(n int) {
+	s.m.Settings.MinInSync = n
+	for i := range s.m.Partitions {
+		s.m.Partitions[i].MinInSync = n
+	}
 }

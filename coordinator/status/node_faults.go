@@ -82,7 +82,7 @@ func (d *diagnosis) nodesDown(down []partition.NodeID, weak []weakPartition) Fau
 		f.ToDo += fmt.Sprintf(" If the machine is gone for good: `holdfast remove %s --lost`.", choose(len(down), string(down[0]), "NODE"))
 	}
 	if s := d.local.Map.Settings; s.MinInSync == s.ReplicationFactor && s.MinInSync > 1 {
-		f.Detail += fmt.Sprintf(" `--min-in-sync` is %d, so a write needs every replica.", s.MinInSync)
+		f.Detail += fmt.Sprintf(" `min-in-sync` is %d, so a write needs every replica.", s.MinInSync)
 	}
 	return f
 }

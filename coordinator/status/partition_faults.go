@@ -38,7 +38,7 @@ func (d *diagnosis) countPartitions() {
 		}
 		// A primary needs leases from all in-sync replicas, and only a new map takes one out of the set.
 		p.canRead = p.Primary != "" && p.inSync > 0 && (d.canChangeMap() || p.inSync == len(p.Replicas))
-		p.canWrite = p.canRead && p.inSync >= m.Settings.MinInSync
+		p.canWrite = p.canRead && p.inSync >= p.MinInSync
 		served.ReplicasInSync += min(p.inSync, m.Settings.ReplicationFactor)
 		if p.canRead {
 			served.Readable++
@@ -93,21 +93,21 @@ func (d *diagnosis) addCause(f Fault) {
 // withEffects returns a fault that also tells what its weak partitions still serve, and what they risk.
 func (d *diagnosis) withEffects(f Fault, weak []weakPartition) Fault {
 	var unreadable, unwritable, others []partition.ID
+	needed := 0
 	for _, p := range weak {
 		switch {
 		case !p.canRead:
 			unreadable = append(unreadable, p.ID)
 		case !p.canWrite:
-			unwritable = append(unwritable, p.ID)
+			unwritable, needed = append(unwritable, p.ID), max(needed, p.MinInSync)
 		default:
 			others = append(others, p.ID)
 		}
 	}
-	settings := d.local.Map.Settings
-	lacking := partitionsHave(others, fmt.Sprintf("fewer than %d replicas in sync", settings.ReplicationFactor))
+	lacking := partitionsHave(others, fmt.Sprintf("fewer than %d replicas in sync", d.local.Map.Settings.ReplicationFactor))
 	if len(others) < len(weak) {
 		f.Detail = sentences(f.Detail, partitionsHave(unreadable, "no primary that serves, and cannot be read or written"),
-			partitionsHave(unwritable, fmt.Sprintf("fewer than %d replicas in sync, and cannot be written", settings.MinInSync)), lacking)
+			partitionsHave(unwritable, fmt.Sprintf("fewer than %d replicas in sync, and cannot be written", needed)), lacking)
 	}
 	switch {
 	case len(unreadable) > 0:
@@ -146,7 +146,7 @@ func (d *diagnosis) riskOfNextFailure(weak []weakPartition) string {
 	needed, most := map[partition.NodeID]int{}, 0
 	for _, p := range weak {
 		for _, r := range p.Replicas {
-			if n := d.byID[r.Node]; p.inSync <= d.local.Map.Settings.MinInSync && n != nil && !isDown(n.State) {
+			if n := d.byID[r.Node]; p.inSync <= p.MinInSync && n != nil && !isDown(n.State) {
 				needed[r.Node]++
 				most = max(most, needed[r.Node])
 			}
@@ -187,7 +187,7 @@ func (d *diagnosis) checkPlacement() {
 		d.add(Fault{
 			Code: "not-placed", Level: Critical, Title: "No partition is placed yet.", Runbook: "A node does not become ready",
 			Detail: "The cluster " + m.PlacementStatus(d.nodesWhere(func(n *Node) bool { return isDown(n.State) })) + ".",
-			ToDo:   fmt.Sprintf("Start nodes until %d run. The coordinators' `--expect-nodes` has set this number.", m.Settings.ExpectNodes),
+			ToDo:   fmt.Sprintf("Start nodes until %d run. `holdfast settings set expect-nodes N` changes this number.", m.Settings.ExpectNodes),
 			Wait:   "Requests for keys get status 503.",
 		})
 	}

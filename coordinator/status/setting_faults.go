@@ -85,7 +85,15 @@ func (d *diagnosis) checkSettings() {
 		d.add(Fault{
 			Code: "no-spare-replica", Level: Info, Title: "Writes stop when a node fails.", Runbook: settingsRunbook,
 			Detail: fmt.Sprintf("Each partition has %s, and a write needs %d in sync.", plural(s.ReplicationFactor, "replica", "replicas"), s.MinInSync),
-			ToDo:   "Nothing, if that is meant. Otherwise create a cluster with a `--replication-factor` above `--min-in-sync`, and move the data with `holdfast export` and `holdfast import`.",
+			ToDo:   "Nothing, if that is meant. Otherwise start enough nodes, and raise the replication factor above min-in-sync: `holdfast settings set replication-factor N`.",
+		})
+	}
+	if n := mapjson.SettingsOf(m, func(*partition.Node) uint64 { return 0 }).OtherMinInSync; n > 0 {
+		d.add(Fault{
+			Code: "min-in-sync-pending", Level: Info, Runbook: settingsRunbook,
+			Title: fmt.Sprintf("Min-in-sync %d does not hold yet for %s.", m.Settings.MinInSync, plural(n, "partition", "partitions")),
+			ToDo:  "Nothing, unless it lasts. `holdfast settings` shows what is left, and `holdfast moves` the copies.",
+			Wait:  "A partition gets a higher min-in-sync when its replicas are copied, and enough of them are in sync.",
 		})
 	}
 	if r := m.Rebalance; m.Placed() && (r.MaxConcurrentMoves == 0 || r.MaxConcurrentMovesPerNode == 0) {

@@ -116,12 +116,12 @@ func startExecutor(t testing.TB, limit int64, d *testDisk) (e *Executor, stop fu
 	}
 	for id := range partition.ID(16) {
 		m.Partitions = append(m.Partitions, partition.Configuration{
-			ID: id, Epoch: 1, Lineage: 1, Primary: "n1", Replicas: []partition.Replica{{Node: "n1", Store: 11}},
+			ID: id, Epoch: 1, Lineage: 1, MinInSync: 1, Primary: "n1", Replicas: []partition.Replica{{Node: "n1", Store: 11}},
 		})
 	}
 	for i := range replica.Shards {
 		e.AddShard(i, replica.NewShard(replica.Config{
-			Self: self, MinInSync: 1, ReplicationFactor: 1, Timings: replica.DefaultTimings(), StartedAt: clock.Now(),
+			Self: self, Timings: replica.DefaultTimings(), StartedAt: clock.Now(),
 			Owns:   func(id partition.ID) bool { return replica.ShardOf(id) == i },
 			Driver: memoryDriver{},
 		}))

@@ -114,10 +114,10 @@ func TestReadOnSecondary(t *testing.T) {
 	driver := &storageDriver{engine: engine}
 	now := replica.Time(time.Hour)
 	shard := replica.NewShard(replica.Config{
-		Self: replica.Peer{Node: "n1", Store: 1, Incarnation: partition.Incarnation{Number: 1}}, MinInSync: 2, ReplicationFactor: 2, StartedAt: now,
+		Self: replica.Peer{Node: "n1", Store: 1, Incarnation: partition.Incarnation{Number: 1}}, StartedAt: now,
 		Driver: driver,
 	})
-	conf := partition.Configuration{Epoch: 3, Lineage: 7, Primary: "n2", Replicas: []partition.Replica{{Node: "n1", Store: 1}, {Node: "n2", Store: 2}}}
+	conf := partition.Configuration{Epoch: 3, Lineage: 7, MinInSync: 2, Primary: "n2", Replicas: []partition.Replica{{Node: "n1", Store: 1}, {Node: "n2", Store: 2}}}
 	shard.SetMap(now, &partition.Map{
 		Settings:   partition.Settings{Partitions: 1, ReplicationFactor: 2, MinInSync: 2},
 		Nodes:      []partition.Node{{ID: "n1", Store: 1, IncarnationNumber: 1}, {ID: "n2", Store: 2, IncarnationNumber: 1}},
@@ -163,7 +163,7 @@ func TestReadOnSecondary(t *testing.T) {
 func TestServes(t *testing.T) {
 	t.Parallel()
 	p := make(Published, 1)
-	c := &partition.Configuration{Epoch: 3, Primary: "n1"}
+	c := &partition.Configuration{Epoch: 3, MinInSync: 2, Primary: "n1"}
 	for name, test := range map[string]struct {
 		view *replica.View
 		self partition.NodeID

@@ -12,7 +12,7 @@ func TestClusterPaths(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeBackend("n4")
 		n := serve(t, f, Limits{})
-		const partition3 = `{"id":3,"epoch":1,"primary":"n2","replicas":["n1","n2","n3"],"learners":[],"eligible":[]}`
+		const partition3 = `{"id":3,"epoch":1,"primary":"n2","replicas":["n1","n2","n3"],"learners":[],"eligible":[],"min_in_sync":2}`
 		for path, want := range map[string]string{
 			"/v1/partitions":             `{"version":1,"partitions":[{"id":0,`,
 			"/v1/partitions/3":           partition3,

@@ -92,8 +92,8 @@ func (req *keyRequest) unavailableReason(o *forwarded) string {
 	default: // the primary is reachable
 	}
 	if m := req.gateway.backend.Map(); m != nil && !isRead(&o.op) && int(req.partition.id) < len(m.Partitions) {
-		if inSync := len(m.Partitions[req.partition.id].Replicas); inSync < m.Settings.MinInSync {
-			return fmt.Sprintf("%s accepts no writes: it has %d in-sync replicas and needs %d", name, inSync, m.Settings.MinInSync)
+		if c := &m.Partitions[req.partition.id]; len(c.Replicas) < c.MinInSync {
+			return fmt.Sprintf("%s accepts no writes: it has %d in-sync replicas and needs %d", name, len(c.Replicas), c.MinInSync)
 		}
 	}
 	return "the primary of " + name + " could not serve the request within " + timeout

@@ -87,7 +87,7 @@ func newFakeMap(version uint64, epoch partition.Epoch, primary partition.NodeID)
 		m.Nodes = append(m.Nodes, partition.Node{ID: id, Store: partition.StoreID(i + 1), IncarnationNumber: 1, HTTPAddr: "h:" + string(id)})
 	}
 	for i := range 8 {
-		m.Partitions = append(m.Partitions, partition.Configuration{ID: partition.ID(i), Epoch: epoch, Lineage: lineage, Primary: primary,
+		m.Partitions = append(m.Partitions, partition.Configuration{ID: partition.ID(i), Epoch: epoch, Lineage: lineage, MinInSync: 2, Primary: primary,
 			Replicas: []partition.Replica{{Node: "n1", Store: 1}, {Node: "n2", Store: 2}, {Node: "n3", Store: 3}}})
 	}
 	return m

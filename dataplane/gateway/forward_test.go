@@ -106,7 +106,9 @@ func TestUnavailableWriteNamesMissingReplicas(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFakeBackend("n4")
 		m := newFakeMap(2, 2, "n2")
-		m.Settings.MinInSync = len(m.Partitions[1].Replicas) + 1
+		for i := range m.Partitions {
+			m.Partitions[i].MinInSync = len(m.Partitions[i].Replicas) + 1
+		}
 		f.setMap(m)
 		f.send = scriptedSends(answeredWith(replica.TimedOut))
 		n := serve(t, f, Limits{})

@@ -293,7 +293,7 @@ func (r *replica) fence() {
 func (r *replica) tryDrop() {
 	c := r.conf
 	if r.role != Idle || r.state == nil || c == nil || r.installingSnapshot || r.release.pending || !r.shard.registered ||
-		c.Contains(r.self()) || c.Epoch < r.adopted || len(c.Replicas) < r.shard.cfg.ReplicationFactor {
+		c.Contains(r.self()) || c.Epoch < r.adopted || len(c.Replicas) < r.shard.current.Settings.ReplicationFactor {
 		return
 	}
 	for i := range r.shard.unsynced {

@@ -115,7 +115,7 @@ func manyPartitions(n int) *partition.Map {
 	}
 	replicas := []partition.Replica{{Node: "n1", Store: 101}, {Node: "n2", Store: 102}, {Node: "n3", Store: 103}}
 	for i := range n {
-		m.Partitions = append(m.Partitions, partition.Configuration{ID: partition.ID(i), Epoch: 1, Lineage: 7, Primary: "n2", Replicas: replicas})
+		m.Partitions = append(m.Partitions, partition.Configuration{ID: partition.ID(i), Epoch: 1, Lineage: 7, MinInSync: 2, Primary: "n2", Replicas: replicas})
 	}
 	return m
 }
@@ -127,7 +127,7 @@ func TestReplicasRetainNoOldMap(t *testing.T) {
 	const partitions = 128
 	m := manyPartitions(partitions)
 	shard := NewShard(Config{
-		Self: Peer{Node: "n1", Store: 101, Incarnation: partition.Incarnation{Number: 1}}, MinInSync: 2, ReplicationFactor: 3,
+		Self:   Peer{Node: "n1", Store: 101, Incarnation: partition.Incarnation{Number: 1}},
 		Driver: &testNode{},
 	})
 	now := Time(time.Hour)
@@ -340,6 +340,11 @@ func TestUnlistedCopyIsKeptWhileReplicasAreMissing(t *testing.T) { // K3
 	c.advance(3 * time.Second)
 	if !c.hasCopy("n4") {
 		t.Fatal("n4's copy was deleted with 2 other replicas in sync, want 3 for that")
+	}
+	lowered := *c.m
+	lowered.Version, lowered.Settings.ReplicationFactor = lowered.Version+1, 2
+	if c.nodes["n4"].shard.SetMap(c.now, &lowered); c.hasCopy("n4") {
+		t.Fatal("n4 keeps its copy with a replication factor of 2")
 	}
 }
 

@@ -14,11 +14,11 @@ import (
 func BenchmarkWrite(b *testing.B) {
 	node := &testNode{}
 	shard := NewShard(Config{
-		Self: Peer{Node: "n1", Store: 1, Incarnation: partition.Incarnation{Number: 1}}, MinInSync: 2, ReplicationFactor: 3,
+		Self:   Peer{Node: "n1", Store: 1, Incarnation: partition.Incarnation{Number: 1}},
 		Driver: node,
 	})
 	m := &partition.Map{Version: 1, Settings: partition.Settings{Partitions: 1}}
-	conf := partition.Configuration{Epoch: 1, Primary: "n1"}
+	conf := partition.Configuration{Epoch: 1, MinInSync: 2, Primary: "n1"}
 	for i := range 3 {
 		id := partition.NodeID(fmt.Sprintf("n%d", i+1))
 		m.Nodes = append(m.Nodes, partition.Node{ID: id, Store: partition.StoreID(i + 1), IncarnationNumber: 1})

@@ -277,7 +277,7 @@ func (r *replica) targetsOfMove(m *partition.Map) (t moveTargets) {
 		return t
 	}
 	t.successor = partition.Successor(move, r.conf)
-	t.outgoing = partition.OutgoingReplica(move, r.conf, r.shard.cfg.MinInSync)
+	t.outgoing = partition.OutgoingReplica(move, r.conf)
 	if move.To == noNode || r.conf.InSync(move.To) {
 		t.movedAway = move.From
 	} else {

@@ -169,8 +169,9 @@ func (r *replica) mustWaitFor(pr *progress) bool {
 	return ok
 }
 
-// isBelowMinInSync reports whether too few replicas are in sync to commit anything (W3).
-func (r *replica) isBelowMinInSync() bool { return r.inSyncCount() < r.shard.cfg.MinInSync }
+// isBelowMinInSync reports whether too few replicas are in sync to commit anything (W3). The number is that of
+// the present epoch (C10).
+func (r *replica) isBelowMinInSync() bool { return r.inSyncCount() < r.conf.MinInSync }
 
 // inSyncCount returns the number of replicas that min-in-sync is compared with. While a change is
 // in flight, a replica counts only if both configurations have it (C2).

@@ -33,11 +33,9 @@ func DefaultTimings() Timings {
 	}
 }
 
-// Config configures a Shard. Self, MinInSync, ReplicationFactor and Driver are required.
+// Config configures a Shard. Self and Driver are required.
 type Config struct {
 	Self                 Peer
-	MinInSync            int
-	ReplicationFactor    int
 	Timings              Timings
 	MaxAppendBytes       int // an Append has at most these bytes of entries; default 1 MiB
 	MaxInflightBytes     int // the limit of a partition's uncommitted bytes, and of a peer's unacknowledged bytes; default 8 MiB

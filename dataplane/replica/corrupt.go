@@ -85,7 +85,7 @@ func (r *replica) corruptSecondary() (found *progress) {
 			found = pr
 		}
 	}
-	if intact < r.shard.cfg.MinInSync || r.isCorrupt() {
+	if intact < r.conf.MinInSync || r.isCorrupt() {
 		return nil
 	}
 	return found

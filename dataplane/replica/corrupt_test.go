@@ -228,9 +228,7 @@ func TestDamagedCopiesStayWithoutEnoughOthers(t *testing.T) {
 func TestDamagedPrimaryHandsOverBelowMinInSync(t *testing.T) {
 	t.Parallel()
 	c := clusterWithGrants(t, 3)
-	for _, n := range c.nodes {
-		n.shard.cfg.MinInSync = 3
-	}
+	c.setMinInSync(3)
 	c.kill("n1")
 	c.setPrimary("n2", "n2", "n3")
 	c.nodes["n2"].shard.MarkDamaged(c.now, 0, "a bad sector")

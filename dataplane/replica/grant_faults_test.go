@@ -174,9 +174,7 @@ func TestUnknownGrantsBindNextPrimary(t *testing.T) { // L4, L6
 	}
 	c.kill("n1")
 	c.isolate("n3")
-	for _, id := range (ids{"n2", "n4"}) {
-		c.nodes[id].shard.cfg.MinInSync = 1
-	}
+	c.m.Partitions[0].MinInSync = 1       // the replicas get the number with the next epoch
 	set("n2", ids{"n2"}, ids{"n3", "n4"}) // the operator's recovery
 	r := c.nodes["n2"].shard.replicas[0]
 	for len(c.proposed) == 0 || c.proposed[len(c.proposed)-1].Primary != "n2" {

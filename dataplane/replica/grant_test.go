@@ -148,12 +148,13 @@ func TestPrimaryFromOutsideWaitsForUnknownGrants(t *testing.T) { // L6
 	c := clusterWithGrants(t, 4)
 	c.isolate("n3") // it keeps its grant
 	c.kill("n1")
-	c.configure(func(conf *partition.Configuration) { conf.Primary = "n2"; conf.Replicas = conf.Replicas[1:2] })
+	c.configure(func(conf *partition.Configuration) {
+		conf.Primary, conf.Replicas, conf.MinInSync = "n2", conf.Replicas[1:2], 1
+	})
 	// As after an operator's recovery: n2 was not in sync in the previous epoch.
 	n2 := c.nodes["n2"]
 	n2.shard.replicas[0].stepDown()
 	n2.shard.replicas[0].startTakeover(nil)
-	n2.shard.cfg.MinInSync = 1
 	for n2.shard.replicas[0].role < Committing {
 		c.advance(25 * time.Millisecond)
 	}

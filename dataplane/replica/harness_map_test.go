@@ -65,6 +65,12 @@ func (c *cluster) setPrimary(id partition.NodeID, inSync ...partition.NodeID) {
 	})
 }
 
+// setMinInSync gives the partition another min-in-sync, in the next epoch.
+func (c *cluster) setMinInSync(n int) {
+	c.configure(func(conf *partition.Configuration) { conf.MinInSync = n })
+	c.settle()
+}
+
 // move puts a move of the partition into the map, or removes it. The epoch stays the same.
 func (c *cluster) move(v partition.Move) {
 	c.t.Helper()

@@ -57,7 +57,7 @@ func newCluster(t *testing.T, n int) *cluster {
 		t: t, now: Time(time.Hour), nodes: map[partition.NodeID]*testNode{},
 		cut: map[[2]partition.NodeID]bool{}, answers: map[string]Answer{}, acceptChanges: true,
 	}
-	conf := partition.Configuration{Epoch: 1, Lineage: 7, Primary: "n1"}
+	conf := partition.Configuration{Epoch: 1, Lineage: 7, MinInSync: 2, Primary: "n1"}
 	m := &partition.Map{Version: 1, Settings: partition.Settings{Partitions: 1, ReplicationFactor: 3, MinInSync: 2}}
 	for i := 1; i <= n; i++ {
 		id := partition.NodeID(fmt.Sprintf("n%d", i))
@@ -101,7 +101,7 @@ func (n *testNode) Publish(_ partition.ID, v *View) { n.view = v }
 func (n *testNode) start(earlierPromise time.Duration) {
 	n.down, n.pending, n.lastRecord, n.view = false, nil, 0, nil
 	n.shard = NewShard(Config{
-		Self: n.self, MinInSync: 2, ReplicationFactor: 3, StartedAt: n.c.now, EarlierPromise: earlierPromise,
+		Self: n.self, StartedAt: n.c.now, EarlierPromise: earlierPromise,
 		Driver: n,
 	})
 	if len(n.disk) > 0 {

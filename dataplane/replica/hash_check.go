@@ -148,7 +148,7 @@ func (r *replica) compareHashes() {
 // mayLoseReplica reports whether enough replicas stay in sync after the loss of one replica. Too few
 // replicas are worse than a replica that is known to differ.
 func (r *replica) mayLoseReplica() bool {
-	return len(r.conf.Replicas)-1 >= max(2, r.shard.cfg.MinInSync) && r.change == nil
+	return len(r.conf.Replicas)-1 >= max(2, r.conf.MinInSync) && r.change == nil
 }
 
 // firstOutlier returns the first replica whose hash differs from that of the majority. The next

@@ -87,9 +87,7 @@ func TestHashesAreComparedAtOneSequence(t *testing.T) {
 func TestNoReplicaIsMarkedCorruptBelowMinInSync(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
-	for _, n := range c.nodes {
-		n.shard.cfg.MinInSync = 3
-	}
+	c.setMinInSync(3)
 	c.waitUntilServing("n1")
 	c.do("n1", c.operation("put", Put, "k", "v"))
 	c.nodes["n3"].state.hash = 1

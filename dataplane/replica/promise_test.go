@@ -134,7 +134,7 @@ func TestPromiseLengthFollowsLease(t *testing.T) { // L2
 	timings := DefaultTimings()
 	timings.Lease, timings.Promise = 20*time.Second, 25*time.Second
 	shard := NewShard(Config{
-		Self: c.nodes["n2"].self, MinInSync: 2, ReplicationFactor: 3, Timings: timings, StartedAt: c.now,
+		Self: c.nodes["n2"].self, Timings: timings, StartedAt: c.now,
 		Driver: &testNode{},
 	})
 	shard.SetMap(c.now, c.m)

@@ -119,4 +119,4 @@ func (r *replica) isSteady(pr *progress) bool {
 
 // needsReplicas reports whether nothing commits until a learner is added. Then a learner is added
 // as soon as it has caught up.
-func (r *replica) needsReplicas() bool { return len(r.conf.Replicas) < r.shard.cfg.MinInSync }
+func (r *replica) needsReplicas() bool { return len(r.conf.Replicas) < r.conf.MinInSync }

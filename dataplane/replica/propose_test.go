@@ -52,6 +52,24 @@ func TestWriteBelowMinInSyncIsNotLogged(t *testing.T) { // W3
 	}
 }
 
+func TestPrimaryUsesMinInSyncOfItsEpoch(t *testing.T) { // C10
+	t.Parallel()
+	c := clusterWithoutN3(t)
+	c.advance(2 * time.Second)
+	c.setMinInSync(3)
+	last := c.status("n1").Last
+	c.do("n1", c.operation("put", Put, "k", "v"))
+	c.advance(100 * time.Millisecond)
+	c.wantNoAnswer("put")
+	c.setMinInSync(2)
+	c.want("put", NotPrimary) // its sender repeats it in the new epoch (Q4)
+	c.do("n1", c.operation("again", Put, "k", "v"))
+	c.want("again", Done)
+	if got := c.status("n1").Last; got != last+1 {
+		t.Errorf("the log grew from %d to %d, want one entry: a takeover logs another (C6)", last, got)
+	}
+}
+
 func TestLowerEpochIsRefusedWithTheConfiguration(t *testing.T) { // W4
 	t.Parallel()
 	c := newCluster(t, 3)

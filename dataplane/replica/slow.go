@@ -233,7 +233,7 @@ func (r *replica) avoidSlow() {
 // mayRemoveSlow reports whether a replica may be removed because its node is slow: only the partition's
 // slowest replica, only if enough others stay in sync, and only if this node's disk is not slow.
 func (r *replica) mayRemoveSlow(pr *progress) bool {
-	if !pr.inSync || !r.shard.isSlow(pr.node) || r.shard.delays.disk.slow || len(r.conf.Replicas) <= r.shard.cfg.MinInSync {
+	if !pr.inSync || !r.shard.isSlow(pr.node) || r.shard.delays.disk.slow || len(r.conf.Replicas) <= r.conf.MinInSync {
 		return false
 	}
 	return !slices.ContainsFunc(r.progress, func(o *progress) bool {

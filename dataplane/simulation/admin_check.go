@@ -93,7 +93,7 @@ func (w *world) checkActiveNodes(v state.SetMembership, after *partition.Map) {
 			active++
 		}
 	}
-	if v.Membership != partition.Active && active < w.settings.ReplicationFactor {
-		w.fail("%s becomes %v, and leaves %d active nodes for %d replicas", v.Node, v.Membership, active, w.settings.ReplicationFactor)
+	if v.Membership != partition.Active && active < after.Settings.ReplicationFactor {
+		w.fail("%s becomes %v, and leaves %d active nodes for %d replicas", v.Node, v.Membership, active, after.Settings.ReplicationFactor)
 	}
 }

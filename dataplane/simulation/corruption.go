@@ -118,7 +118,8 @@ func (w *world) hasOnlyDamagedReplicas(id partition.ID) bool {
 // staysBelowMinInSync reports whether a partition needs a replica that it cannot get. Then writes wait, and
 // reads may wait too (rule T3).
 func (w *world) staysBelowMinInSync(id partition.ID) bool {
-	return w.hasOnlyDamagedReplicas(id) && len(w.raft.machine.Map().Partitions[id].Replicas) < w.settings.MinInSync
+	c := &w.raft.machine.Map().Partitions[id]
+	return w.hasOnlyDamagedReplicas(id) && len(c.Replicas) < c.MinInSync
 }
 
 // isStoppedByDamage reports whether a call needs a key that no replica can read, or a replica that the
@@ -142,7 +143,7 @@ func (p *process) scrub() {
 // wrong hash needs a majority against it.
 func (w *world) checkCorruptRemoved() {
 	for _, c := range w.raft.machine.Map().Partitions {
-		if len(c.Replicas) <= w.settings.MinInSync || w.mapNamesMissingProcess || w.now < w.configuredAt[c.ID].add(replacementTime) {
+		if len(c.Replicas) <= c.MinInSync || w.mapNamesMissingProcess || w.now < w.configuredAt[c.ID].add(replacementTime) {
 			continue
 		}
 		for _, r := range c.Replicas {

@@ -54,6 +54,7 @@ var counterNames = [counters]string{
 	faultDrain:          "drains of nodes",
 	faultRemove:         "removals of nodes",
 	faultPauseMoves:     "pauses of rebalancing",
+	faultSettings:       "changes of the replication factor or min-in-sync",
 	faultWeight:         "changes of a node's weight",
 
 	messagesSent:        "messages between replicas",
@@ -114,6 +115,8 @@ var counterNames = [counters]string{
 	primariesMoved:                "primaries moved",
 	replicasRemoved:               "replicas removed",
 	replicasAdded:                 "replicas added",
+	minInSyncRaised:               "partitions that got a higher min-in-sync",
+	minInSyncLowered:              "partitions that got a lower min-in-sync",
 	epochsRaised:                  "epochs raised without another change",
 	configurationsWithEligible:    "configurations with eligible replicas",
 	configurationsWithoutReplica:  "configurations without an in-sync replica",

@@ -60,6 +60,7 @@ const (
 	faultDrain
 	faultRemove
 	faultPauseMoves
+	faultSettings
 	faultWeight
 
 	// Messages between replicas.
@@ -127,6 +128,8 @@ const (
 	replicasRemoved
 	replicasAdded
 	epochsRaised
+	minInSyncRaised
+	minInSyncLowered
 	configurationsWithEligible
 	configurationsWithoutReplica
 	recoveries

@@ -14,8 +14,9 @@ type disk struct {
 	w            *world
 	store        partition.StoreID
 	incarnations incarnations
-	heldPromise  time.Duration // the longest promise given by a process on this disk, as store.json records it
-	copies       []diskCopy    // the index is the partition
+	heldPromise  time.Duration      // the longest promise given by a process on this disk, as store.json records it
+	settings     partition.Settings // the cluster's settings, as store.json records them
+	copies       []diskCopy         // the index is the partition
 
 	pending       []pendingRecord // the records that are written and not synced, in order
 	syncing       bool

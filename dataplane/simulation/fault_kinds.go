@@ -51,6 +51,7 @@ const (
 	kindAllCoordinatorsCrash
 	kindSlowLearner
 	kindSlowNode
+	kindSettings
 	faultKinds
 )
 
@@ -118,4 +119,5 @@ var faultTable = [faultKinds]faultKind{
 	kindRemove:         {name: "removal", atNode: func(w *world, n *node) { w.drain(n, true) }},
 	kindPauseMoves:     {name: "paused rebalancing", anywhere: (*world).pauseMoves},
 	kindWeight:         {name: "changed weight", atNode: (*world).changeWeight},
+	kindSettings:       {name: "changed replication factor or min-in-sync", anywhere: (*world).changeSettings},
 }

@@ -28,6 +28,7 @@ func (w *world) checkFinalState() {
 	}
 	w.checkBackupProbe()
 	w.checkFullyReplicated()
+	w.checkSettingsFollowed()
 	w.checkCorruptRemoved()
 	w.checkCoordinatorsEqual()
 	w.checkRestoreReported()
@@ -59,7 +60,7 @@ func (w *world) dataLossExpected(id partition.ID) bool {
 		w.coverage[partitionsLeftToUnsafeRecover]++
 		return true
 	}
-	return w.settings.MinInSync == 1 || w.profile.unsafeRecovery
+	return w.lowestMinInSync == 1 || w.profile.unsafeRecovery
 }
 
 // removal is a replica that was removed from a partition's in-sync set.
@@ -81,7 +82,7 @@ func (w *world) countRemovals(old, now *partition.Configuration) {
 // more than once. Their primary delays them (rule K3).
 func (w *world) isReadmissionDelayed(c *partition.Configuration) bool {
 	waiting := slices.DeleteFunc(slices.Clone(c.Learners), func(r partition.Replica) bool { return w.removals[removal{c.ID, r.Node}] < 2 })
-	return len(c.Replicas)+len(waiting) >= min(w.settings.ReplicationFactor, len(c.Replicas)+len(c.Learners)) && len(waiting) > 0
+	return len(c.Replicas)+len(waiting) >= min(w.replicationFactor(), len(c.Replicas)+len(c.Learners)) && len(waiting) > 0
 }
 
 // checkFullyReplicated checks that every partition has all its replicas in sync, if there
@@ -91,13 +92,7 @@ func (w *world) checkFullyReplicated() {
 		return
 	}
 	m := w.raft.machine.Map()
-	active := 0
-	for i := range m.Nodes {
-		if m.Nodes[i].Membership == partition.Active {
-			active++
-		}
-	}
-	want := min(w.settings.ReplicationFactor, active)
+	want := min(m.Settings.ReplicationFactor, m.ActiveNodes())
 	for i := range m.Partitions {
 		c := &m.Partitions[i]
 		if len(c.Replicas) < want && !w.dataLossExpected(c.ID) && !w.hasOnlyDamagedReplicas(c.ID) && !w.isReadmissionDelayed(c) && !w.hasDelayedLearner(c) && w.now > w.corruptAt[c.ID].add(recoveryTime) {

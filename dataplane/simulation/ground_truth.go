@@ -166,8 +166,12 @@ func (t *groundTruth) checkCopies(when string) {
 			disks++ // the disk had the entry before the disk was lost
 		}
 	}
-	if disks < w.settings.MinInSync {
-		w.fail("%s commits sequence %d with the entry on %d disks, want at least %d", t.id, len(t.log), disks, w.settings.MinInSync)
+	want := c.MinInSync // the number holds for a primary of an earlier epoch too (rule C10)
+	if w.restore.mapBehind {
+		want = w.lowestMinInSync
+	}
+	if disks < want {
+		w.fail("%s commits sequence %d with the entry on %d disks, want at least %d", t.id, len(t.log), disks, want)
 	}
 }
 

@@ -115,6 +115,7 @@ func (r *raftGroup) applyCommitted(e *logEntry) {
 	_, recovers := c.(state.RecoverMap)
 	if recovers {
 		w.recordMapRecovered(after)
+		w.checkRecoveredSettings(after)
 	}
 	w.trace.mix(uint64(w.now), after.Version)
 	if err := after.Validate(); err != nil {
@@ -168,6 +169,7 @@ func (w *world) checkPartitionChange(old, now *partition.Configuration, recovers
 	if len(now.Replicas) == 0 {
 		w.coverage[configurationsWithoutReplica]++
 	}
+	w.checkMinInSyncChange(old, now, recovers)
 	w.countRemovals(old, now)
 	w.truth[now.ID].checkCopies("after a change of the map")
 }
@@ -186,7 +188,7 @@ func describeResult(r state.Result) string {
 }
 
 func describeConfiguration(c *partition.Configuration) string {
-	return fmt.Sprintf("%s epoch %d primary %q in sync %v learners %v eligible %v unavailable %v", c.ID, c.Epoch, c.Primary,
+	return fmt.Sprintf("%s epoch %d min-in-sync %d primary %q in sync %v learners %v eligible %v unavailable %v", c.ID, c.Epoch, c.MinInSync, c.Primary,
 		partition.NodeIDs(c.Replicas), partition.NodeIDs(c.Learners), partition.NodeIDs(c.Eligible), partition.NodeIDs(c.Unavailable))
 }
 

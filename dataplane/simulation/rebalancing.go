@@ -17,7 +17,7 @@ func (w *world) drain(n *node, remove bool) {
 			others++
 		}
 	}
-	if _, known := m.Node(n.id); !known || !m.Placed() || others < w.settings.ReplicationFactor {
+	if _, known := m.Node(n.id); !known || !m.Placed() || others < m.Settings.ReplicationFactor {
 		return
 	}
 	if remove {

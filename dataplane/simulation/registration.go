@@ -87,7 +87,7 @@ func (p *process) registration() state.RegisterNode {
 		r.MapStamp = p.currentMap.Stamp()
 	}
 	if !p.accepted.IsZero() {
-		r.Settings = p.n.w.settings
+		r.Settings = p.n.disk.settings
 	}
 	for _, c := range p.reportedCopies {
 		r.Replicas = append(r.Replicas, partition.StoredReplica{Partition: c.partition, Epoch: c.epoch, Lineage: c.lineage, Configuration: c.configuration})
@@ -151,7 +151,7 @@ func (p *process) adoptMap(m *partition.Map) {
 	if p.currentMap != nil && m.Version <= p.currentMap.Version {
 		return
 	}
-	p.currentMap = m
+	p.currentMap, p.n.disk.settings = m, m.Settings
 	p.n.w.logf("%s has map version %d", p.n.id, m.Version)
 	if p.isRegistered() {
 		if p.n.originalDisk != nil {

@@ -63,6 +63,7 @@ var scenarios = []scenario{
 	{"requests are forwarded in circles while the primary moves", only(kindMovePrimary, kindDelayStorm), primariesMoved},
 	{"partitions move while nodes crash", elastic(only(kindDrain, kindRemove, kindCrash, kindPowerLoss)), movesDone},
 	{"partitions move while links are cut", elastic(only(kindDrain, kindCutOneWay, kindIsolation)), copiesDropped},
+	{"min-in-sync changes while replicas fail", elastic(only(kindSettings, kindCrash, kindIsolation, kindFalseSuspicion)), minInSyncRaised},
 	{"lost disks of coordinators are replaced", elastic(only(kindCoordinatorDiskLost, kindLeaderChange, kindCoordinatorCrash, kindCrash, kindDrain)), coordinatorAdded},
 	{"an admin command is reported as not applied, but is applied", elastic(func(w *world) {
 		only(kindDrain, kindRemove, kindWeight, kindPauseMoves, kindLeaderChange, kindCoordinatorOutage, kindCoordinatorCrash)(w)

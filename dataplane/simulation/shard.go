@@ -34,7 +34,7 @@ func (p *process) newShard(number int, heldPromise time.Duration) *shard {
 	w := p.n.w
 	s := &shard{p: p, number: number}
 	s.replicas = replica.NewShard(replica.Config{
-		Self: p.self, MinInSync: w.settings.MinInSync, ReplicationFactor: w.settings.ReplicationFactor,
+		Self:    p.self,
 		Timings: w.timings, MaxAppendBytes: w.profile.maxAppendBytes, MaxInflightBytes: w.profile.maxUnackedBytes, LogRetention: w.profile.logRetention, DegradedLogRetention: degradedRetentionFactor * w.profile.logRetention,
 		StartedAt: p.now(), EarlierPromise: heldPromise, Driver: p,
 		Owns: func(id partition.ID) bool { return p.shard(id) == s },

@@ -41,7 +41,7 @@ func (w *world) slowLearner(n *node) {
 func (w *world) removeReplica(m *partition.Map, id partition.NodeID) {
 	for i := range m.Partitions {
 		c := &m.Partitions[i]
-		if !c.InSync(id) || c.Primary == id || len(c.Replicas) <= w.settings.MinInSync || w.restore.mapBehind {
+		if !c.InSync(id) || c.Primary == id || len(c.Replicas) <= c.MinInSync || w.restore.mapBehind {
 			continue
 		}
 		change := partition.Change{Partition: c.ID, Epoch: c.Epoch, Primary: c.Primary, Reason: "injected fault"}
@@ -113,5 +113,5 @@ func (w *world) hasDelayedLearner(c *partition.Configuration) bool {
 			paused++
 		}
 	}
-	return paused > 0 && len(c.Replicas)+paused >= min(w.settings.ReplicationFactor, len(c.Replicas)+len(c.Learners))
+	return paused > 0 && len(c.Replicas)+paused >= min(w.replicationFactor(), len(c.Replicas)+len(c.Learners))
 }

@@ -16,8 +16,10 @@ type world struct {
 	faultSchedule
 	seed     uint64
 	profile  profile
-	settings partition.Settings
-	timings  replica.Timings
+	settings partition.Settings // the cluster is created with these settings
+	// lowestMinInSync is the lowest min-in-sync that a partition has had.
+	lowestMinInSync int
+	timings         replica.Timings
 
 	net          *network
 	nodes        []*node // one machine for each node, and the spare machine
@@ -104,7 +106,7 @@ func newWorld(o Options, adjust func(w *world)) *world {
 	w.corruptAt, w.configuredAt = make([]instant, w.settings.Partitions), make([]instant, w.settings.Partitions)
 	w.profile.shards = max(1, w.profile.shards)
 	w.net = newNetwork(w, w.profile.nodes+1+coordinatorCount)
-	w.raft = newRaftGroup(w)
+	w.raft, w.lowestMinInSync = newRaftGroup(w), w.settings.MinInSync
 	for i := range w.profile.nodes {
 		w.nodes = append(w.nodes, w.newNode(i))
 	}

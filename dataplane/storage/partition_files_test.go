@@ -20,7 +20,7 @@ import (
 // exampleConfiguration returns a configuration for tests of its encoding.
 func exampleConfiguration(id partition.ID, epoch partition.Epoch) *partition.Configuration {
 	return &partition.Configuration{
-		ID: id, Epoch: epoch, Lineage: lineage, Primary: "n1",
+		ID: id, Epoch: epoch, Lineage: lineage, Primary: "n1", MinInSync: 2,
 		Replicas: []partition.Replica{{Node: "n1", Store: 1 << 60}}, Learners: []partition.Replica{{Node: "n2", Store: 7}, {Node: "n3", Store: 8}},
 		Eligible: []partition.Replica{{Node: "n3", Store: 8}},
 	}

@@ -3,6 +3,7 @@ package storage
 import (
 	"encoding/binary"
 	"fmt"
+	"math"
 
 	"github.com/holdfast-io/holdfast/dataplane/codec"
 	"github.com/holdfast-io/holdfast/dataplane/entry"
@@ -195,6 +196,7 @@ func (r *record) decodeEntry(b *codec.Reader) error {
 //	replicas, learners, eligible, unavailable: four lists, each
 //	    count  uvarint
 //	    for each replica: uvarint length, node ID; store ID 8
+//	min-in-sync  uvarint
 func appendConfiguration(dst []byte, c *partition.Configuration) []byte {
 	if c == nil {
 		return append(dst, 0)
@@ -209,7 +211,7 @@ func appendConfiguration(dst []byte, c *partition.Configuration) []byte {
 			dst = binary.LittleEndian.AppendUint64(dst, uint64(r.Store))
 		}
 	}
-	return dst
+	return binary.AppendUvarint(dst, uint64(c.MinInSync))
 }
 
 // minReplicaSize is the encoded size of a replica with an empty node ID.
@@ -225,6 +227,10 @@ func readConfiguration(r *codec.Reader, id partition.ID, epoch partition.Epoch) 
 		for range r.Count(minReplicaSize, "replicas") {
 			*list = append(*list, partition.Replica{Node: partition.NodeID(r.String("node")), Store: partition.StoreID(r.Uint64("store"))})
 		}
+	}
+	minInSync := r.Uvarint("min-in-sync")
+	if c.MinInSync = int(minInSync); minInSync > math.MaxInt32 {
+		r.Fail("min-in-sync")
 	}
 	if r.Err() != nil {
 		return nil

@@ -41,7 +41,7 @@ func drawConfiguration(t *rapid.T) *partition.Configuration {
 		ID: drawPartition(t), Epoch: drawEpoch(t), Lineage: rapid.Uint32().Draw(t, "lineage"),
 		Primary:  partition.NodeID(rapid.String().Draw(t, "primary")),
 		Replicas: drawList(t, 4, drawReplica), Learners: drawList(t, 4, drawReplica),
-		Eligible: drawList(t, 4, drawReplica), Unavailable: drawList(t, 4, drawReplica),
+		Eligible: drawList(t, 4, drawReplica), Unavailable: drawList(t, 4, drawReplica), MinInSync: rapid.IntRange(0, 300).Draw(t, "min-in-sync"),
 	}
 }
 

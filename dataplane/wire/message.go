@@ -208,6 +208,7 @@ func walkConfiguration(w *codec.Walker, c *partition.Configuration) {
 	walkReplicas(w, &c.Learners, "learners")
 	walkReplicas(w, &c.Eligible, "eligible")
 	walkReplicas(w, &c.Unavailable, "unavailable")
+	codec.Size(w, &c.MinInSync, "min-in-sync")
 }
 
 func walkOptionalConfiguration(w *codec.Walker, c **partition.Configuration) {

@@ -22,6 +22,8 @@ type Partition struct {
 	Replicas []partition.NodeID `json:"replicas"`
 	Learners []partition.NodeID `json:"learners"`
 	Eligible []partition.NodeID `json:"eligible"`
+	// MinInSync is the number of in-sync replicas that a write needs.
+	MinInSync int `json:"min_in_sync"`
 }
 
 // Partitions is the answer to /v1/partitions.
@@ -157,7 +159,7 @@ type Location struct {
 func PartitionOf(c *partition.Configuration) Partition {
 	return Partition{
 		ID: c.ID, Epoch: c.Epoch, Primary: c.Primary, Replicas: partition.NodeIDs(c.Replicas),
-		Learners: partition.NodeIDs(c.Learners), Eligible: partition.NodeIDs(c.Eligible),
+		Learners: partition.NodeIDs(c.Learners), Eligible: partition.NodeIDs(c.Eligible), MinInSync: c.MinInSync,
 	}
 }
 

@@ -64,6 +64,15 @@ var nodeRules = []rule{
 	{"C5 replicas stay eligible beside enough in-sync replicas", []edit{{stateDir + "txn.go",
 		"	if len(replicas) >= minInSync {\n		return nil\n	}\n	return exclude(union(cur.Eligible, removed), replicas)",
 		"	return exclude(union(exclude(cur.Eligible, removed), removed), replicas)"}}},
+	{"C10 a primary uses the min-in-sync of an earlier epoch", []edit{
+		{replicaDir + "takeover.go", "type takeover struct {\n", "type takeover struct {\n	minInSync int\n"},
+		{replicaDir + "takeover.go", "	r.takeoverStartedAt = r.shard.now\n", "	r.takeoverStartedAt, r.minInSync = r.shard.now, r.conf.MinInSync\n"},
+		{replicaDir + "commit.go", "r.inSyncCount() < r.conf.MinInSync", "r.inSyncCount() < min(r.minInSync, r.conf.MinInSync)"},
+	}},
+	{"C10 replicas stay eligible after min-in-sync has fallen", []edit{
+		{stateDir + "settings.go", "if len(next.Replicas) >= next.MinInSync {", "if false {"},
+		{"partition/validate.go", "len(c.Eligible) > 0 && len(c.Replicas) >= c.MinInSync", "false"},
+	}},
 	{"T2 entries that differ from the primary's log are kept", []edit{{replicaDir + "log.go",
 		"return e != nil && e.Epoch == p.Epoch", "return e != nil"}}},
 	{"T2 the log is truncated to the known commit position", []edit{{replicaDir + "adopt.go",

@@ -67,11 +67,12 @@ func commandName(m protocol.Message) string {
 	switch m := m.(type) {
 	case protocol.AdminRequest:
 		op := adminOperation(&m)
-		if m.Action != protocol.ActionRebalance {
+		change, hasChange := map[protocol.AdminAction]any{protocol.ActionRebalance: m.Rebalance, protocol.ActionSettings: m.Settings}[m.Action]
+		if !hasChange {
 			return op.name
 		}
-		change, _ := json.Marshal(m.Rebalance) // the change has plain fields only
-		return op.name + " " + string(change)
+		text, _ := json.Marshal(change) // the change has plain fields only
+		return op.name + " " + string(text)
 	case protocol.ChangeAccessRequest:
 		return accessChangeName(m.Change)
 	case protocol.RecoverPartitionRequest:
@@ -150,6 +151,14 @@ func rebalanceCommand(operation, _ string, change *partition.RebalanceChange) (p
 		return nil, errors.New("the body is missing: want the settings to change, as application/json")
 	}
 	return protocol.AdminRequest{Operation: operation, Action: protocol.ActionRebalance, Rebalance: *change}, nil
+}
+
+// settingsCommand changes the cluster's settings.
+func settingsCommand(operation, _ string, change partition.SettingsChange) (protocol.Message, error) {
+	if change == (partition.SettingsChange{}) {
+		return nil, errors.New(`no setting is named: want for example {"replication_factor": 3}, as application/json`)
+	}
+	return protocol.AdminRequest{Operation: operation, Action: protocol.ActionSettings, Settings: change}, nil
 }
 
 type recoverBody struct {

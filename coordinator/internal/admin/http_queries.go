@@ -175,6 +175,11 @@ func (s *Server) getPlan(w http.ResponseWriter, _ *http.Request) {
 	})))
 }
 
+// getSettings returns the cluster's settings, and how far the partitions follow them.
+func (s *Server) getSettings(w http.ResponseWriter, _ *http.Request) {
+	writeJSON(w, mapjson.SettingsOf(s.FSM.Map(), func(n *partition.Node) uint64 { return s.Detector.Report(n).MapVersion }))
+}
+
 // getMoves returns the moves under way, with their progress.
 func (s *Server) getMoves(w http.ResponseWriter, _ *http.Request) { writeJSON(w, s.moves(s.FSM.Map())) }
 

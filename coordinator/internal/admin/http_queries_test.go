@@ -74,6 +74,8 @@ func TestOpenAPIDocumentMatchesTypes(t *testing.T) {
 		"Replica":              partition.Replica{},
 		"Revocation":           Revocation{},
 		"Settings":             partition.Settings{},
+		"SettingsChange":       partition.SettingsChange{},
+		"SettingsProgress":     mapjson.Settings{},
 		"UnsettledIncarnation": state.UnsettledIncarnation{},
 	} {
 		openapitest.CheckSchema(t, name, value)

@@ -13,7 +13,7 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// Result is the result of an admin command about a node, a coordinator or rebalancing. A
+// Result is the result of an admin command about a node, a coordinator or settings. A
 // repeated command with the same operation ID returns the first result.
 type Result struct {
 	Version     uint64                      `json:"version"` // the version of the map after the command
@@ -99,6 +99,8 @@ func (c *Commands) planAdminCommand(m *partition.Map, o *protocol.AdminRequest, 
 	switch o.Action {
 	case protocol.ActionRebalance:
 		return state.SetRebalance{Change: o.Rebalance}, validateRebalance(m, &o.Rebalance)
+	case protocol.ActionSettings:
+		return state.ChangeSettings{Change: o.Settings}, nil
 	case protocol.ActionAcceptStart:
 		return c.chooseIncarnation(o)
 	case protocol.ActionNewLineage:
@@ -161,7 +163,7 @@ func lossWithoutNode(m *partition.Map, id partition.NodeID) string {
 		case !c.InSync(id):
 		case len(c.Replicas) == 1 && len(c.Eligible) == 0:
 			onlyReplicas++
-		case len(c.Replicas) <= m.Settings.MinInSync:
+		case len(c.Replicas) <= c.MinInSync:
 			belowMin++
 		}
 	}

@@ -20,7 +20,7 @@ func TestLossWithoutNode(t *testing.T) {
 		"n2 n3":       "no acknowledged write",
 		"n1 n2 n3 n4": "no acknowledged write",
 	} {
-		m := &partition.Map{Settings: partition.Settings{MinInSync: 2}, Partitions: make([]partition.Configuration, 1)}
+		m := &partition.Map{Partitions: []partition.Configuration{{MinInSync: 2}}}
 		for _, n := range strings.Fields(replicas) {
 			m.Partitions[0].Replicas = append(m.Partitions[0].Replicas, partition.Replica{Node: partition.NodeID(n), Store: 1})
 		}
@@ -39,7 +39,7 @@ func TestLossWithoutLastEligibleReplica(t *testing.T) {
 		"n1 n2": "no acknowledged write",
 		"n2":    "no acknowledged write",
 	} {
-		m := &partition.Map{Settings: partition.Settings{MinInSync: 2}, Partitions: make([]partition.Configuration, 1)}
+		m := &partition.Map{Partitions: []partition.Configuration{{MinInSync: 2}}}
 		for _, n := range strings.Fields(eligible) {
 			m.Partitions[0].Eligible = append(m.Partitions[0].Eligible, partition.Replica{Node: partition.NodeID(n), Store: 1})
 		}
@@ -47,8 +47,8 @@ func TestLossWithoutLastEligibleReplica(t *testing.T) {
 			t.Errorf("eligible are %s: got %q, want %q", eligible, got, want)
 		}
 	}
-	m := &partition.Map{Settings: partition.Settings{MinInSync: 2}, Partitions: []partition.Configuration{{
-		Replicas: []partition.Replica{{Node: "n1", Store: 1}}, Eligible: []partition.Replica{{Node: "n2", Store: 1}},
+	m := &partition.Map{Partitions: []partition.Configuration{{
+		MinInSync: 2, Replicas: []partition.Replica{{Node: "n1", Store: 1}}, Eligible: []partition.Replica{{Node: "n2", Store: 1}},
 	}}}
 	if got := lossWithoutNode(m, "n1"); !strings.HasPrefix(got, "no acknowledged write") {
 		t.Errorf("n1 is in sync and n2 eligible: got %q, want no acknowledged write", got)

@@ -30,6 +30,8 @@ type MapRecovery struct {
 	// AccessFrom are the nodes whose users, tokens and roles the coordinators take over, because they have lost
 	// theirs. Most nodes have the same.
 	AccessFrom []partition.NodeID `json:"access_from,omitempty"`
+	// Settings are those after the recovery: the newest that the map or a node has.
+	Settings partition.Settings `json:"settings"`
 
 	Frozen     []partition.ID         `json:"frozen"`     // the partitions whose nodes have a newer configuration than the map
 	Partitions []MapRecoveryPartition `json:"partitions"` // the partitions whose replicas change, or that may lose data
@@ -53,7 +55,7 @@ type MapRecoveryPartition struct {
 func (c *Commands) previewMapRecovery(lost []partition.NodeID) MapRecovery {
 	m, frozen := c.FSM.Map(), c.FSM.FrozenMap()
 	out := MapRecovery{
-		Behind: frozen.IsFrozen(), Version: m.Version,
+		Behind: frozen.IsFrozen(), Version: m.Version, Settings: m.Settings,
 		Reported: []partition.NodeID{}, Missing: []partition.NodeID{}, UnapprovedNodes: []partition.NodeID{}, Waiting: []partition.NodeID{},
 		Lost: append([]partition.NodeID{}, lost...), Frozen: []partition.ID{}, Partitions: []MapRecoveryPartition{},
 	}
@@ -77,7 +79,7 @@ func (c *Commands) previewMapRecovery(lost []partition.NodeID) MapRecovery {
 		out.Problem = err.Error()
 		return out
 	}
-	out.ReportsRevision, out.Missing = plan.ReportsRevision, plan.MissingNodes
+	out.ReportsRevision, out.Missing, out.Settings = plan.ReportsRevision, plan.MissingNodes, plan.Settings
 	out.UnapprovedNodes = append(out.UnapprovedNodes, plan.UnapprovedNodes...)
 	for i := range plan.Partitions {
 		p := &plan.Partitions[i]

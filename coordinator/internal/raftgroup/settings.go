@@ -6,6 +6,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/state"
 	"github.com/holdfast-io/holdfast/partition"
@@ -15,7 +16,7 @@ import (
 func SettingsWithDefaults(s partition.Settings) partition.Settings {
 	s.Partitions = cmp.Or(s.Partitions, 256)
 	s.ReplicationFactor = cmp.Or(s.ReplicationFactor, 3)
-	s.MinInSync = cmp.Or(s.MinInSync, s.ReplicationFactor/2+1)
+	s.MinInSync, s.FixedMinInSync = cmp.Or(s.MinInSync, partition.Majority(s.ReplicationFactor)), s.MinInSync != 0
 	s.ExpectNodes = cmp.Or(s.ExpectNodes, s.ReplicationFactor)
 	return s
 }
@@ -48,7 +49,7 @@ func (mb *Member) createCluster() bool {
 }
 
 // saveClusterSettings waits until this member has applied the cluster's creation, and writes the
-// settings to member.json. It stops the coordinator if the configured settings differ.
+// settings to member.json. It stops the coordinator if a configured setting differs that cannot change.
 func (mb *Member) saveClusterSettings() {
 	for next := mb.fsm.NextMap(); mb.fsm.Map().ClusterID == ""; next = mb.fsm.NextMap() {
 		select {
@@ -57,6 +58,7 @@ func (mb *Member) saveClusterSettings() {
 		case <-next:
 		}
 	}
+	mb.scope.Go(mb.warnOfIgnoredSettings)
 	m := mb.fsm.Map()
 	if mb.dir.record().ClusterID == m.ClusterID {
 		return
@@ -69,6 +71,25 @@ func (mb *Member) saveClusterSettings() {
 	}
 	if err != nil {
 		mb.scope.Fail(err)
+	}
+}
+
+// ignoredSettingsDelay is the time in which a member that starts catches up with the leader's log.
+const ignoredSettingsDelay = 3 * time.Second
+
+// warnOfIgnoredSettings logs the configured settings that differ from the cluster's present ones. An operator
+// may have edited the flags, and expects an effect.
+func (mb *Member) warnOfIgnoredSettings() {
+	for mb.scope.WaitTick(ignoredSettingsDelay) {
+		if mb.Ready() != nil {
+			continue
+		}
+		given, is := mb.config.Settings, mb.fsm.Map().Settings
+		if cmp.Or(given.ReplicationFactor, is.ReplicationFactor) != is.ReplicationFactor || cmp.Or(given.MinInSync, is.MinInSync) != is.MinInSync {
+			mb.log.Warn("replication-factor and min-in-sync ignored: they count only when the cluster is created; holdfast settings set changes them",
+				"replication_factor", is.ReplicationFactor, "min_in_sync", is.MinInSync)
+		}
+		return
 	}
 }
 
@@ -88,21 +109,11 @@ func (d *directory) checkSettings(m memberRecord) error {
 }
 
 // compareSettings returns an error that names every given setting which differs from the stored
-// one. A zero value is not given.
+// one, and cannot change. A zero value is not given.
 func compareSettings(given, stored partition.Settings, application, storedApplication string) error {
 	var errs []error
-	for _, f := range []struct {
-		name          string
-		given, stored int
-	}{
-		{"partitions", given.Partitions, stored.Partitions},
-		{"replication-factor", given.ReplicationFactor, stored.ReplicationFactor},
-		{"min-in-sync", given.MinInSync, stored.MinInSync},
-		{"expect-nodes", given.ExpectNodes, stored.ExpectNodes},
-	} {
-		if f.given != 0 && f.given != f.stored {
-			errs = append(errs, fmt.Errorf("%s is %d, but the cluster was created with %d", f.name, f.given, f.stored))
-		}
+	if given.Partitions != 0 && given.Partitions != stored.Partitions {
+		errs = append(errs, fmt.Errorf("partitions is %d, but the cluster was created with %d", given.Partitions, stored.Partitions))
 	}
 	if given.Ephemeral && !stored.Ephemeral {
 		errs = append(errs, errors.New("ephemeral is set, but the cluster was created without it"))

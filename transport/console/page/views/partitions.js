@@ -28,12 +28,12 @@ function locate(key, partitions) {
 // rowsOf joins the map, the nodes' states, the moves and the load. A replica on a dead node does not count, even if the map
 // still has it: without coordinators, the map cannot change.
 function rowsOf(map, status, live, load) {
-  const { replication_factor: wanted, min_in_sync: needed } = status.cluster.settings;
+  const wanted = status.cluster.settings.replication_factor;
   const moves = new Map(status.moves.map((m) => [m.partition, m]));
   return map.partitions.map((p) => {
     const inSync = p.replicas.filter((id) => live.has(id)), move = moves.get(p.id);
     let state = move ? 'moving' : 'sync';
-    if (inSync.length < wanted) state = inSync.length < needed ? 'blocked' : 'few';
+    if (inSync.length < wanted) state = inSync.length < p.min_in_sync ? 'blocked' : 'few';
     if (!live.has(p.primary)) state = 'none';
     return { ...p, inSync, move, state, keys: load?.keys[p.id], bytes: load?.bytes[p.id], requests: load?.requests[p.id] };
   });

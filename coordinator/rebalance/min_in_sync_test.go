@@ -1,0 +1,71 @@
+package rebalance
+
+import (
+	"testing"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/liveness"
+	"github.com/holdfast-io/holdfast/coordinator/state"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+)
+
+func (w *testCluster) changeSettings(change partition.SettingsChange) {
+	if r := w.apply(state.ChangeSettings{Change: change}); r.Err != nil {
+		w.t.Fatal(r.Err)
+	}
+}
+
+func (w *testCluster) progress() mapjson.Settings {
+	return mapjson.SettingsOf(w.m.Map(), func(*partition.Node) uint64 { return 0 })
+}
+
+// On the way up the copies come before min-in-sync, and on the way down after it.
+func TestCopiesAndMinInSyncKeepTheirOrder(t *testing.T) {
+	t.Parallel()
+	w := newTestCluster(t, 3, partition.Settings{Partitions: 8, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 1})
+	for _, factor := range []int{3, 1} {
+		w.changeSettings(partition.SettingsChange{ReplicationFactor: &factor})
+		for range 600 {
+			w.run(100 * time.Millisecond)
+			for _, c := range w.m.Map().Partitions {
+				if c.MinInSync == 2 && len(c.Replicas) < 3 {
+					t.Fatalf("factor %d: got %+v, want min-in-sync 2 only with three replicas", factor, c)
+				}
+			}
+		}
+		if p := w.progress(); p.TooFewReplicas+p.TooManyReplicas+p.OtherMinInSync > 0 {
+			t.Fatalf("factor %d: got %+v, want no partition left", factor, p)
+		}
+	}
+}
+
+func TestMinInSyncChangesInBatches(t *testing.T) {
+	t.Parallel()
+	w := newTestCluster(t, 3, threeReplicas(2048))
+	w.apply(state.SetRebalance{Change: partition.RebalanceChange{Paused: new(true)}})
+	w.changeSettings(partition.SettingsChange{MinInSync: new(3)})
+	for _, want := range []int{1048, 48, 0} {
+		if w.tick(); w.progress().OtherMinInSync != want {
+			t.Fatalf("got %+v, want %d partitions with another min-in-sync", w.progress(), want)
+		}
+	}
+}
+
+func TestEligibleReplicasStayWhilePrimaryIsAway(t *testing.T) {
+	t.Parallel()
+	w := newTestCluster(t, 3, threeReplicas(1))
+	for i := range 3 {
+		w.suspect(nodeID(i + 1))
+	}
+	w.changeSettings(partition.SettingsChange{MinInSync: new(1)})
+	w.run(time.Second)
+	if c := w.m.Map().Partitions[0]; len(c.Eligible) != 1 {
+		t.Fatalf("got %+v, want an eligible replica", c)
+	}
+	w.health[nodeID(3)] = liveness.Health{State: liveness.Live}
+	w.run(time.Second)
+	if c := w.m.Map().Partitions[0]; c.MinInSync != 1 {
+		t.Fatalf("got %+v, want min-in-sync 1", c)
+	}
+}

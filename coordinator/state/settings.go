@@ -1,0 +1,97 @@
+package state
+
+import (
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// ChangeSettings changes some of the cluster's settings, and keeps the others as they are when it is
+// applied. It changes no partition: moves add and remove replicas, and AdjustMinInSync follows.
+type ChangeSettings struct {
+	Change partition.SettingsChange
+}
+
+// AdjustMinInSync gives partitions the min-in-sync that the settings have when the command is applied. It
+// skips those for which CanAdjustMinInSync is false, so it may come late or twice.
+type AdjustMinInSync struct {
+	Partitions []partition.ID // at most MaxAdjustedPartitions
+}
+
+// MaxAdjustedPartitions limits the partitions of an AdjustMinInSync. Each replica of each of them writes
+// its new epoch to disk.
+const MaxAdjustedPartitions = 1000
+
+func (t *txn) changeSettings(c ChangeSettings) error {
+	next, err := c.Change.ApplyTo(t.old.Settings)
+	if err != nil {
+		return fmt.Errorf("%w: %w", ErrInvalid, err)
+	}
+	if active := t.old.ActiveNodes(); t.old.Placed() && next.ReplicationFactor > max(active, t.old.Settings.ReplicationFactor) {
+		return fmt.Errorf("%w: replication factor %d needs as many active nodes, and the cluster has %d; start more nodes first", ErrInvalid, next.ReplicationFactor, active)
+	}
+	if next != t.old.Settings {
+		t.settings = &next
+	}
+	return nil
+}
+
+// CanAdjustMinInSync reports whether a partition has another min-in-sync than the settings, and may get
+// theirs now. A higher one needs as many in-sync replicas (rule C10).
+func CanAdjustMinInSync(c *partition.Configuration, s *partition.Settings) bool {
+	return s.MinInSync < c.MinInSync || s.MinInSync > c.MinInSync && len(c.Replicas) >= s.MinInSync
+}
+
+func (t *txn) adjustMinInSync(c AdjustMinInSync) {
+	for _, id := range c.Partitions {
+		if cur, placed := t.partition(id); placed && CanAdjustMinInSync(cur, &t.old.Settings) {
+			next := *cur
+			next.Epoch, next.MinInSync = cur.Epoch+1, t.old.Settings.MinInSync
+			if len(next.Replicas) >= next.MinInSync {
+				next.Eligible = nil // commits go on without them (rule C5)
+			}
+			t.setPartition(next)
+		}
+	}
+}
+
+// planSettings returns the settings of the recovered map: the newest that a node has reported. With those of
+// the backup, the rebalancer would undo the changes since, and delete replicas. The flags of recreated
+// coordinators count only if no node knows the settings.
+func (v *recoveryPlanner) planSettings() partition.Settings {
+	newest, areFlags := v.old.Settings, v.bookkeeping.Recreated && !v.old.Placed()
+	for _, r := range v.reports {
+		s := r.Settings
+		s.Partitions, s.Ephemeral = newest.Partitions, newest.Ephemeral
+		if s.Validate() == nil && (areFlags || s.Revision > newest.Revision) {
+			newest, areFlags = s, false
+		}
+	}
+	return newest
+}
+
+// describeSettings names the settings that differ.
+func describeSettings(old, next partition.Settings) string {
+	minInSync := func(s partition.Settings) string {
+		if s.FixedMinInSync {
+			return strconv.Itoa(s.MinInSync)
+		}
+		return strconv.Itoa(s.MinInSync) + " (the majority)"
+	}
+	return strings.Join(describeChanges([][3]string{
+		{"Replication factor", strconv.Itoa(old.ReplicationFactor), strconv.Itoa(next.ReplicationFactor)},
+		{"Min-in-sync", minInSync(old), minInSync(next)},
+		{"Expected nodes", strconv.Itoa(old.ExpectNodes), strconv.Itoa(next.ExpectNodes)},
+	}), ". ")
+}
+
+// adjustMinInSync records the command that gives the last partitions the min-in-sync of the settings.
+func (n *narrator) adjustMinInSync() {
+	want := n.next.Settings.MinInSync
+	if !slices.ContainsFunc(n.next.Partitions, func(c partition.Configuration) bool { return c.MinInSync != want }) {
+		n.say(Event{Kind: "setting", Subject: "cluster", Text: fmt.Sprintf("All partitions have min-in-sync %d", want)})
+	}
+}

@@ -1,0 +1,71 @@
+package simulation
+
+import (
+	"github.com/holdfast-io/holdfast/coordinator/state"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// maxFactor is the highest replication factor of a schedule.
+const maxFactor = 5
+
+// changeSettings changes the replication factor, min-in-sync, or both. The coordinators refuse some of the
+// values.
+func (w *world) changeSettings() {
+	m := w.raft.machine.Map()
+	if !m.Placed() {
+		return
+	}
+	var change partition.SettingsChange
+	factor := m.Settings.ReplicationFactor
+	if w.chance(0.6) {
+		factor = 1 + w.pick(min(maxFactor, len(m.Nodes)))
+		change.ReplicationFactor = &factor
+	}
+	if change.ReplicationFactor == nil || w.chance(0.3) {
+		change.MinInSync = new(w.pick(factor + 1)) // 0 is partition.FollowMajority
+	}
+	w.coverage[faultSettings]++
+	w.runAdminCommand(state.ChangeSettings{Change: change})
+}
+
+// replicationFactor returns the factor that the map has now. world.settings has that of the creation.
+func (w *world) replicationFactor() int { return w.raft.machine.Map().Settings.ReplicationFactor }
+
+// checkMinInSyncChange checks a partition's next configuration (rule C10). After a recovery of the map, any number
+// of the lost history may come back.
+func (w *world) checkMinInSyncChange(old, now *partition.Configuration, recovers bool) {
+	w.lowestMinInSync = min(w.lowestMinInSync, now.MinInSync)
+	switch want := w.raft.machine.Map().Settings.MinInSync; {
+	case now.MinInSync == old.MinInSync || recovers:
+	case now.MinInSync != want:
+		w.fail("%s gets min-in-sync %d, want %d as in the settings", now.ID, now.MinInSync, want)
+	case now.MinInSync < old.MinInSync:
+		w.coverage[minInSyncLowered]++
+	case len(now.Replicas) < now.MinInSync:
+		w.fail("min-in-sync rises with too few replicas: %s", describeConfiguration(now))
+	default:
+		w.coverage[minInSyncRaised]++
+	}
+}
+
+// checkRecoveredSettings checks that a recovered map does not undo a change that a node has stored.
+func (w *world) checkRecoveredSettings(m *partition.Map) {
+	for _, n := range w.nodes {
+		if known, ok := m.Node(n.id); ok && known.Store == n.disk.store && n.disk.settings.Revision > m.Settings.Revision {
+			w.fail("the recovered map has the settings %+v, but %s has %+v", m.Settings, n.id, n.disk.settings)
+		}
+	}
+}
+
+// checkSettingsFollowed checks at the end that partitions with all their replicas have the min-in-sync of the
+// settings, and no replica too many.
+func (w *world) checkSettingsFollowed() {
+	m := w.raft.machine.Map()
+	for i := range m.Partitions {
+		c := &m.Partitions[i]
+		isSettled := len(c.Replicas) >= m.Settings.ReplicationFactor && w.now > w.configuredAt[c.ID].add(replacementTime) && !w.mapNamesMissingProcess
+		if _, moving := m.Move(c.ID); isSettled && (c.MinInSync != m.Settings.MinInSync || !moving && w.profile.rebalancing && len(c.Replicas) > m.Settings.ReplicationFactor) {
+			w.fail("SETTINGS NOT FOLLOWED: %+v: %s", m.Settings, w.describePartition(c.ID))
+		}
+	}
+}

@@ -1,0 +1,83 @@
+package partition
+
+import (
+	"errors"
+	"fmt"
+	"math"
+)
+
+// Settings are the settings of a cluster. A SettingsChange changes some of them. The others are fixed
+// when the cluster is created.
+type Settings struct {
+	Partitions        int `json:"partitions"`         // a power of two, at most MaxPartitions
+	ReplicationFactor int `json:"replication_factor"` // the replicas of each partition
+	// MinInSync is the min-in-sync that the coordinators give to each partition. It decides no commit:
+	// Configuration.MinInSync does.
+	MinInSync   int `json:"min_in_sync"`
+	ExpectNodes int `json:"expect_nodes"` // the nodes that must have joined before the first placement
+	// Ephemeral means that the servers keep their data in memory, or have none. A server that has
+	// ended, or was cut off for longer than its lease, is removed from the map. A partition that
+	// has lost all replicas starts empty on other servers.
+	Ephemeral bool `json:"ephemeral,omitempty"`
+	// KeyHash maps keys to hash slots. Programs that do not know it refuse the cluster.
+	KeyHash KeyHash `json:"key_hash"`
+	// FixedMinInSync means that an operator has chosen MinInSync. Otherwise MinInSync follows the
+	// replication factor, as its majority.
+	FixedMinInSync bool `json:"fixed_min_in_sync,omitempty"`
+	// Revision counts the changes. Restored coordinators take the highest one that a node reports.
+	Revision uint64 `json:"revision,omitempty"`
+}
+
+// Majority returns the smallest number of replicas that is more than half of them.
+func Majority(replicas int) int { return replicas/2 + 1 }
+
+// FollowMajority, as SettingsChange.MinInSync, makes min-in-sync follow the replication factor again.
+const FollowMajority = 0
+
+// SettingsChange changes some settings. A nil field keeps its setting, so that concurrent changes of
+// different settings do not undo each other.
+type SettingsChange struct {
+	ReplicationFactor *int `json:"replication_factor,omitempty"`
+	MinInSync         *int `json:"min_in_sync,omitempty"` // a number, or FollowMajority
+	ExpectNodes       *int `json:"expect_nodes,omitempty"`
+}
+
+// ApplyTo returns s with the change applied. Unless the change names them, min-in-sync follows the
+// replication factor if it is not fixed, and expect-nodes rises to the replication factor. The error
+// reports all faults of the result.
+func (c SettingsChange) ApplyTo(s Settings) (Settings, error) {
+	next := s
+	setIfGiven(&next.ReplicationFactor, c.ReplicationFactor)
+	if c.MinInSync != nil {
+		next.MinInSync, next.FixedMinInSync = *c.MinInSync, *c.MinInSync != FollowMajority
+	}
+	if !next.FixedMinInSync {
+		next.MinInSync = Majority(max(1, next.ReplicationFactor))
+	}
+	next.ExpectNodes = max(next.ExpectNodes, next.ReplicationFactor)
+	setIfGiven(&next.ExpectNodes, c.ExpectNodes)
+	if next != s {
+		next.Revision++
+	}
+	if c.MinInSync == nil && next.ReplicationFactor >= 1 && next.MinInSync > next.ReplicationFactor {
+		return next, fmt.Errorf("replication factor %d is below min-in-sync %d, which was set by hand: lower min-in-sync first", next.ReplicationFactor, next.MinInSync)
+	}
+	return next, next.Validate()
+}
+
+// Validate reports all faults of the settings in one error.
+func (s Settings) Validate() error {
+	var faults []error
+	check := func(ok bool, format string, args ...any) {
+		if !ok {
+			faults = append(faults, fmt.Errorf(format, args...))
+		}
+	}
+	check(s.Partitions >= 1 && s.Partitions <= MaxPartitions, "%d partitions: want a power of two, 1 to %d", s.Partitions, MaxPartitions)
+	check(s.KeyHash == CRC16, "%v: this program only knows %v", s.KeyHash, CRC16)
+	check(s.ReplicationFactor >= 1, "replication factor %d: want 1 or more", s.ReplicationFactor)
+	check(s.MinInSync >= 1 && s.MinInSync <= s.ReplicationFactor, "min-in-sync %d: want 1 to the replication factor, %d", s.MinInSync, s.ReplicationFactor)
+	check(s.ExpectNodes >= s.ReplicationFactor, "expect-nodes %d: want the replication factor, %d, or more", s.ExpectNodes, s.ReplicationFactor)
+	check(s.ExpectNodes <= math.MaxInt32, "expect-nodes %d: want at most %d", s.ExpectNodes, math.MaxInt32)
+	return errors.Join(faults...)
+}
