@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/partition"
@@ -26,6 +27,9 @@ func (w *world) acknowledge(p *process, id partition.ID, a attempt) {
 	w.trace.add("%s acknowledges a write of key %d of %v in epoch %d", p.name, a.key, id, a.sequence>>32)
 	if w.kind.ephemeral && a.lineage != a.newestLineage {
 		w.report("%s acknowledges a write of %v that began after the partition had started empty", p.name, id)
+	}
+	if conf, _ := p.client.Map().Partition(id); a.copies < min(a.minInSync, conf.MinInSync) {
+		w.report("%s acknowledges a write of %v that it has sent to %d replicas, want %d", p.name, id, a.copies, a.minInSync)
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -73,7 +77,7 @@ func (d *disk) missing(id partition.ID, want map[int]uint64) string {
 	return ""
 }
 
-// checkReplicas checks that every in-sync replica has every acknowledged write.
+// checkReplicas checks that every in-sync and eligible replica has every acknowledged write.
 func (w *world) checkReplicas(when string) {
 	for id := range partition.ID(partitions) {
 		acked := w.ackedBefore(id, time.Now().Add(time.Second))
@@ -82,7 +86,7 @@ func (w *world) checkReplicas(when string) {
 		if !placed || w.c.isFrozen() {
 			continue
 		}
-		for _, r := range conf.Replicas {
+		for _, r := range slices.Concat(conf.Replicas, conf.Eligible) {
 			w.mu.Lock()
 			d := w.disks[r.Node]
 			w.mu.Unlock()
@@ -90,7 +94,7 @@ func (w *world) checkReplicas(when string) {
 				continue // the disk is lost, and the coordinators do not know it yet
 			}
 			if lacks := d.missing(id, acked); lacks != "" && w.c.currentMap() == m {
-				w.report("%s: %s is in sync for %v in epoch %d (%v), but lacks %s", when, r.Node, id, conf.Epoch, partition.NodeIDs(conf.Replicas), lacks)
+				w.report("%s: %s is in sync or eligible for %v in epoch %d (%v), but lacks %s", when, r.Node, id, conf.Epoch, partition.NodeIDs(conf.Replicas), lacks)
 			}
 		}
 	}
@@ -109,7 +113,8 @@ func (w *world) checkDrop(ctx context.Context, p *process, id partition.ID, line
 	if w.c.reliesOn(p.id, p.disk.store, id) {
 		w.report("%s deletes %v, which it has reported to coordinators that went back to an old map", p.id, id)
 	}
-	conf, _ := p.client.Map().Partition(id)
+	m := p.client.Map()
+	conf, _ := m.Partition(id)
 	if ctx.Err() != nil {
 		return // the conditions were met when the hook began
 	}
@@ -123,7 +128,7 @@ func (w *world) checkDrop(ctx context.Context, p *process, id partition.ID, line
 			copies++ // an in-sync replica may have failed since, which this process does not know yet
 		}
 	}
-	if copies < w.settings.ReplicationFactor {
+	if copies < m.Settings.ReplicationFactor {
 		w.report("%s deletes %v, and there are only %d other copies", p.id, id, copies)
 	}
 }

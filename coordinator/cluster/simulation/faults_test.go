@@ -26,6 +26,32 @@ func (w *world) cancelMove(d dice) {
 	}
 }
 
+// changeSettings changes the replication factor, or min-in-sync. The coordinators refuse some of the values.
+func (w *world) changeSettings(d dice) {
+	change := partition.SettingsChange{MinInSync: new(d.IntN(4))}
+	if d.oneIn(2) {
+		change = partition.SettingsChange{ReplicationFactor: new(w.kind.drawFactor(d))}
+	}
+	w.c.apply(state.ChangeSettings{Change: change})
+}
+
+// followSettings does what the rebalancer does after a change of the settings.
+func (w *world) followSettings(d dice) {
+	m := w.c.currentMap()
+	for _, conf := range m.Partitions {
+		_, moving := m.Move(conf.ID)
+		switch {
+		case state.CanAdjustMinInSync(&conf, &m.Settings):
+			w.c.apply(state.AdjustMinInSync{Partitions: []partition.ID{conf.ID}})
+		case moving:
+		case len(conf.Replicas) > m.Settings.ReplicationFactor:
+			w.c.apply(state.BeginMoves{Version: m.Version, Moves: []partition.Move{{Partition: conf.ID, From: pick(d, conf.Replicas).Node}}})
+		default:
+			w.addReplica(d, m, &conf)
+		}
+	}
+}
+
 // suspect removes a node from the in-sync replicas, although it runs.
 func (w *world) suspect(d dice) { w.removeFromReplicas(pick(d, w.nodes())) }
 
@@ -197,6 +223,7 @@ func (w *world) operate(d dice) {
 	for _, conf := range m.Partitions {
 		w.givePrimary(d, &conf, live)
 	}
+	w.followSettings(d)
 }
 
 func (w *world) givePrimary(d dice, conf *partition.Configuration, live []partition.NodeID) {
@@ -240,7 +267,7 @@ func (c *coordinators) isConnected(n *partition.Node) bool {
 
 // addReplica adds a replica of a partition that has too few.
 func (w *world) addReplica(d dice, m *partition.Map, conf *partition.Configuration) {
-	if len(conf.Replicas)+len(conf.Learners) >= w.settings.ReplicationFactor {
+	if len(conf.Replicas)+len(conf.Learners) >= m.Settings.ReplicationFactor {
 		return
 	}
 	if v, moving := m.Move(conf.ID); moving && !conf.Contains(v.To) { // the incoming node has restarted

@@ -208,6 +208,8 @@ type attempt struct {
 	lineage       uint32 // the primary's map has this lineage
 	newestLineage uint32 // the coordinators' map has this lineage
 	isAlone       bool   // the primary's map has no other in-sync replica
+	copies        int    // the primary and its targets
+	minInSync     int    // the number of the write's epoch
 }
 
 // write writes a key as the primary.
@@ -223,6 +225,7 @@ func (p *process) write(d dice, id partition.ID) (last attempt, err error) {
 		defer p.use(id)()
 		last = attempt{began: time.Now(), key: key, sequence: w.Sequence, lineage: w.Partition.Configuration.Lineage}
 		last.isAlone = len(w.Partition.Configuration.Replicas) == 1
+		last.copies, last.minInSync = 1+len(w.Targets()), w.Partition.Configuration.MinInSync
 		if newest, placed := p.w.c.currentMap().Partition(id); placed {
 			last.newestLineage = newest.Lineage
 		}

@@ -107,10 +107,7 @@ func runSchedule(t *testing.T, k kind, s seed) (events []event, c counts) {
 	var violations []string
 	synctest.Test(t, func(t *testing.T) {
 		d := s.dice("settings")
-		factor := 2 + d.IntN(2)
-		if k.ephemeral {
-			factor = 1 + d.IntN(3)
-		}
+		factor := k.drawFactor(d)
 		minInSync := 1
 		if k.ephemeral && k.endsLeases && !d.oneIn(3) {
 			minInSync = factor/2 + 1
@@ -143,6 +140,9 @@ func (w *world) run() {
 	faults := []func(dice){w.move, w.move, w.move, w.move, w.cancelMove, w.suspect, w.suspect, w.delayMaps, w.delayMaps, w.restart, w.replace, w.changeLeader}
 	if w.kind.endsLeases {
 		faults = []func(dice){w.move, w.suspect, w.delayMaps, w.restart, w.replace, w.changeLeader, w.isolate, w.isolate, w.isolate, w.cutLinks, w.delayAnswers, w.disturbCoordinators}
+	}
+	if w.seed.dice("changing settings").oneIn(2) {
+		faults = append(faults, w.changeSettings)
 	}
 	d := w.seed.dice("faults")
 	for range 150 {
@@ -223,7 +223,7 @@ func (w *world) findUnhealthy() string {
 	m := w.c.currentMap()
 	for id := range partition.ID(partitions) {
 		conf, _ := m.Partition(id)
-		if conf.Primary == "" || len(conf.Replicas) < w.settings.ReplicationFactor {
+		if conf.Primary == "" || len(conf.Replicas) < m.Settings.ReplicationFactor || conf.MinInSync != m.Settings.MinInSync {
 			if !w.kind.ephemeral {
 				w.addReplica(w.seed.dice("repair"), m, conf)
 			}

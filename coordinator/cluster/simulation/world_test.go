@@ -29,6 +29,14 @@ type kind struct {
 	isIdle     bool // no client writes
 }
 
+// drawFactor draws a replication factor.
+func (k kind) drawFactor(d dice) int {
+	if k.ephemeral {
+		return 1 + d.IntN(3)
+	}
+	return 2 + d.IntN(2)
+}
+
 // counts say how much a schedule has tested.
 type counts struct{ writes, drops, ownerships int }
 
@@ -38,7 +46,7 @@ type world struct {
 	kind     kind
 	seed     seed
 	trace    *trace
-	settings partition.Settings
+	settings partition.Settings // the cluster is created with these settings
 	c        *coordinators
 	ctx      context.Context // the context ends with the schedule
 	wg       sync.WaitGroup
