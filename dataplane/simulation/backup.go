@@ -10,8 +10,13 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 )
 
-// backupInterval is the mean time between two attempts to find an instant, while faults are injected.
-const backupInterval = 700 * time.Millisecond
+const (
+	// backupInterval is the mean time between two attempts to find an instant, while faults are injected.
+	backupInterval = 700 * time.Millisecond
+	// slowHolds is the share of requests that a node handles late, while the driver's timer is as late. The
+	// driver's timeout would otherwise hide a hold that has ended.
+	slowHolds = 0.15
+)
 
 var (
 	errNoDriver = errors.New("the node that is to drive the hold does not serve")
@@ -44,7 +49,7 @@ func (w *world) findInstant(done func(error)) {
 		done(errNoDriver)
 		return
 	}
-	began := w.coverage[entriesCommitted]
+	var began uint64
 	attempt, requests := hold.Begin(w.random.Uint64(), p.currentMap)
 	var send func([]hold.Request)
 	send = func(requests []hold.Request) {
@@ -61,7 +66,10 @@ func (w *world) findInstant(done func(error)) {
 		}
 		done(err)
 	}
-	p.later(0, func() { send(requests) })
+	p.later(0, func() { // a paused driver begins later, with its old map
+		began = w.coverage[entriesCommitted]
+		send(requests)
+	})
 }
 
 // askToHold sends a request, and calls reply once: with the answers, or after the timeout.
@@ -77,13 +85,18 @@ func (p *process) askToHold(q hold.Request, reply func([]hold.Answer, error)) {
 	if q.To == p.n.id {
 		to, carry = p.n.index, func(_, _ int, arrive func()) { arrive() }
 	}
-	p.later(q.Timeout(), func() { once(nil, errNoAnswer) })
+	timeout, delay := q.Timeout(), time.Duration(0)
+	if !w.healed && w.chance(slowHolds) {
+		delay = w.between(0, 5*replica.MaxHold)
+		timeout += delay
+	}
+	p.later(timeout, func() { once(nil, errNoAnswer) })
 	carry(p.n.index, to, func() {
 		if !w.nodes[to].up {
 			return
 		}
 		other := w.nodes[to].process
-		other.later(0, func() {
+		other.later(delay, func() {
 			answers := other.answerHold(&q)
 			carry(to, p.n.index, func() { p.later(0, func() { once(answers, nil) }) })
 		})
