@@ -342,3 +342,22 @@ func TestLongestHoldIsMeasured(t *testing.T) {
 		}
 	})
 }
+
+func TestCaptureGivesUpIfOnlyEntriesArrive(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 1, 1)
+		c.fill(6)
+		var hasBegun atomic.Bool
+		call := func(ctx context.Context, request []byte) ([]byte, error) {
+			reply, err := c.node("n1").captures.Call(ctx, request)
+			if len(reply) > 1<<10 && hasBegun.Swap(true) {
+				return nil, io.ErrUnexpectedEOF
+			}
+			return reply, err
+		}
+		if _, err := capture.Run(t.Context(), call, capture.Options{Rate: 1 << 20}, func(capture.Piece) error { return nil }); !errors.Is(err, io.ErrUnexpectedEOF) {
+			t.Errorf("got %v, want %v", err, io.ErrUnexpectedEOF)
+		}
+	})
+}

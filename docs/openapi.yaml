@@ -817,7 +817,7 @@ paths:
             application/octet-stream:
               schema: { type: string, format: binary }
         "400":
-          description: The request is malformed, of another version, or for another cluster.
+          description: The request is malformed, of a level that the node does not know, or for another cluster.
           headers: *serverHeaders
           content: { application/problem+json: { schema: { $ref: "#/components/schemas/Problem", properties: { code: { enum: [bad-body] } } } } }
         "408": { $ref: "#/components/responses/RequestTimeout" }

@@ -21,7 +21,8 @@ import (
 // fakeNode has one partition, whose snapshots have three chunks that are not valid.
 type fakeNode struct {
 	Node
-	open int
+	open  int
+	stall chan struct{} // if this is set, a snapshot begins when the channel is closed
 }
 
 func (*fakeNode) Self() partition.NodeID { return "n1" }
@@ -31,6 +32,9 @@ func (*fakeNode) Map() *partition.Map {
 }
 
 func (n *fakeNode) Snapshot(partition.ID) (Snapshot, error) {
+	if n.stall != nil {
+		<-n.stall
+	}
 	n.open++
 	return &fakeSnapshot{node: n}, nil
 }
@@ -90,10 +94,25 @@ func TestOpenSnapshotsAreLimited(t *testing.T) {
 	})
 }
 
-func TestRequestOfOtherClusterOrVersionIsRefused(t *testing.T) {
+func TestStalledDiskIsFailureOfNode(t *testing.T) {
 	t.Parallel()
-	newer := (&request{kind: kindLayout}).encode()
-	newer[1]++
+	synctest.Test(t, func(t *testing.T) {
+		n := &fakeNode{stall: make(chan struct{})}
+		s := NewServer(n)
+		b, _ := s.Call(t.Context(), (&request{kind: kindPiece}).encode())
+		if _, err := decodeReply(b); !isNodeError(err) {
+			t.Errorf("got %v, want an error after which Run asks another replica", err)
+		}
+		close(n.stall)
+		if s.Close(); n.open != 0 {
+			t.Errorf("%d snapshots are open after Close", n.open)
+		}
+	})
+}
+
+func TestRequestOfOtherClusterOrLevelIsRefused(t *testing.T) {
+	t.Parallel()
+	newer := []byte("\x82\x09\x030.9\x01\x00\x00")
 	for _, q := range [][]byte{nil, newer, (&request{kind: kindLayout, cluster: "two"}).encode()} {
 		if _, err := NewServer(&fakeNode{}).Call(t.Context(), q); !errors.Is(err, ErrRefused) {
 			t.Errorf("request %x: got %v, want %v", q, err, ErrRefused)

@@ -95,11 +95,12 @@ func isNodeError(err error) bool {
 }
 
 // noteFailure records that a request for a partition has failed. The run ends if that has gone on for too long.
-func (r *run) noteFailure(c *partitionCopy, from *source, err error) {
-	if c.failingSince.IsZero() {
-		c.failingSince = time.Now()
+// since is the time of the first failure in a row, or zero.
+func (r *run) noteFailure(c *partitionCopy, since *time.Time, from *source, err error) {
+	if since.IsZero() {
+		*since = time.Now()
 	}
-	if time.Since(c.failingSince) >= patience {
+	if time.Since(*since) >= patience {
 		r.stop(fmt.Errorf("no replica of %s could be read for %v; the last attempt was at node %q: %w", c.id, patience, from.node, err))
 	}
 }

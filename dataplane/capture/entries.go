@@ -157,7 +157,7 @@ func (c *partitionCopy) noteBehind() {
 
 func (r *run) failFollow(c *partitionCopy, s *source, err error, triesAnother bool) {
 	c.noteBehind()
-	if r.noteFailure(c, s, err); triesAnother {
+	if r.noteFailure(c, &c.failingSince, s, err); triesAnother {
 		r.chooseNext(c)
 	}
 }

@@ -2,7 +2,6 @@ package capture
 
 import (
 	"errors"
-	"fmt"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/codec"
@@ -11,9 +10,6 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/wire"
 	"github.com/holdfast-io/holdfast/partition"
 )
-
-// protocolVersion is the second byte of a request. The reply has the form of the same version.
-const protocolVersion = 1
 
 // MaxRequestBytes limits the request of a Call. A poll of 65,536 partitions fits.
 const MaxRequestBytes = 2 << 20
@@ -57,22 +53,24 @@ type request struct {
 	hold hold.Request
 }
 
+// encode returns the request, which begins with the level of its form. The reply has the form of the same level.
 func (q *request) encode() []byte {
-	w := codec.Walker{Out: []byte{wire.CaptureRequest, protocolVersion}}
+	w := codec.Walker{Out: partition.AppendLevel([]byte{wire.CaptureRequest}, partition.FirstLevel)}
 	q.walk(&w)
 	return w.Out
 }
 
 // decodeRequest returns a request that shares memory with b.
 func decodeRequest(b []byte) (*request, error) {
-	if len(b) < 2 || !wire.IsCapture(b) {
+	if !wire.IsCapture(b) {
 		return nil, errors.New("this is no request of a backup; use holdfast backup create")
 	}
-	if b[1] != protocolVersion {
-		return nil, fmt.Errorf("the request has version %d, and the node knows version %d; use the cluster's version of holdfast", b[1], protocolVersion)
+	_, b, err := partition.ReadLevel(b[1:])
+	if err != nil {
+		return nil, err
 	}
 	var w codec.Walker
-	w.Decode("request of a backup", errMalformed, b[2:])
+	w.Decode("request of a backup", errMalformed, b)
 	q := new(request)
 	q.walk(&w)
 	return q, w.End()

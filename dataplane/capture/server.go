@@ -34,12 +34,19 @@ type Node interface {
 // maxFollowBytes is the size of the entries in a reply, without its last batch.
 const maxFollowBytes = 2 << 20
 
-var errNotReady = errors.New("the node has no partitions yet, or is fenced")
+var (
+	errNotReady = errors.New("the node has no partitions yet, or is fenced")
+	errClosed   = errors.New("the node is closing")
+)
 
 // Server answers the requests of Run on one node. It is safe for concurrent use.
 type Server struct {
 	node     Node
 	sessions sessions
+
+	mu        sync.Mutex // guards isClosed, and the start of goroutines
+	isClosed  bool
+	answering sync.WaitGroup
 }
 
 // NewServer returns a server. Call Close at the end.
@@ -47,8 +54,14 @@ func NewServer(n Node) *Server {
 	return &Server{node: n, sessions: sessions{open: map[uint64]*session{}}}
 }
 
-// Close ends all snapshots.
-func (s *Server) Close() { s.sessions.close() }
+// Close waits for the requests of Call that use the node, and ends all snapshots. No call of Answer may run.
+func (s *Server) Close() {
+	s.mu.Lock()
+	s.isClosed = true
+	s.mu.Unlock()
+	s.answering.Wait()
+	s.sessions.close()
+}
 
 // Call is a Call. It answers a request, or passes the request on to the node that it names.
 func (s *Server) Call(ctx context.Context, request []byte) ([]byte, error) {
@@ -71,13 +84,33 @@ func (s *Server) Call(ctx context.Context, request []byte) ([]byte, error) {
 // ask returns the reply of the node that a request names.
 func (s *Server) ask(ctx context.Context, q *request, timeout time.Duration) []byte {
 	if q.to == "" || q.to == s.node.Self() {
-		return s.answer(q).encode()
+		return s.answerWithin(ctx, q, timeout).encode()
 	}
 	b, err := s.node.Ask(ctx, q.to, q.encode(), q.kind == kindHold, timeout)
 	if err != nil {
 		return failed(fmt.Errorf("node %s gets no answer from it: %w", s.node.Self(), err)).encode()
 	}
 	return b
+}
+
+// answerWithin is answer with a time limit. So the caller asks another replica if this node's disk stalls.
+func (s *Server) answerWithin(ctx context.Context, q *request, timeout time.Duration) *reply {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	replies := make(chan *reply, 1)
+	s.mu.Lock()
+	if s.isClosed {
+		replies <- failed(errClosed)
+	} else {
+		s.answering.Go(func() { replies <- s.answer(q) })
+	}
+	s.mu.Unlock()
+	select {
+	case r := <-replies:
+		return r
+	case <-ctx.Done():
+		return failed(fmt.Errorf("it has not answered in time: %w", ctx.Err()))
+	}
 }
 
 // Answer returns the reply to a request that another node has passed on. It may wait for the disk.

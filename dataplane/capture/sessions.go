@@ -32,7 +32,7 @@ var errNoSession = errors.New("the snapshot has ended, or the node has restarted
 // sessions has the open snapshots of a node. It is safe for concurrent use.
 type sessions struct {
 	mu   sync.Mutex
-	open map[uint64]*session // nil after close
+	open map[uint64]*session
 }
 
 // session is a snapshot that a caller reads piece by piece.
@@ -113,8 +113,6 @@ func (s *sessions) add(id uint64, snapshot Snapshot) (*session, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
-	case s.open == nil:
-		return nil, errors.New("the node is closing")
 	case s.open[id] != nil:
 		return nil, errors.New("an earlier request has begun this snapshot meanwhile")
 	case len(s.open) >= maxSessions:

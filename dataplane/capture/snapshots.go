@@ -35,6 +35,8 @@ type transfer struct {
 	chunks  partitionfile.SnapshotDecoder
 	isAsked bool
 	retryAt time.Time
+	// failingSince is that of the partition, but replies with entries do not clear it: a proxy may let only them pass.
+	failingSince time.Time
 }
 
 // requestPieces begins snapshots, and asks for their next pieces as far as the rate allows.
@@ -70,7 +72,8 @@ func (r *run) takePiece(t *transfer, a *reply, err error) {
 		err = t.decode(a.data)
 	}
 	if err != nil {
-		r.noteFailure(c, t.source, err)
+		r.noteFailure(c, &c.failingSince, t.source, err)
+		r.noteFailure(c, &t.failingSince, t.source, err)
 		if t.retryAt = time.Now().Add(retryPause); isNodeError(err) { // after other errors the node still has the piece
 			t.source.failedAt = time.Now()
 			r.restart(c, fmt.Errorf("snapshot of node %q: %w", t.source.node, err))
@@ -82,7 +85,7 @@ func (r *run) takePiece(t *transfer, a *reply, err error) {
 	if t.pieces++; t.pieces == 1 {
 		_, c.at.Lineage, c.at.Position, c.at.Hash = t.chunks.State()
 	}
-	c.stage, c.failingSince = copied, time.Time{}
+	c.stage, c.failingSince, t.failingSince = copied, time.Time{}, time.Time{}
 	if r.transfers = slices.Delete(r.transfers, at, at+1); !t.chunks.IsComplete() {
 		c.stage, r.transfers = copying, append(r.transfers, t)
 	}
