@@ -11,19 +11,23 @@ import (
 // captureHandler returns the handler of the requests of backups. They do not count as requests for keys.
 func (g *Gateway) captureHandler(call capture.Call) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		e := exchange{gateway: g, w: w.(*responseWriter), r: r, startedAt: time.Now()}
+		own, ok := w.(*responseWriter)
+		if !ok { // the audit log records the status, so the response goes to w
+			own = w.(interface{ Unwrap() http.ResponseWriter }).Unwrap().(*responseWriter)
+		}
+		e := exchange{gateway: g, w: own, r: r, startedAt: time.Now()}
 		defer e.releaseBody()
+		e.setConnection()
 		if p := e.readBody(capture.MaxRequestBytes); p != nil {
-			e.fail(p)
+			p.write(w)
 			return
 		}
 		switch reply, err := call(r.Context(), e.body.bytes); {
 		case errors.Is(err, capture.ErrRefused):
-			e.fail(badBody.with(err.Error()))
+			badBody.with(err.Error()).write(w)
 		case err != nil:
-			e.fail(notReady.with(err.Error()))
+			notReady.with(err.Error()).write(w)
 		default:
-			e.setConnection()
 			writeBody(w, []string{"application/octet-stream"}, reply)
 		}
 	}
