@@ -107,12 +107,12 @@ func DecodeEntry(b []byte) (e Entry, rest []byte, err error) {
 	var r codec.Reader
 	r.Reset("entry", ErrCorrupt, b)
 	e.Kind = Kind(r.Byte("kind"))
-	if e.Kind < Noop || e.Kind > Transaction {
+	if e.Kind < Noop || e.Kind > Remember {
 		r.Fail("kind")
 	}
 	flags := r.Byte("flags")
-	if flags&^entryFlags != 0 || e.Kind != Put && flags&(flagExpires|flagRefreshed|flagFormat) != 0 ||
-		e.Kind == Noop && flags&flagIdempotency != 0 || e.Kind == Transaction && flags&flagExisted != 0 {
+	if flags&^entryFlags != 0 || e.Kind != Put && flags&(flagRefreshed|flagFormat) != 0 || e.Kind != Put && e.Kind != Remember && flags&flagExpires != 0 ||
+		e.Kind == Noop && flags&flagIdempotency != 0 || e.Kind == Remember && flags&flagIdempotency == 0 || e.Kind == Transaction && flags&flagExisted != 0 {
 		r.Fail("flags")
 	}
 	e.Existed, e.Refreshed = flags&flagExisted != 0, flags&flagRefreshed != 0

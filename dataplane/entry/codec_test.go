@@ -21,6 +21,7 @@ func examples() []Entry {
 			Idempotency: &Idempotency{ID: IdempotencyID{1, 15: 2}, Fingerprint: Fingerprint{3, 15: 4}}},
 		{Position: Position{6, 7}, Kind: Put, Existed: true, Refreshed: true, Key: []byte("k"), Value: []byte("v"), Format: NewFormat("text/html", "gzip")},
 		exampleTransaction(),
+		{Position: Position{8, 7}, Kind: Remember, Existed: true, Value: []byte("details"), Expires: 5, Idempotency: &Idempotency{ID: IdempotencyID{1}}},
 		{Position: Position{300, 2}, Kind: Put, Key: []byte("big"), Value: bytes.Repeat([]byte("x"), 70000)},
 	}
 }
@@ -130,6 +131,16 @@ func BenchmarkDecodeEntry(b *testing.B) {
 	for b.Loop() {
 		if _, _, err := DecodeEntry(buf); err != nil {
 			b.Fatal(err)
+		}
+	}
+}
+
+func TestRestoredResultKeepsItsTime(t *testing.T) {
+	t.Parallel()
+	for expires, want := range map[LoggedTime]LoggedTime{IdempotencyRetention + 7: IdempotencyRetention + 7, 7: IdempotencyRetention} {
+		e := Entry{Kind: Remember, Existed: true, Value: []byte("details"), Expires: expires, Idempotency: &Idempotency{}}
+		if r := e.IdempotencyResult(); r.LoggedAt+IdempotencyRetention != want || !r.Result.Existed || r.Result.Details != "details" || e.WriteCount() != 0 {
+			t.Errorf("a result that expires at %d: got %+v, want it until %d", expires, r, want)
 		}
 	}
 }

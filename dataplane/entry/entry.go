@@ -42,6 +42,9 @@ const (
 	Delete
 	// Transaction changes several keys at one moment: see Entry.Write.
 	Transaction
+	// Remember changes no key. It brings the result of an Idempotency-Key back from a backup: Existed, the
+	// details in Value, and in Expires the logged time at which the result is forgotten.
+	Remember
 )
 
 // RequestID identifies a client request: the incarnation of the node that received it, and a
@@ -113,7 +116,7 @@ func (e *Entry) Version() Version {
 // WriteCount returns how many keys the entry changes.
 func (e *Entry) WriteCount() int {
 	switch e.Kind {
-	case Noop:
+	case Noop, Remember:
 		return 0
 	case Transaction:
 		return len(e.writes())
@@ -165,6 +168,17 @@ func (e *Entry) Result() Result {
 	r := Result{Sequence: e.Sequence, Existed: e.Existed}
 	if e.transaction != nil {
 		r.Details = e.transaction.details
+	} else if e.Kind == Remember {
+		r.Details = string(e.Value)
+	}
+	return r
+}
+
+// IdempotencyResult returns what a partition remembers of an entry that has an Idempotency.
+func (e *Entry) IdempotencyResult() IdempotencyResult {
+	r := IdempotencyResult{Fingerprint: e.Idempotency.Fingerprint, LoggedAt: e.LoggedAt, Result: e.Result()}
+	if e.Kind == Remember { // a partition that is younger than the result keeps the result longer
+		r.LoggedAt = max(e.Expires, IdempotencyRetention) - IdempotencyRetention
 	}
 	return r
 }

@@ -23,9 +23,12 @@ const (
 	Touch
 	// Transact runs a Transaction.
 	Transact
+	// Remember restores the result of an Idempotency-Key from a backup, for TTL. The first byte of Value is 1 if
+	// the key existed, and the details follow.
+	Remember
 
 	// LastAction is the highest Action.
-	LastAction = Transact
+	LastAction = Remember
 )
 
 // Condition must hold for a key before a write changes it. The zero value always holds.

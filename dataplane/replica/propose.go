@@ -117,6 +117,8 @@ func (r *replica) logWrite(op *Operation, current entry.Version, existed bool) {
 	switch op.Action {
 	case Delete:
 		e.Kind, e.Value = entry.Delete, nil
+	case Remember:
+		e.Kind, e.Key, e.Existed, e.Value = entry.Remember, nil, op.Value[0] == 1, op.Value[1:]
 	case Touch:
 		value, version, err := r.newestValue(op.Key)
 		if err != nil {

@@ -94,6 +94,7 @@ func walkOperation(w *codec.Walker, op *replica.Operation, remaining *time.Durat
 	op.Format.Walk(w)
 	codec.Bytes(w, &op.Key, "key")
 	codec.Size(w, valueSize, "value length")
+	w.Check(op.Action != replica.Remember || op.Idempotency != nil && *valueSize > 0 && op.Format == "", "result to remember")
 }
 
 func walkETags(w *codec.Walker, list *[]entry.ETag, matchesAny *bool, field string) {

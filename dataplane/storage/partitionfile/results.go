@@ -148,10 +148,7 @@ func (r *IdempotencyResults) Remember(e *entry.Entry) (grown int64) {
 	if *r == nil {
 		*r = IdempotencyResults{}
 	}
-	(*r)[e.Idempotency.ID] = entry.IdempotencyResult{
-		Fingerprint: e.Idempotency.Fingerprint, LoggedAt: e.LoggedAt,
-		Result: e.Result(),
-	}
+	(*r)[e.Idempotency.ID] = e.IdempotencyResult()
 	return grown
 }
 
