@@ -26,6 +26,7 @@ type Delta struct {
 	Moves        []Move             `json:"moves,omitempty"`       // the started moves, sorted by partition
 	EndedMoves   []ID               `json:"ended_moves,omitempty"` // the partitions whose move has ended, sorted
 	Level        Level              `json:"level"`                 // the level of the resulting map
+	Restore      *Restore           `json:"restore,omitempty"`
 }
 
 // Cluster is the part of a map that describes the whole cluster.
@@ -56,6 +57,9 @@ func NewDelta(old, new *Map) Delta {
 	if new.Rebalance != old.Rebalance {
 		changed := new.Rebalance // a pointer into the map would keep the map in memory
 		d.Rebalance = &changed
+	}
+	if changed := new.Restore; changed != old.Restore {
+		d.Restore = &changed
 	}
 	for _, v := range diff.Moves {
 		if v.New == nil {
@@ -96,6 +100,9 @@ func (m *Map) Apply(d Delta) (*Map, error) {
 	}
 	if d.Rebalance != nil {
 		next.Rebalance = *d.Rebalance
+	}
+	if d.Restore != nil {
+		next.Restore = *d.Restore
 	}
 	if len(d.Moves) > 0 || len(d.EndedMoves) > 0 {
 		next.Moves = merge(m.Moves, d.Moves, d.EndedMoves, func(v Move) ID { return v.Partition })

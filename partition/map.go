@@ -25,7 +25,25 @@ type Map struct {
 	Rebalance   RebalanceSettings `json:"rebalance"`
 	Moves       []Move            `json:"moves"` // the moves in progress, sorted by partition; a partition has at most one
 	Level       Level             `json:"level"` // the level of the cluster; it never falls
+	Restore     Restore           `json:"restore,omitzero"`
 }
+
+// Restore says which backup is being restored. Meanwhile the cluster serves no other client. The zero value
+// means that there is no restore.
+type Restore struct {
+	Backup     string `json:"backup"`     // the ID of the backup
+	Partitions int    `json:"partitions"` // the keys of so many partitions of the backup, from the first on, are restored
+}
+
+// RestoreStep begins a restore, records its progress, or ends it.
+type RestoreStep struct {
+	Restore Restore `json:"restore"`
+	Begins  bool    `json:"begins,omitempty"`
+	Ends    bool    `json:"ends,omitempty"`
+}
+
+// IsRunning reports whether a restore has begun, and is not complete.
+func (r Restore) IsRunning() bool { return r.Backup != "" }
 
 // Stamp identifies a map and its history. After a restore from a backup, the coordinators
 // issue the same versions again for other maps. History is a hash of all commands up to

@@ -166,11 +166,13 @@ const (
 	ActionFinishUpgrade
 	ActionHoldUpgrade
 	ActionSettings
+	ActionRestore
 )
 
 var adminActionNames = [...]string{ActionDrain: "drain", ActionUndrain: "undrain", ActionRemove: "remove", ActionWeight: "weight", ActionRebalance: "rebalance",
 	ActionAddCoordinator: "add coordinator", ActionRemoveCoordinator: "remove coordinator", ActionAcceptStart: "accept-start", ActionCancelMoves: "cancel moves",
-	ActionNewLineage: "new-lineage", ActionFinishUpgrade: "upgrade finish", ActionHoldUpgrade: "upgrade hold", ActionSettings: "settings set"}
+	ActionNewLineage: "new-lineage", ActionFinishUpgrade: "upgrade finish", ActionHoldUpgrade: "upgrade hold", ActionSettings: "settings set",
+	ActionRestore: "backup restore"}
 
 // String returns the action's name, as the command line has it.
 func (a AdminAction) String() string {
@@ -200,6 +202,7 @@ type AdminRequest struct {
 	// decided about; 0 for the current one.
 	IncarnationNumber uint64
 	Settings          partition.SettingsChange // the argument of ActionSettings
+	Restore           partition.RestoreStep    // the argument of ActionRestore
 }
 
 // RecoverPartitionRequest is an operator's command for a partition without a primary.

@@ -47,6 +47,7 @@ var commands = pack.Kinds[Command]{
 	31: HoldLevel{},
 	32: ChangeSettings{},
 	33: AdjustMinInSync{},
+	34: SetRestore{},
 }
 
 func (CreateCluster) isCommand()          {}
@@ -64,6 +65,7 @@ func (BeginMoves) isCommand()             {}
 func (EndMoves) isCommand()               {}
 func (SetRebalance) isCommand()           {}
 func (NewLineage) isCommand()             {}
+func (SetRestore) isCommand()             {}
 func (SetWeight) isCommand()              {}
 func (AcceptIncarnation) isCommand()      {}
 func (AdminCommand) isCommand()           {}

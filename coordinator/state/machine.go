@@ -186,6 +186,8 @@ func (t *txn) execute(c Command) Result {
 		return Result{Err: t.recoverMap(c)}
 	case NewLineage:
 		return Result{Err: t.newLineage(c)}
+	case SetRestore:
+		return Result{Err: t.setRestore(c)}
 	case AcceptIncarnation:
 		return Result{Err: t.acceptIncarnation(c)}
 	case SetRebalance:

@@ -112,6 +112,10 @@ func (n *narrator) recovery(c Command, r Result) {
 		e.Level, e.Text = levelWarning, count(len(e.Partitions), "partition has", "partitions have")+" started empty: all replicas were lost"
 	case RecoverMap:
 		e.Nodes, e.Text = c.LostNodes, "The map was rebuilt from the nodes' reports"
+	case SetRestore:
+		if e.Text = c.describe(); e.Text == "" {
+			return
+		}
 	case NewLineage:
 		e.Text = "All partitions got a new lineage, so earlier ETags and cursors match nothing"
 	default:

@@ -18,6 +18,7 @@ type txn struct {
 	partitions    []partition.Configuration    // partitions is nil if unchanged
 	rebalance     *partition.RebalanceSettings // rebalance is nil if unchanged
 	settings      *partition.Settings          // settings is nil if unchanged
+	restore       *partition.Restore           // restore is nil if unchanged
 	moves         []partition.Move             // moves is valid if movesChanged
 	movesChanged  bool
 	primaryCounts map[partition.NodeID]int // primaryCounts is nil until fewestPrimaries is called
@@ -29,7 +30,7 @@ type txn struct {
 
 // commit returns the new map, or the old one if nothing has changed.
 func (t *txn) commit() *partition.Map {
-	if t.created == nil && t.nodes == nil && t.partitions == nil && t.rebalance == nil && t.settings == nil && !t.movesChanged && t.level <= t.old.Level {
+	if t.created == nil && t.nodes == nil && t.partitions == nil && t.rebalance == nil && t.settings == nil && t.restore == nil && !t.movesChanged && t.level <= t.old.Level {
 		return t.old
 	}
 	next := *t.old
@@ -57,6 +58,9 @@ func (t *txn) commit() *partition.Map {
 	}
 	if t.settings != nil {
 		next.Settings = *t.settings
+	}
+	if t.restore != nil {
+		next.Restore = *t.restore
 	}
 	if t.movesChanged {
 		next.Moves = t.moves

@@ -52,7 +52,7 @@ func diagnose(f *facts) *Status {
 	for _, check := range []func(){
 		d.checkFrozenMap, d.checkWaitingStarts, d.checkRefusals, d.checkCertificates, d.checkSlowNodes, d.checkAbsentNodes,
 		d.checkLeader, d.checkOwnMap, d.checkCoordinators, d.checkReports, d.checkPlacement, d.checkPeerAddresses, d.checkDisks, d.checkCorruptReplicas,
-		d.checkConnections, d.checkOtherPartitions, d.checkMoves, d.checkHotKeys, d.checkHTTPAddresses, d.checkSettings, d.checkUpgrade,
+		d.checkConnections, d.checkOtherPartitions, d.checkMoves, d.checkHotKeys, d.checkBackups, d.checkHTTPAddresses, d.checkSettings, d.checkUpgrade,
 	} {
 		check()
 	}

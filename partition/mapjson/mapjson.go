@@ -86,6 +86,7 @@ type Cluster struct {
 	Coordinators []Coordinator      `json:"coordinators"`
 	Settings     partition.Settings `json:"settings"`
 	Level        partition.Level    `json:"level"`
+	Restore      partition.Restore  `json:"restore,omitzero"`
 	// Upgrade is nil unless a process knows a higher level than the cluster's, or the level is held. Only
 	// coordinators report it.
 	Upgrade *Upgrade `json:"upgrade,omitempty"`
@@ -193,7 +194,7 @@ func ClusterOf(m *partition.Map, leader string, coordinators []Coordinator) Clus
 	}
 	return Cluster{
 		ID: m.ClusterID, Application: m.Application, Version: m.Version,
-		Leader: leader, Coordinators: coordinators, Settings: m.Settings, Level: m.Level,
+		Leader: leader, Coordinators: coordinators, Settings: m.Settings, Level: m.Level, Restore: m.Restore,
 	}
 }
 

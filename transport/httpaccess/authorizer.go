@@ -175,6 +175,14 @@ func (a *Authorizer) SetTable(t *access.Table) {
 	}
 }
 
+// Table returns the table by which requests are judged, or nil if there is none.
+func (a *Authorizer) Table() *access.Table {
+	if a == nil {
+		return nil
+	}
+	return a.table.Load()
+}
+
 // ConfirmTable says when a coordinator has last confirmed the table: see Settings.TableTimeout.
 func (a *Authorizer) ConfirmTable(at time.Time) {
 	if a != nil {

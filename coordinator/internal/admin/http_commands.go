@@ -161,6 +161,11 @@ func settingsCommand(operation, _ string, change partition.SettingsChange) (prot
 	return protocol.AdminRequest{Operation: operation, Action: protocol.ActionSettings, Settings: change}, nil
 }
 
+// restoreCommand begins a restore, records its progress, or ends it.
+func restoreCommand(operation, _ string, step partition.RestoreStep) (protocol.Message, error) {
+	return protocol.AdminRequest{Operation: operation, Action: protocol.ActionRestore, Restore: step}, nil
+}
+
 type recoverBody struct {
 	Partition *partition.ID    `json:"partition"`
 	Node      partition.NodeID `json:"node"`

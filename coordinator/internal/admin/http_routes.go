@@ -45,6 +45,7 @@ func (s *Server) addRoutes(r httpaccess.Routes) {
 	r.Add("POST /v1/new-lineage", httpaccess.CanAdmin, post(s, memberCommand(protocol.ActionNewLineage)))
 	r.Add("POST /v1/upgrade/finish", httpaccess.CanAdmin, post(s, memberCommand(protocol.ActionFinishUpgrade)))
 	r.Add("POST /v1/upgrade/hold", httpaccess.CanOperate, post(s, memberCommand(protocol.ActionHoldUpgrade)))
+	r.Add("POST /v1/restore", httpaccess.CanAdmin, post(s, restoreCommand))
 	r.Add("POST /v1/recover-map", httpaccess.CanAdmin, post(s, recoverMapCommand))
 	r.Add("POST /v1/recover", httpaccess.CanAdmin, post(s, recoverCommand(false)))
 	r.Add("POST /v1/unsafe-recover", httpaccess.CanAdmin, post(s, recoverCommand(true)))

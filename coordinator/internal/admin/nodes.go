@@ -109,6 +109,8 @@ func (c *Commands) planAdminCommand(m *partition.Map, o *protocol.AdminRequest, 
 		return c.FSM.Upgrade().Finish(m)
 	case protocol.ActionHoldUpgrade:
 		return state.HoldLevel{}, nil
+	case protocol.ActionRestore:
+		return state.SetRestore{Step: o.Restore, Mask: newLineage(0)}, nil
 	case protocol.ActionCancelMoves:
 		return cancelMoves(m, o.Moves)
 	case protocol.ActionDrain, protocol.ActionUndrain, protocol.ActionRemove, protocol.ActionWeight, protocol.ActionAddCoordinator, protocol.ActionRemoveCoordinator:

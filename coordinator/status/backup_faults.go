@@ -1,0 +1,30 @@
+package status
+
+import (
+	"fmt"
+
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// checkBackups finds a restore that is not complete, and scheduled backups that fail.
+func (d *diagnosis) checkBackups() {
+	if r := d.local.Map.Restore; r.IsRunning() {
+		d.add(Fault{
+			Code: "restoring", Level: Critical, Title: "The cluster serves no clients, because a restore is not complete.", Runbook: "A restore is not complete",
+			Detail: fmt.Sprintf("So far it has the keys of %s of backup %s.", plural(r.Partitions, "partition", "partitions"), r.Backup),
+			ToDo:   "Nothing, while `holdfast backup restore` runs. If the command has ended, repeat it, and the restore continues.",
+			Wait:   "Requests for keys get status 503.",
+		})
+	}
+	for i := range d.out.Nodes {
+		if n := &d.out.Nodes[i]; n.Figures != nil && n.Figures.BackupFailure != "" {
+			d.add(Fault{
+				Code: "backup-failed", Level: Warning, Nodes: []partition.NodeID{n.ID}, Title: "The scheduled backup fails.", Runbook: "Backups fail",
+				Detail: sentence(fmt.Sprintf("Node %s reports: %s", n.ID, n.Figures.BackupFailure)),
+				ToDo:   fmt.Sprintf("Check that %s can write to its `--backup-url`, and that there is room.", n.ID),
+				Wait:   "The node tries again every minute.",
+				Risk:   "If the cluster is lost, so are the writes since the last backup.",
+			})
+		}
+	}
+}
