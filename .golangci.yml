@@ -444,6 +444,38 @@ linters:
             - github.com/holdfast-io/holdfast/coordinator/mapclient$
             - github.com/holdfast-io/holdfast/dataplane
             - github.com/holdfast-io/holdfast/coordinator/status$
+        backup:
+          list-mode: lax
+          files: ["**/dataplane/backup/*.go", "!$test"]
+          deny: *project
+          allow:
+            - github.com/holdfast-io/holdfast/partition$
+            - github.com/holdfast-io/holdfast/transport/access$
+            - github.com/holdfast-io/holdfast/dataplane/capture$
+            - github.com/holdfast-io/holdfast/dataplane/codec$
+            - github.com/holdfast-io/holdfast/dataplane/entry$
+            - github.com/holdfast-io/holdfast/dataplane/metrics$
+        backup-bucket:
+          list-mode: lax
+          files: ["**/dataplane/backup/bucket/*.go", "!$test"]
+          deny: *project
+          allow:
+            - github.com/holdfast-io/holdfast/dataplane/backup$
+        backup-restore:
+          list-mode: lax
+          files: ["**/dataplane/backup/restore/*.go", "!$test"]
+          deny: *project
+          allow:
+            - github.com/holdfast-io/holdfast/partition$
+            - github.com/holdfast-io/holdfast/dataplane/backup$
+            - github.com/holdfast-io/holdfast/dataplane/capture$
+            - github.com/holdfast-io/holdfast/dataplane/client$
+        gofakes3-users:
+          list-mode: lax
+          files: ["!$test"]
+          deny:
+            - pkg: github.com/johannesboyne/gofakes3
+              desc: only tests need a fake S3
         memlimit:
           list-mode: lax
           files: ["**/dataplane/memlimit/*.go", "!$test"]

@@ -125,6 +125,9 @@ func (n *DataNode) setMap(m *partition.Map) {
 	n.snapshots.throttle.SetRate(m.Rebalance.Throttle)
 	n.storeSettings(m)
 	n.executors.SetMap(m)
+	if m.Restore.IsRunning() {
+		n.gateway.EndWatchesForRestore()
+	}
 }
 
 // storeSettings writes changed settings to the data directory, before the replicas act on them. Coordinators

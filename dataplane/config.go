@@ -21,6 +21,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/holdfast-io/holdfast/coordinator/mapclient"
+	"github.com/holdfast-io/holdfast/dataplane/backup"
 	"github.com/holdfast-io/holdfast/dataplane/clock"
 	"github.com/holdfast-io/holdfast/dataplane/gateway"
 	"github.com/holdfast-io/holdfast/dataplane/peer"
@@ -124,6 +125,8 @@ type Config struct {
 	// Executors is the number of goroutines that drive replicas, at most replica.Shards. Default: one
 	// for two processors, at most 4.
 	Executors int
+	// Backup says where and when the cluster makes backups by itself. All nodes should have the same.
+	Backup backup.Schedule
 	// Timings are the durations of the replication protocol. All nodes of a cluster must have the
 	// same.
 	Timings replica.Timings
@@ -220,7 +223,7 @@ func (c Config) Validate() error {
 	faults = append(faults,
 		checkAdvertised("http-addr", c.HTTPAddr, "advertise-http-addr", c.AdvertiseHTTPAddr),
 		checkAdvertised("peer-addr", c.PeerAddr, "advertise-peer-addr", c.AdvertisePeerAddr))
-	faults = append(faults, c.checkSecurity())
+	faults = append(faults, c.checkSecurity(), c.Backup.Validate())
 	fault(c.MemtableSize < 0, "memtable-size: %d is negative", c.MemtableSize)
 	fault(c.LogRetention < 0, "log-retention: %d is negative", c.LogRetention)
 	fault(c.ExpiryRate < 0, "expiry-rate: %d is negative", c.ExpiryRate)

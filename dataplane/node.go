@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 
 	"github.com/holdfast-io/holdfast/coordinator/datadir"
+	"github.com/holdfast-io/holdfast/dataplane/backup"
 	"github.com/holdfast-io/holdfast/dataplane/capture"
 	"github.com/holdfast-io/holdfast/dataplane/executor"
 	"github.com/holdfast-io/holdfast/dataplane/gateway"
@@ -39,6 +40,7 @@ type DataNode struct {
 	metrics     *metrics.Counters
 	history     *history.Log // the newest changes of all replicas
 	registry    *metrics.Registry
+	backups     *backup.Scheduler
 
 	listener      *peer.Listener
 	closeListener func() error // the function closes listener once
@@ -153,6 +155,7 @@ func start(ctx context.Context, c Config, join joinFunc) (*DataNode, error) {
 // openStorage opens the data directory, and recovers its replicas.
 func (n *DataNode) openStorage(context.Context) error {
 	n.metrics = metrics.NewCounters(n.registry, replica.MessageKindNames())
+	n.backups = backup.NewScheduler(n.cfg.Backup, backupSource{n}, n.cfg.Logger, n.registry)
 	if err := n.registry.Err(); err != nil {
 		return fmt.Errorf("metrics: %w", err)
 	}
@@ -212,7 +215,7 @@ func (n *DataNode) serveHTTP(context.Context) error {
 	n.gateway, err = gateway.New(gateway.Options{
 		Backend: backend{n}, HTTPClient: n.httpClient, NodeConfig: n.cfg, StorageAdmin: storageAdmin{n.storage}, Capture: n.captures.Call, Limits: n.cfg.Limits, Logger: n.cfg.Logger,
 		Registerer: n.cfg.Registerer, Gatherer: n.cfg.Gatherer, Version: n.cfg.Version,
-		Certificates: n.cfg.Certificates, Insecure: n.cfg.Insecure, Authorization: n.cfg.Authorization,
+		Certificates: n.cfg.Certificates, Insecure: n.cfg.Insecure, Authorization: n.cfg.Authorization, BackupFailure: n.backups.Failure,
 		Hosts: slices.Concat(n.cfg.AllowedHosts, []string{n.cfg.HTTPAddr, n.cfg.AdvertiseHTTPAddr}),
 	})
 	if err != nil {

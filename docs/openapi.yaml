@@ -752,6 +752,29 @@ paths:
 
   # Commands to one node
 
+  /v1/access-table:
+    get:
+      operationId: getAccessTable
+      x-right: admin
+      summary: Return the rights that a backup stores
+      tags: [nodes]
+      responses:
+        "200":
+          description: The node's access table. It is empty without authorization.
+          headers: *serverHeaders
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [version]
+                properties:
+                  version: { type: integer, format: int64 }
+                  users: { type: array, items: { $ref: "#/components/schemas/User" } }
+                  roles: { type: array, items: { $ref: "#/components/schemas/AccessRole" } }
+                  tokens: { type: array, items: { type: object, additionalProperties: true }, description: Each has its `secret_sha256` too. }
+                  revocations: { type: array, items: { type: object, additionalProperties: true } }
+        default: { $ref: "#/components/responses/AnyRequest" }
+
   /v1/compact:
     get:
       operationId: getCompaction
@@ -987,6 +1010,29 @@ paths:
       x-right: operate
       summary: Keep the cluster's level until the upgrade is finished
       tags: [coordinators]
+      responses: *commandResponses
+
+  /v1/restore:
+    parameters: *commandParameters
+    post:
+      operationId: stepRestore
+      x-right: admin
+      summary: Begin the restore of a backup, record its progress, or end it
+      description: |
+        For `holdfast backup restore`. During a restore, nodes serve only those requests for keys that have the
+        backup's ID in the header `Holdfast-Restore`, and whose caller has the capability `admin`. Others get 503.
+      tags: [coordinators]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [restore]
+              properties:
+                restore: { $ref: "#/components/schemas/Restore" }
+                begins: { type: boolean }
+                ends: { type: boolean }
       responses: *commandResponses
 
   /v1/moves/cancel:
@@ -2074,10 +2120,11 @@ components:
         | `delete` | conditions | |
         | `touch` | `ttl`, conditions | `ttl` |
         | `increment` | | `delta`, `ttl`, format |
+        | `remember`, only in a restore | `value_base64` with the result of an `Idempotency-Key`, `ttl` | |
       type: object
       required: [op]
       properties:
-        op: { enum: [get, put, delete, touch, increment] }
+        op: { enum: [get, put, delete, touch, increment, remember] }
         key: { type: string, minLength: 1, maxLength: 1024 }
         key_base64: { $ref: "#/components/schemas/Base64" }
         value: { type: string }
@@ -2364,6 +2411,7 @@ components:
         coordinators: { type: array, items: { $ref: "#/components/schemas/Coordinator" } }
         settings: { $ref: "#/components/schemas/Settings" }
         level: { type: integer, description: The version of all forms that the cluster's processes write. }
+        restore: { $ref: "#/components/schemas/Restore" }
         security:
           description: "How the answering server protects its connections: with certificates; because only its machine can reach it; or not at all."
           enum: [tls, loopback, insecure]
@@ -2388,6 +2436,13 @@ components:
             held: { type: boolean, description: Whether only an operator raises the level. }
             rises_at: { type: string, format: date-time, description: "When the leader raises the level, and the way back ends." }
         bootstrap_blocked: { type: string, description: Why the coordinators do not create a cluster. }
+    Restore:
+      description: A restore that is not complete.
+      type: object
+      required: [backup, partitions]
+      properties:
+        backup: { type: string, description: The ID of the backup. }
+        partitions: { type: integer, description: "The keys of so many partitions of the backup, from the first on, are restored." }
     ForeignNode:
       description: A node of another cluster that calls this coordinator.
       type: object
@@ -2789,6 +2844,7 @@ components:
         max_connections: { type: integer }
         refused_connections: { type: integer, description: Connections beyond the limit in the last minute. }
         certificate_expires: { type: string, format: date-time, description: The earliest end of the node's certificate and its authorities. }
+        backup_failure: { type: string, description: Why the last attempt of this node at a scheduled backup has failed. }
         hot_partition:
           type: object
           description: Present while a key is hot at this node.

@@ -25,11 +25,13 @@ type serverFlags struct {
 // newClient returns a client for the servers, with the credentials of the command. The timeout limits each of
 // the client's operations.
 func (f serverFlags) newClient(ctx context.Context) (*client.Client, error) {
-	own := credentialsOf(ctx)
-	c, err := client.New(client.Config{
-		Servers: f.Server, Certificates: own.certificates, Token: own.token, Transport: own.transport, Timeout: f.Timeout, FailFast: true,
-	})
+	c, err := client.New(f.clientConfig(ctx))
 	return c, usageError(err)
+}
+
+func (f serverFlags) clientConfig(ctx context.Context) client.Config {
+	own := credentialsOf(ctx)
+	return client.Config{Servers: f.Server, Certificates: own.certificates, Token: own.token, Transport: own.transport, Timeout: f.Timeout, FailFast: true}
 }
 
 // queryCluster runs a query about the cluster with a client for the servers.

@@ -52,10 +52,12 @@ type commandLine struct {
 	Compact    compactCommand    `cmd:"" group:"disks" help:"Return the disk space of deleted values now. Nodes also do this by themselves."`
 	Quarantine quarantineCommand `cmd:"" group:"disks" help:"List or delete the files of corrupt replicas."`
 
+	Backup backupCommand `cmd:"" group:"backups" help:"Create, list, verify, restore or delete backups of all keys."`
+
 	Recover       recoverCommand       `cmd:"" group:"recovery" help:"Promote an eligible replica of a partition without a primary. Loses no data."`
 	UnsafeRecover unsafeRecoverCommand `cmd:"" group:"recovery" help:"Promote the best replica left of a partition. May lose acknowledged writes."`
 	RecoverMap    recoverMapCommand    `cmd:"" group:"recovery" help:"Rebuild the partition map from the nodes after coordinators were restored from a backup."`
-	NewLineage    newLineageCommand    `cmd:"" group:"recovery" help:"Make earlier ETags and cursors invalid, after the whole cluster was restored from a backup."`
+	NewLineage    newLineageCommand    `cmd:"" group:"recovery" help:"Make earlier ETags and cursors invalid, after all data directories were restored from copies."`
 	Fork          forkCommand          `cmd:"" group:"recovery" help:"Make copied data directories a cluster of their own, which the original refuses."`
 	AcceptStart   acceptStartCommand   `cmd:"" group:"recovery" help:"Accept a node's data directory that the coordinators cannot verify."`
 	Coordinators  coordinatorsCommand  `cmd:"" group:"recovery" help:"List the coordinators, or replace one."`
@@ -76,6 +78,7 @@ var groups = kong.ExplicitGroups([]kong.Group{
 	{Key: "nodes", Title: "Growing and shrinking:"},
 	{Key: "moves", Title: "Rebalancing:"},
 	{Key: "disks", Title: "Disk space:"},
+	{Key: "backups", Title: "Backups:"},
 	{Key: "recovery", Title: "Recovery after the loss of disks:"},
 	{Key: "other", Title: "Other:"},
 
@@ -85,6 +88,7 @@ var groups = kong.ExplicitGroups([]kong.Group{
 	{Key: "memory", Title: "Memory:", Description: "A node lowers the defaults to fit the memory limit of its cgroup."},
 	{Key: "disk", Title: "Disk space:"},
 	{Key: "background", Title: "Background work:"},
+	{Key: "schedule", Title: "Scheduled backups:", Description: "Give all nodes the same values. The primary of partition 0 makes the backups."},
 	{Key: "shutdown", Title: "Shutdown:"},
 	{Key: "authorization", Title: "Authorization:", Description: "These flags need --certs-dir. Without it, every client may do everything."},
 	{Key: "logs", Title: "Logs:"},

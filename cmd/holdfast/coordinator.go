@@ -31,7 +31,7 @@ type coordinatorCommand struct {
 
 // clusterFlags are the settings of a cluster. Zero and "" mean that a flag was not given.
 type clusterFlags struct {
-	Partitions        int    `placeholder:"N" computed:"256" limit:"a power of two, 1 to 16384" help:"Number of partitions."`
+	Partitions        int    `placeholder:"N" computed:"256" limit:"a power of two, 1 to 16384" help:"Number of partitions. For another number later, restore a backup into a new cluster."`
 	ReplicationFactor int    `placeholder:"N" computed:"3" limit:"at least 1" help:"Replicas of each partition."`
 	MinInSync         int    `placeholder:"N" computed:"the majority of --replication-factor" limit:"1 to --replication-factor" help:"Replicas that must have a write on disk before it is acknowledged."`
 	ExpectNodes       int    `placeholder:"N" computed:"the value of --replication-factor" limit:"at least --replication-factor" help:"Nodes that must have joined before partitions are placed."`

@@ -29,7 +29,8 @@ type credentials struct {
 	// http has no timeout of its own: every request has a context with one.
 	http *http.Client
 	// transport replaces the connections of clients; nil: each has its own.
-	transport http.RoundTripper
+	transport   http.RoundTripper
+	connections http.RoundTripper // is the transport of http, without the token
 }
 
 type credentialsKey struct{}
@@ -42,7 +43,7 @@ func credentialsWith(certificates *certs.Store, token *client.Token, transport h
 	} else if transport == nil {
 		connections = &http.Transport{DisableKeepAlives: true, DialContext: resolver.Dial}
 	}
-	c := &credentials{certificates: certificates, token: token, transport: transport, http: &http.Client{
+	c := &credentials{certificates: certificates, token: token, transport: transport, connections: connections, http: &http.Client{
 		Transport:     connections,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }, // another server would get the token
 	}}
@@ -50,6 +51,17 @@ func credentialsWith(certificates *certs.Store, token *client.Token, transport h
 		c.http.Transport = token.Transport(connections)
 	}
 	return c
+}
+
+// keepAlive returns the same credentials for a command with many requests. Their connections stay open until
+// release is called.
+func (c *credentials) keepAlive() (_ *credentials, release func()) {
+	kept := credentialsWith(c.certificates, c.token, c.transport)
+	if own, ok := kept.connections.(*http.Transport); ok && c.transport == nil {
+		own.DisableKeepAlives, own.MaxIdleConnsPerHost = false, 64
+		return kept, own.CloseIdleConnections
+	}
+	return kept, func() {}
 }
 
 // openCredentials reads the token and the certificates. The caller closes the credentials.

@@ -45,6 +45,12 @@ func IncrementOp(key string, delta int64, options ...Option) Op {
 	return Op{name: "increment", key: key, members: map[string]any{"delta": delta}, options: options}
 }
 
+// RememberOp makes the partition of key remember the result of an Idempotency-Key for ttl. It changes no key.
+// Only holdfast backup restore needs the operation: nodes accept it in a Batch of a restore, and nowhere else.
+func RememberOp(key string, result []byte, ttl time.Duration) Op {
+	return Op{name: "remember", key: key, members: map[string]any{"value_base64": append([]byte{}, result...), "ttl": ttlText(ttl)}}
+}
+
 func (o *Op) isWrite() bool { return o.name != "get" }
 
 // json returns the operation's JSON object.

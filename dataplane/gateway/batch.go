@@ -35,8 +35,9 @@ type batchRequest struct {
 	operations []replica.Operation
 	conditions []replica.Condition // belong to reads: a replica ignores such conditions, so the response applies them
 	results    []batchResult
-	pending    []int // these operations have no result yet
-	partitions int   // the cluster has this many partitions
+	pending    []int  // these operations have no result yet
+	partitions int    // the cluster has this many partitions
+	restore    string // is the ID of the backup that the batch restores, or ""
 	reads      int
 	largeBytes int  // is the size of the response's values above firstReadSize
 	isShort    bool // the batch has got no memory, and does not wait for memory again
@@ -114,7 +115,7 @@ func (req *batchRequest) prepare() *problem {
 	if p != nil {
 		return p
 	}
-	req.partitions = len(m.Partitions)
+	req.partitions, req.restore = len(m.Partitions), m.Restore.Backup
 	deadline, s := req.newDeadline(req.gateway.backend.Now()), req.session()
 	req.conditions, req.pending = make([]replica.Condition, len(req.operations)), make([]int, 0, len(req.operations))
 	for i := range req.operations {
@@ -122,6 +123,10 @@ func (req *batchRequest) prepare() *problem {
 		op.Partition, op.Deadline = partition.Of(op.Key, len(m.Partitions)), deadline
 		if p := denied(s.CheckKey(verbsFor(op.Action, isConditional(&op.Condition)), string(op.Key))); p != nil {
 			req.results[i] = problemResult(p)
+			continue
+		}
+		if op.Action == replica.Remember && req.restore == "" {
+			req.results[i] = problemResult(badOperation.with("only a restore may send the op remember. Nothing was applied"))
 			continue
 		}
 		if int64(len(op.Value)) > req.gateway.limits.MaxValueBytes {
@@ -158,6 +163,7 @@ func (req *batchRequest) run() {
 func (req *batchRequest) runRound(indices []int) {
 	f := req.gateway.acquireForwarder(req.handOverBody())
 	defer f.finish()
+	f.restore = req.restore
 	sent := make([]int, 0, len(indices))
 	large := map[int]replica.Answer{} // these local reads need memory, for which the writes must not wait
 	for n, i := range indices {

@@ -31,6 +31,7 @@ type forwarder struct {
 	trace      *trace // is nil unless the client asked for one
 	keyBuffer  []byte // holds the key of a read
 	timer      *time.Timer
+	restore    string // is the ID of the backup that the operations restore, or ""
 
 	pending    int          // this many operations have no verdict
 	wakeAt     replica.Time // no operation is due before this time
@@ -120,7 +121,7 @@ func (f *forwarder) unref() {
 	clear(f.operations)
 	clear(f.ends)
 	clear(f.taken)
-	f.operations, f.ends, f.trace = f.operations[:0], f.ends[:0], nil
+	f.operations, f.ends, f.trace, f.restore = f.operations[:0], f.ends[:0], nil, ""
 	f.gateway.forwarders.Put(f)
 }
 
@@ -259,7 +260,11 @@ func (f *forwarder) advance(now replica.Time, index int) {
 		return
 	}
 	m := f.gateway.backend.Map()
-	o.decision = o.request.Next(now, m)
+	if f.restore != "" && m != nil && m.Restore.Backup != f.restore {
+		o.decision = o.request.Abandon(now) // in the new epoch, an attempt could overwrite a client's write
+	} else {
+		o.decision = o.request.Next(now, m)
+	}
 	switch d := &o.decision; d.Step {
 	case routing.Send:
 		f.trace.startAttempt(d.To, &m.Partitions[o.op.Partition])

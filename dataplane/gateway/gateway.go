@@ -98,6 +98,7 @@ type Gateway struct {
 	backend           Backend
 	storage           StorageAdmin // may be nil
 	version           string
+	backupFailure     func() string // may be nil
 	limits            Limits
 	log               *slog.Logger
 	certificates      *certs.Store // is nil for plain HTTP
@@ -140,7 +141,7 @@ func New(o Options) (*Gateway, error) {
 	g := &Gateway{
 		backend: o.Backend, storage: o.StorageAdmin, version: o.Version, limits: limits, log: o.Logger, certificates: o.Certificates, insecure: o.Insecure,
 		nodeHeader: []string{string(o.Backend.Self())},
-		guard:      httpguard.New(o.Hosts...),
+		guard:      httpguard.New(o.Hosts...), backupFailure: o.BackupFailure,
 	}
 	g.forwarders.New = func() any { return newForwarder(g) }
 	var err error

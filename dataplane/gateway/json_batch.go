@@ -31,10 +31,10 @@ type batchResult struct {
 // batchMembers has the members that the operations of a batch may have.
 var batchMembers = map[string]members{
 	"get": conditionMembers, "put": valueMembers | ttlMembers | formatMembers | conditionMembers,
-	"delete": conditionMembers, "touch": memberTTL | conditionMembers,
+	"delete": conditionMembers, "touch": memberTTL | conditionMembers, "remember": memberValueBase64 | memberTTL,
 }
 
-var batchActions = map[string]replica.Action{"get": replica.Get, "put": replica.Put, "delete": replica.Delete, "touch": replica.Touch}
+var batchActions = map[string]replica.Action{"get": replica.Get, "put": replica.Put, "delete": replica.Delete, "touch": replica.Touch, "remember": replica.Remember}
 
 // parseBatch returns the operations of a batch, without their partitions.
 func parseBatch(body []byte) (operations []replica.Operation, p *problem) {
@@ -71,13 +71,16 @@ func (o *jsonOperation) fill(op *replica.Operation) (err error) {
 	if op.Key, err = o.jsonKey.bytes(); err != nil {
 		return err
 	}
-	if op.Action == replica.Put {
+	if op.Action == replica.Put || op.Action == replica.Remember {
 		if op.Value, err = o.jsonValue.bytes(); err != nil {
 			return err
 		}
 	}
 	if op.TTL, err = o.ttl(); err != nil {
 		return err
+	}
+	if op.Action == replica.Remember {
+		return splitResult(op)
 	}
 	op.KeepTTL = o.KeepTTL != nil
 	if op.Format, err = o.format(); err != nil {

@@ -100,7 +100,7 @@ func (req *listRequest) next() (page listing.Page, p *problem) {
 
 func (req *listRequest) readPage() (page listing.Page, p *problem) {
 	req.releaseResponse()
-	if _, p = req.gateway.placedMap(); p != nil {
+	if _, p = req.servingMap(); p != nil {
 		return page, p
 	}
 	ctx, cancel := context.WithTimeout(req.r.Context(), req.query.timeout)

@@ -86,6 +86,8 @@ type Options struct {
 	Certificates *certs.Store          // if this is nil, the gateway serves plain HTTP
 	Insecure     bool                  // the operator has accepted that there is no TLS
 	Version      string                // is the program's version, for /v1/report
+	// BackupFailure, if set, returns why the node's last scheduled backup has failed, or "". It is for /v1/report.
+	BackupFailure func() string
 	// Hosts are the host names that clients may use for this node. IP addresses and localhost
 	// are always allowed. "*" allows all names.
 	Hosts []string

@@ -83,6 +83,9 @@ func (g *Gateway) figures() status.Figures {
 	if g.storage != nil {
 		f.DiskUsed, f.DiskTotal = g.storage.Disk()
 	}
+	if g.backupFailure != nil {
+		f.BackupFailure = g.backupFailure()
+	}
 	return f
 }
 

@@ -100,7 +100,7 @@ func (e *exchange) awaitMap() (*partition.Map, *problem) {
 			return nil, p
 		}
 	}
-	return e.gateway.placedMap()
+	return e.servingMap()
 }
 
 // newDeadline returns the deadline of the request's operations, which begin now. If the process has been paused,
@@ -138,9 +138,9 @@ func (g *Gateway) newKeyRequest(w http.ResponseWriter, r *http.Request, kind req
 	return keyRequest{exchange: g.newExchange(w, r, kind), trace: newTrace(r)}
 }
 
-// findPartition sets a key's partition if the map has partitions. m may be nil.
+// findPartition sets a key's partition if the map has partitions, and no restore keeps the request out. m may be nil.
 func (req *keyRequest) findPartition(m *partition.Map, key string) {
-	if m == nil || len(m.Partitions) == 0 {
+	if m == nil || len(m.Partitions) == 0 || m.Restore.IsRunning() && req.checkRestore(m) != nil {
 		return
 	}
 	id := partition.OfString(key, len(m.Partitions))

@@ -19,6 +19,16 @@ func (g *Gateway) SetAccessTable(t *access.Table) { g.authorizer.SetTable(t) }
 // ConfirmAccessTable says when a coordinator has last confirmed the access table.
 func (g *Gateway) ConfirmAccessTable(at time.Time) { g.authorizer.ConfirmTable(at) }
 
+// AccessTable returns the present users, tokens, roles and revoked certificates, for a backup. The table has no
+// signature. Without authorization, it is empty.
+func (g *Gateway) AccessTable() (t access.Table) {
+	if current := g.authorizer.Table(); current != nil {
+		t = *current
+	}
+	t.Signature = access.Hash{}
+	return t
+}
+
 // session returns the caller of a request, which judges each decoded key. Without authorization, the session is nil
 // and allows everything.
 func (e *exchange) session() *httpaccess.Session { return e.gateway.authorizer.Session(e.r) }

@@ -93,8 +93,15 @@ func (s *watches) begin(ctx context.Context, addr string) (_ context.Context, re
 // endAll ends all watches, and those that clients begin later. The clients learn the reason.
 func (s *watches) endAll(why *watchEnd) {
 	s.mu.Lock()
-	defer s.mu.Unlock()
 	s.ended = why
+	s.mu.Unlock()
+	s.endOpen(why)
+}
+
+// endOpen ends the watches that are open now.
+func (s *watches) endOpen(why *watchEnd) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	for _, cancel := range s.open {
 		cancel(why)
 	}

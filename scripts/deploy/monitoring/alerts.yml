@@ -66,6 +66,14 @@ groups:
           description: More nodes do not make one key faster. The console's view Hot keys names it.
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#a-key-is-hot
 
+      - alert: HoldfastBackupFails
+        expr: increase(holdfast_backup_failures_total[3h]) > 2
+        labels: {severity: warning}
+        annotations:
+          summary: The scheduled backup fails at {{ $labels.instance }}.
+          description: If the cluster is lost, so are the writes since the last backup. holdfast status has the reason.
+          runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#backups-fail
+
       - alert: HoldfastCallersRefused
         expr: |
           sum by (job, instance) (rate(holdfast_gateway_requests_refused_total[5m])) > 1

@@ -26,6 +26,7 @@ tests:
       - {series: 'holdfast_gateway_audit_errors_total{job="holdfast", instance="n1"}', values: 3x180}
       - {series: 'holdfast_gateway_connections_refused_total{job="holdfast", instance="n1"}', values: 3x180}
       - {series: 'holdfast_coordinator_connections_refused_total{job="holdfast", instance="c1"}', values: 3x180}
+      - {series: 'holdfast_backup_failures_total{job="holdfast", instance="n1"}', values: 3x180}
       - {series: 'holdfast_learners_given_up_total{job="holdfast", instance="n1"}', values: 3x180}
       - {series: 'holdfast_replicas_quarantined_total{job="holdfast", instance="n1"}', values: 3x180}
       - {series: 'holdfast_replication_entries_refused_total{job="holdfast", instance="n1"}', values: 3x180}
@@ -158,6 +159,16 @@ tests:
         eval_time: 30m
         exp_samples:
           - {value: 1, labels: '{alertname="HoldfastHotKey", severity="info", job="holdfast", instance="n1"}'}
+
+  - name: backups fail
+    interval: 1m
+    input_series:
+      - {series: 'holdfast_backup_failures_total{job="holdfast", instance="n1"}', values: 0+1x30}
+    promql_expr_test:
+      - expr: *fired
+        eval_time: 30m
+        exp_samples:
+          - {value: 1, labels: '{alertname="HoldfastBackupFails", severity="warning", job="holdfast", instance="n1"}'}
 
   - name: wrong tokens
     interval: 1m

@@ -1,0 +1,196 @@
+package main
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/holdfast-io/holdfast/cmd/internal/logging"
+	"github.com/holdfast-io/holdfast/dataplane/backup"
+	"github.com/holdfast-io/holdfast/dataplane/backup/bucket"
+	"github.com/holdfast-io/holdfast/dataplane/capture"
+	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+)
+
+type backupCommand struct {
+	Create  backupCreateCommand  `cmd:"" help:"Store all keys as they are at one instant, while the cluster serves."`
+	List    backupListCommand    `cmd:"" help:"List the backups at a URL."`
+	Verify  backupVerifyCommand  `cmd:"" help:"Read a whole backup, and check it."`
+	Restore backupRestoreCommand `cmd:"" help:"Fill an empty cluster of any size with a backup, or put one prefix into a cluster in use."`
+	Delete  backupDeleteCommand  `cmd:"" help:"Delete backups. Data that other backups need is kept."`
+}
+
+// bucketURL is a flag or an argument that says where backups are.
+type bucketURL struct{ bucket backup.Bucket }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (u *bucketURL) UnmarshalText(text []byte) (err error) {
+	u.bucket, err = bucket.Open(string(text))
+	return err
+}
+
+type repositoryArgument struct {
+	URL bucketURL `arg:"" name:"url" help:"Where the backups are: a directory, or s3://BUCKET/PREFIX."`
+}
+
+func (a repositoryArgument) repository() backup.Repository {
+	return backup.Repository{Bucket: a.URL.bucket}
+}
+
+// backupError gives the errors about names their exit code.
+func backupError(err error) error {
+	if errors.Is(err, backup.ErrNotFound) || errors.Is(err, backup.ErrExists) || errors.Is(err, capture.ErrRefused) {
+		return usageError(err)
+	}
+	return err
+}
+
+// speedText says how long some bytes have taken.
+func speedText(bytes int64, began time.Time) string {
+	took := time.Since(began)
+	return fmt.Sprintf("%v, %.1f MB/s", took.Round(10*time.Millisecond), float64(bytes)/1e6/took.Seconds())
+}
+
+type backupCreateCommand struct {
+	serverFlags
+	repositoryArgument
+	Name string   `env:"-" placeholder:"NAME" computed:"the present time, as in 2026-03-01T040000Z" help:"Name of the backup."`
+	Rate byteSize `env:"-" placeholder:"SIZE" default:"32MiB" help:"Bytes to copy per second, from all nodes together."`
+	Full bool     `env:"-" help:"Also copy the partitions that have not changed since the last backup."`
+}
+
+// Run makes a backup.
+func (c *backupCreateCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
+	began := time.Now()
+	name := cmp.Or(c.Name, backup.NameOf(began))
+	if err := backup.CheckName(name); err != nil {
+		return usageError(err)
+	}
+	source, err := newHTTPSource(ctx, c.serverFlags, server)
+	if err != nil {
+		return err
+	}
+	logs := logging.New(t.err, slog.LevelWarn, false)
+	defer logs.Close()
+	m, err := c.repository().Create(ctx, source, backup.Options{Name: name, Rate: int64(c.Rate), IsFull: c.Full, Logger: logs.Logger})
+	if err != nil {
+		return backupError(fmt.Errorf("no backup was made: %w", err))
+	}
+	return c.printResult(t, m.Summary, fmt.Sprintf("Backup %s has the cluster as it was at %s: %v, %v of them new (%s).",
+		m.Name, m.Time.Format(time.RFC3339), byteSize(m.Bytes), byteSize(m.NewBytes), speedText(m.NewBytes, began)))
+}
+
+// httpSource is a cluster that the command reaches over HTTP.
+type httpSource struct {
+	flags   serverFlags // has only servers that are nodes
+	client  *client.Client
+	servers []string
+	current atomic.Int64 // calls go to this one of the servers, until a call fails
+}
+
+// newHTTPSource chooses the servers: the nodes among those of the flags, or else the advertised addresses.
+func newHTTPSource(ctx context.Context, f serverFlags, c *client.Client) (*httpSource, error) {
+	nodes, err := c.Nodes(ctx)
+	if err != nil {
+		return nil, dataError(err)
+	}
+	named, _ := f.urls(ctx) // the client has checked the addresses
+	coordinators := f.namedCoordinators(ctx)
+	if f.Server = slices.DeleteFunc(named, func(server string) bool { return slices.Contains(coordinators, server) }); len(f.Server) == 0 {
+		for _, n := range nodes.Nodes {
+			f.Server = append(f.Server, serverFlags{Server: coordinators}.sameScheme(n.HTTPAddr))
+		}
+	}
+	servers, err := f.urls(ctx)
+	return &httpSource{flags: f, client: c, servers: servers}, err
+}
+
+// describeAttempts is how often Describe asks the servers. A short outage must not end a long backup.
+const describeAttempts = 20
+
+// Describe implements backup.Source.
+func (s *httpSource) Describe(ctx context.Context) (c backup.Cluster, err error) {
+	for range describeAttempts {
+		err = s.flags.firstAnswer(ctx, func(ctx context.Context, server string) error {
+			var cluster mapjson.Cluster
+			c = backup.Cluster{}
+			err := cmp.Or(getJSON(ctx, server+"/v1/access-table", &c.Access), getJSON(ctx, server+"/v1/cluster", &cluster))
+			c.ID, c.Level, c.Restore = cluster.ID, cluster.Level, cluster.Restore
+			return err
+		})
+		if exitCodeOf(err) != exitNotApplied || sleep(ctx, pollInterval) != nil {
+			break
+		}
+	}
+	return c, err
+}
+
+// Capture implements backup.Source.
+func (s *httpSource) Capture(ctx context.Context, o capture.Options, write func(capture.Piece) error) (*capture.Result, error) {
+	connections, release := credentialsOf(ctx).keepAlive()
+	defer release()
+	return capture.Run(ctx, func(ctx context.Context, request []byte) (reply []byte, err error) {
+		current := s.current.Load()
+		req, err := http.NewRequestWithContext(ctx, http.MethodPost, s.servers[current]+capture.Path, bytes.NewReader(request))
+		if err != nil {
+			return nil, err
+		}
+		req.Header.Set("Content-Type", "application/octet-stream")
+		resp, err := connections.do(req)
+		if err == nil {
+			err = decodeResponse(resp, &reply)
+		}
+		if p, isProblem := errors.AsType[*problem](err); isProblem && p.Code != "" && (refusesRequest(p.Status) || p.Status == http.StatusNotFound && resp.Header.Get(nodeHeader) != "") {
+			return nil, fmt.Errorf("%w: %w", capture.ErrRefused, err)
+		}
+		if err != nil {
+			s.current.CompareAndSwap(current, (current+1)%int64(len(s.servers)))
+		}
+		return reply, err
+	}, o, write)
+}
+
+type backupListCommand struct {
+	outputFlags
+	repositoryArgument
+}
+
+// Run lists the backups, the oldest first.
+func (c *backupListCommand) Run(ctx context.Context, t *terminal) error {
+	all, err := c.repository().List(ctx)
+	if len(all) == 0 && err != nil {
+		return err
+	}
+	rows := table{{"NAME", "TIME", "CLUSTER", "SIZE", "NEW", "MADE BY"}}
+	for _, b := range all {
+		rows.add(b.Name, b.Time.Format(time.RFC3339), b.ClusterID, byteSize(b.Bytes), byteSize(b.NewBytes), map[bool]string{true: "schedule", false: "command"}[b.IsScheduled])
+	}
+	return errors.Join(c.printTable(t, map[string]any{"backups": append([]backup.Summary{}, all...)}, rows), err)
+}
+
+type backupDeleteCommand struct {
+	outputFlags
+	repositoryArgument
+	Names []string `arg:"" optional:"" name:"name" help:"Backups to delete. Without a name, the command only removes what no backup needs."`
+}
+
+// Run deletes backups.
+func (c *backupDeleteCommand) Run(ctx context.Context, t *terminal) error {
+	done, err := c.repository().Delete(ctx, c.Names...)
+	if err != nil {
+		return backupError(err)
+	}
+	text := fmt.Sprintf("%s deleted, %v freed.", plural(len(c.Names), "backup", "backups"), byteSize(done.FreedBytes))
+	if done.IsPostponed {
+		text += " Another backup is being made, and may need the data. The next deletion frees the space."
+	}
+	return c.printResult(t, done, text)
+}

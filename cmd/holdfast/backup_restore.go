@@ -1,0 +1,165 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/backup"
+	"github.com/holdfast-io/holdfast/dataplane/backup/restore"
+	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/transport/access"
+)
+
+type backupRestoreCommand struct {
+	serverFlags
+	repositoryArgument
+	Name      string  `arg:"" help:"Name of the backup. holdfast backup list shows the names."`
+	Access    bool    `env:"-" help:"Also take over the backup's roles, users and tokens. A token that was revoked after the backup is valid again."`
+	Prefix    *string `env:"-" placeholder:"PREFIX" computed:"all keys, into an empty cluster" help:"Restore only the keys that begin with this text, while the cluster serves its clients."`
+	To        *string `env:"-" placeholder:"PREFIX" computed:"the same as --prefix" help:"Put this text in place of --prefix."`
+	Overwrite bool    `env:"-" help:"With --prefix: go on although the cluster has keys there. The backup's values replace theirs, and other keys stay."`
+	GiveUp    bool    `env:"-" help:"End a restore that cannot be completed. The cluster then serves the keys that it has got so far."`
+}
+
+func (c *backupRestoreCommand) validate() error {
+	switch {
+	case c.Prefix == nil && (c.To != nil || c.Overwrite):
+		return errors.New(`--to and --overwrite need --prefix; --prefix "" means all keys`)
+	case c.Prefix != nil && (c.Access || c.GiveUp), c.Access && c.GiveUp:
+		return errors.New("--prefix, --access and --give-up exclude each other; give one of them")
+	}
+	return nil
+}
+
+// Run restores a backup, or a prefix of it.
+func (c *backupRestoreCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
+	began, r := time.Now(), c.repository()
+	if err := c.validate(); err != nil {
+		return usageError(err)
+	}
+	cluster, err := server.Cluster(ctx)
+	if err != nil {
+		return dataError(err)
+	}
+	if c.GiveUp {
+		return c.giveUp(ctx, t, cluster.Restore)
+	}
+	m, err := r.Open(ctx, c.Name)
+	if err != nil {
+		return backupError(err)
+	}
+	source, err := newHTTPSource(ctx, c.serverFlags, server) // coordinators relay requests for keys only with a token
+	if err != nil {
+		return err
+	}
+	job := c.newRestore(ctx, r, m)
+	job.Client.Servers = source.servers
+	var written backup.Totals
+	if c.Prefix != nil {
+		written, err = job.Prefix(ctx, *c.Prefix, *cmp.Or(c.To, c.Prefix), c.Overwrite)
+	} else {
+		written, err = c.restoreAll(ctx, t, job, cluster)
+	}
+	if errors.Is(err, restore.ErrRefused) {
+		return exitError{err, exitPrecondition}
+	} else if isInvalidRequest(err) {
+		return usageError(err)
+	} else if err != nil {
+		return err
+	}
+	return c.printResult(t, written, fmt.Sprintf("Restored %s from backup %s (%s).", totalsText(written), m.Name, speedText(written.Bytes, began)))
+}
+
+func (c *backupRestoreCommand) restoreAll(ctx context.Context, t *terminal, job *restore.Restore, cluster *mapjson.Cluster) (backup.Totals, error) {
+	m := job.Manifest
+	switch names := accessNamesOf(&m.Access); {
+	case names.isEmpty():
+	case !c.Access:
+		fmt.Fprintf(t.err, "%v They are taken over only with --access.\n", names)
+	case cluster.Security != mapjson.SecurityTLS:
+		return backup.Totals{}, fmt.Errorf("%w: --access needs a cluster with certificates", restore.ErrRefused)
+	default:
+		fmt.Fprintf(t.err, "%v They are taken over. Revoke again what you have revoked since %s.\n", names, m.Time.Format(time.RFC3339))
+		job.BeforeEnd = func(ctx context.Context) error { return c.restoreAccess(ctx, t, &m.Access) }
+	}
+	job.Progress = func(partitions int) {
+		fmt.Fprintf(t.err, "The keys of %d of %d partitions are restored.\n", partitions, len(m.Partitions))
+	}
+	if cluster.Restore.Backup == m.ID {
+		fmt.Fprintf(t.err, "The restore continues after %d of %d partitions.\n", cluster.Restore.Partitions, len(m.Partitions))
+	}
+	return job.All(ctx)
+}
+
+// newRestore returns the restore of a backup into the cluster of the servers.
+func (f serverFlags) newRestore(ctx context.Context, r backup.Repository, m *backup.Manifest) *restore.Restore {
+	config := f.clientConfig(ctx)
+	config.RoundRobin, config.FailFast = true, false
+	return &restore.Restore{Repository: r, Manifest: m, Client: config, Step: f.sendRestoreStep}
+}
+
+func (f serverFlags) sendRestoreStep(ctx context.Context, step partition.RestoreStep) error {
+	return adminFlags{serverFlags: f}.apply(ctx, "/v1/restore", step, nil)
+}
+
+// giveUp ends a restore. It does not read the backup, which may be lost.
+func (c *backupRestoreCommand) giveUp(ctx context.Context, t *terminal, current partition.Restore) error {
+	if !strings.HasPrefix(current.Backup, c.Name+"-") {
+		return exitError{fmt.Errorf("the cluster does not restore backup %s; see holdfast status", c.Name), exitPrecondition}
+	}
+	if err := c.sendRestoreStep(ctx, partition.RestoreStep{Restore: current, Ends: true}); err != nil {
+		return err
+	}
+	return c.printResult(t, current, "The restore is given up. The cluster serves clients, and may lack keys of the backup.")
+}
+
+// restoreAccess adds the rights of a backup to those of the cluster, with the usual commands. It keeps the roles,
+// users and tokens that the cluster has, so the operator keeps the rights that this command needs.
+func (c *backupRestoreCommand) restoreAccess(ctx context.Context, t *terminal, table *access.Table) error {
+	var has access.Table
+	for _, path := range []string{"/v1/roles", "/v1/users", "/v1/tokens"} {
+		if err := c.getFromCoordinators(ctx, path, &has); err != nil {
+			return err
+		}
+	}
+	var failure error
+	change := func(isKnown bool, path string, body any) {
+		if failure == nil && !isKnown {
+			_, failure = adminFlags{serverFlags: c.serverFlags}.applyAccess(ctx, t, path, body)
+		}
+	}
+	for _, r := range table.Revocations { // a user's revoked certificate must never have the user's role
+		if subject := access.CertificateSubject(r.Subject); strings.HasPrefix(r.Subject, "node/") || strings.HasPrefix(r.Subject, "coordinator/") {
+			fmt.Fprintf(t.err, "Warning: %v is not revoked here, because a server of this cluster may have that name.\n", subject)
+		} else {
+			change(false, "/v1/certificates/revoke", map[string]any{"subject": subject})
+		}
+	}
+	for _, r := range table.Roles {
+		isKnown := slices.ContainsFunc(has.Roles, func(o access.Role) bool { return o.Name == r.Name })
+		change(isKnown, "/v1/roles/"+url.PathEscape(r.Name), map[string]any{"capability": r.Capability, "grants": r.Grants})
+	}
+	for _, u := range table.Users {
+		isKnown := slices.ContainsFunc(has.Users, func(o access.User) bool { return o.Name == u.Name })
+		change(isKnown, "/v1/users/"+url.PathEscape(u.Name), map[string]any{"role": u.Role})
+	}
+	for _, k := range table.Tokens {
+		body := map[string]any{"id": k.ID, "role": k.Role, "secret_sha256": k.Secret}
+		if k.ExpiresAt != access.Never {
+			left := time.Until(time.UnixMilli(int64(k.ExpiresAt))).Truncate(time.Second)
+			if body["ttl"] = left.String(); left <= 0 {
+				continue
+			}
+		}
+		change(slices.ContainsFunc(has.Tokens, func(o access.Token) bool { return o.ID == k.ID }), "/v1/tokens", body)
+	}
+	return failure
+}

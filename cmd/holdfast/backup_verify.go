@@ -1,0 +1,153 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"os"
+	"time"
+
+	"github.com/holdfast-io/holdfast/cmd/internal/devcluster"
+	"github.com/holdfast-io/holdfast/cmd/internal/logging"
+	"github.com/holdfast-io/holdfast/dataplane/backup"
+	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/transport/access"
+	"github.com/holdfast-io/holdfast/transport/certs"
+)
+
+type backupVerifyCommand struct {
+	outputFlags
+	repositoryArgument
+	Name    string `arg:"" optional:"" help:"Name of the backup. Default: the newest one."`
+	Restore bool   `env:"-" help:"Also restore the backup into a cluster of its own on this machine, and compare key by key. The cluster is in TMPDIR, and is deleted at the end."`
+}
+
+// verification is the JSON output of backup verify.
+type verification struct {
+	backup.Summary
+	Contents backup.Totals `json:"contents"`
+	Access   accessNames   `json:"access"`
+	Restored bool          `json:"restored"`
+}
+
+// Run checks a backup.
+func (c *backupVerifyCommand) Run(ctx context.Context, t *terminal) error {
+	began, r := time.Now(), c.repository()
+	if c.Name == "" {
+		all, err := r.List(ctx)
+		if err != nil {
+			return err
+		} else if len(all) == 0 {
+			return errors.New("there is no backup at this URL")
+		}
+		c.Name = all[len(all)-1].Name
+	}
+	m, err := r.Open(ctx, c.Name)
+	if err != nil {
+		return backupError(err)
+	}
+	totals, err := r.Verify(ctx, m)
+	if err != nil {
+		return err
+	}
+	names := accessNamesOf(&m.Access)
+	text := fmt.Sprintf("Backup %s is intact: %s in %s (%s).\n%v", m.Name, totalsText(totals), plural(len(m.Partitions), "partition", "partitions"), speedText(totals.Bytes, began), names)
+	if c.Restore {
+		if err := restoreOnTrial(ctx, t, r, m); err != nil {
+			return fmt.Errorf("backup %s is intact, but its restore on this machine has failed: %w", m.Name, err)
+		}
+		text += "\nA cluster on this machine was restored from the backup, and had every key."
+	}
+	return c.printResult(t, verification{m.Summary, totals, names, c.Restore}, text)
+}
+
+func totalsText(t backup.Totals) string {
+	return fmt.Sprintf("%s with %v and %s", plural(int(t.Keys), "key", "keys"), byteSize(t.Bytes), plural(int(t.Results), "result of an Idempotency-Key", "results of Idempotency-Keys"))
+}
+
+// accessNames lists the rights in a backup.
+type accessNames struct {
+	Roles   []string `json:"roles"`
+	Users   []string `json:"users"`
+	Tokens  []string `json:"tokens"`
+	Revoked []string `json:"revoked_certificates"`
+}
+
+func accessNamesOf(t *access.Table) accessNames {
+	n := accessNames{Roles: []string{}, Users: []string{}, Tokens: []string{}, Revoked: []string{}}
+	for _, r := range t.Roles {
+		n.Roles = append(n.Roles, r.Name)
+	}
+	for _, u := range t.Users {
+		n.Users = append(n.Users, u.Name+"="+u.Role)
+	}
+	for _, k := range t.Tokens {
+		n.Tokens = append(n.Tokens, k.ID+"="+k.Role)
+	}
+	for _, r := range t.Revocations {
+		n.Revoked = append(n.Revoked, access.CertificateSubject(r.Subject).String())
+	}
+	return n
+}
+
+func (n accessNames) isEmpty() bool {
+	return len(n.Roles)+len(n.Users)+len(n.Tokens)+len(n.Revoked) == 0
+}
+
+// String returns a sentence.
+func (n accessNames) String() string {
+	if n.isEmpty() {
+		return "The backup has no roles, users or tokens."
+	}
+	return fmt.Sprintf("The backup has the roles %v, the users %v, the tokens %v and the revoked certificates %v.", n.Roles, n.Users, n.Tokens, n.Revoked)
+}
+
+// restoreOnTrial restores a backup into a new cluster in this process, and compares the two. The cluster has
+// certificates, so that other users of the machine cannot read it.
+func restoreOnTrial(ctx context.Context, t *terminal, r backup.Repository, m *backup.Manifest) (err error) {
+	dir, remove, err := devcluster.CreateTempDir(os.TempDir())
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, remove()) }()
+	layout, err := devcluster.LoadLayout(dir, 1, 10_000+rand.IntN(20_000)) // systems use higher ports for outgoing connections
+	if err != nil {
+		return err
+	}
+	clientDir, err := devcluster.CreateCertificates(dir, layout)
+	if err != nil {
+		return err
+	}
+	certificates, err := certs.Open(certs.Config{Dir: clientDir, Role: certs.Client})
+	if err != nil {
+		return err
+	}
+	defer certificates.Close()
+	_, reserve, err := devcluster.DiskReserve(dir)
+	if err != nil {
+		return err
+	}
+	ctx, fail := context.WithCancelCause(context.WithValue(ctx, credentialsKey{}, credentialsWith(certificates, nil, nil)))
+	defer fail(nil)
+	logs := logging.New(t.err, slog.LevelError, false)
+	defer logs.Close()
+	cluster := devcluster.New(devcluster.Config{
+		Dir: dir, Layout: layout, DiskReserve: reserve, Logger: logs.Logger, NewRegistry: newRegistry, Secure: true,
+		Failed: func(_ string, err error) { fail(err) },
+	})
+	defer func() { err = errors.Join(err, context.Cause(ctx), cluster.Close()) }()
+	if err := cluster.Start(ctx); err != nil {
+		return err
+	}
+	if err := waitUntilReady(ctx, layout); err != nil {
+		return err
+	}
+	flags := serverFlags{Server: []string{layout.Nodes[0].HTTP}, Timeout: 6 * client.DefaultTimeout}
+	job, began := flags.newRestore(ctx, r, m), time.Now()
+	if _, err := job.All(ctx); err != nil {
+		return err
+	}
+	return job.Compare(ctx, began)
+}

@@ -1,0 +1,65 @@
+package bucket
+
+import (
+	"errors"
+	"io"
+	"io/fs"
+	"net/http/httptest"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/johannesboyne/gofakes3"
+	"github.com/johannesboyne/gofakes3/backend/s3mem"
+)
+
+func TestBucketsKeepFiles(t *testing.T) {
+	t.Setenv("AWS_ACCESS_KEY_ID", "id")
+	t.Setenv("AWS_SECRET_ACCESS_KEY", "secret")
+	service := s3mem.New()
+	server := httptest.NewServer(gofakes3.New(service).Server())
+	defer server.Close()
+	if err := service.CreateBucket("shop"); err != nil {
+		t.Fatal(err)
+	}
+	query := "?region=here&endpoint=" + server.URL
+	for _, url := range []string{filepath.Join(t.TempDir(), "new", "directory"), "s3://shop" + query, "s3://shop/a/b/" + query} {
+		b, err := Open(url)
+		if err != nil {
+			t.Fatal(err)
+		}
+		ctx := t.Context()
+		if files, err := b.List(ctx, "objects/"); err != nil || len(files) > 0 {
+			t.Errorf("%s has %v, %v at first", url, files, err)
+		}
+		err = errors.Join(b.Put(ctx, "objects/a", []byte("old")), b.Put(ctx, "objects/a", []byte("0123456789")), b.Put(ctx, "objects/empty", nil),
+			b.Put(ctx, "backups/other", nil), b.Put(ctx, "objects/gone", nil), b.Delete(ctx, "objects/gone"), b.Delete(ctx, "objects/gone"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if files, err := b.List(ctx, "objects/"); err != nil || len(files) != 2 || files["objects/a"].Size != 10 || files["objects/a"].Modified.IsZero() {
+			t.Errorf("%s has %v, %v; want a and empty", url, files, err)
+		}
+		if part, err := b.Get(ctx, "objects/a", 2, 3); err != nil || string(part) != "234" {
+			t.Errorf("%s: read %q, %v", url, part, err)
+		}
+		for offset, name := range map[int64]string{8: "objects/a", 20: "objects/a", 0: "objects/gone"} {
+			if _, err := b.Get(ctx, name, offset, 3); !errors.Is(err, map[bool]error{true: fs.ErrNotExist, false: io.ErrUnexpectedEOF}[offset == 0]) {
+				t.Errorf("%s: read %s at %d: %v", url, name, offset, err)
+			}
+		}
+	}
+	b, _ := Open("s3://missing" + query)
+	if _, err := b.List(t.Context(), "objects/"); err == nil {
+		t.Error("a missing bucket looks empty")
+	}
+}
+
+func TestWrongURLsAreRefused(t *testing.T) {
+	t.Parallel()
+	for _, url := range []string{"", "gs://a", "s3:/a", "s3://", "s3://id:secret@a", "s3://a?secret=1", "s3://a?endpoint=host:9000", "s3://a?endpoint=http://host/path"} {
+		if _, err := Open(url); err == nil || strings.Contains(err.Error(), "secret") {
+			t.Errorf("%q: got %v, want an error without the secret", url, err)
+		}
+	}
+}

@@ -1,0 +1,125 @@
+// Package bucket has the places where backups are kept: a directory, and a prefix in S3. Both implement
+// backup.Bucket. Only the holdfast command imports the package, so other programs and tests do without the
+// client of S3.
+package bucket
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/holdfast-io/holdfast/dataplane/backup"
+)
+
+// Open returns the bucket at a URL: the path of a directory, or s3://BUCKET/PREFIX. It reads and writes nothing.
+func Open(url string) (backup.Bucket, error) {
+	switch scheme, _, hasScheme := strings.Cut(url, "://"); {
+	case hasScheme && scheme == "s3":
+		return openS3(url)
+	case hasScheme || url == "" || strings.HasPrefix(url, "s3:"):
+		return nil, fmt.Errorf("%q: want the path of a directory, or s3://BUCKET/PREFIX", url)
+	}
+	return directory(url), nil
+}
+
+// directory is a bucket in a file system. Only the user may read its files.
+type directory string
+
+func (d directory) path(name string) string {
+	return filepath.Join(string(d), filepath.FromSlash(name))
+}
+
+// Put implements backup.Bucket.
+func (d directory) Put(ctx context.Context, name string, data []byte) error {
+	path := d.path(name)
+	if err := errors.Join(ctx.Err(), makeDirectory(filepath.Dir(path))); err != nil {
+		return err
+	}
+	partial := path + backup.PartialSuffix
+	f, err := os.OpenFile(partial, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	if _, err = f.Write(data); err == nil {
+		err = f.Sync()
+	}
+	if err = errors.Join(err, f.Close()); err == nil {
+		err = os.Rename(partial, path)
+	}
+	if err != nil {
+		return errors.Join(err, os.Remove(partial))
+	}
+	return syncDirectory(filepath.Dir(path))
+}
+
+// makeDirectory is os.MkdirAll that syncs the new names.
+func makeDirectory(path string) error {
+	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) || path == filepath.Dir(path) {
+		return err
+	}
+	if err := makeDirectory(filepath.Dir(path)); err != nil {
+		return err
+	}
+	if err := os.Mkdir(path, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	return syncDirectory(filepath.Dir(path))
+}
+
+func syncDirectory(path string) error {
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	return f.Sync()
+}
+
+// Get implements backup.Bucket.
+func (d directory) Get(ctx context.Context, name string, offset, size int64) ([]byte, error) {
+	if err := ctx.Err(); err != nil {
+		return nil, err
+	}
+	f, err := os.Open(d.path(name))
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	data := make([]byte, size)
+	if _, err = f.ReadAt(data, offset); errors.Is(err, io.EOF) {
+		err = fmt.Errorf("read %s: %w", f.Name(), io.ErrUnexpectedEOF)
+	}
+	return data, err
+}
+
+// List implements backup.Bucket.
+func (d directory) List(_ context.Context, folder string) (map[string]backup.File, error) {
+	entries, err := os.ReadDir(d.path(folder))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	files := map[string]backup.File{}
+	for _, e := range entries {
+		if info, err := e.Info(); err == nil {
+			files[folder+e.Name()] = backup.File{Size: info.Size(), Modified: info.ModTime()}
+		} else if !errors.Is(err, fs.ErrNotExist) {
+			return nil, err
+		}
+	}
+	return files, nil
+}
+
+// Delete implements backup.Bucket. It syncs the directory: a manifest must not return without its objects.
+func (d directory) Delete(_ context.Context, name string) error {
+	if err := os.Remove(d.path(name)); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	return syncDirectory(filepath.Dir(d.path(name)))
+}

@@ -1,0 +1,153 @@
+package bucket
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/http"
+	"net/url"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/cenkalti/backoff/v5"
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
+
+	"github.com/holdfast-io/holdfast/dataplane/backup"
+)
+
+const (
+	// attemptTimeout limits one request. An object of 64 MiB then needs 220 KB/s.
+	attemptTimeout = 5 * time.Minute
+	// maxAttempts is how often a request is sent. The pauses between all attempts are about half a minute.
+	maxAttempts = 10
+	// metadataTimeout limits the question for the credentials of the machine's role. Outside AWS it has no answer.
+	metadataTimeout = 3 * time.Second
+)
+
+// s3 is a prefix in a bucket of any service that speaks S3.
+type s3 struct {
+	client *minio.Client
+	bucket string
+	prefix string // is empty, or ends with a slash
+}
+
+// openS3 takes the credentials from where the tools of AWS take them.
+func openS3(text string) (backup.Bucket, error) {
+	u, err := url.Parse(text)
+	if err != nil || u.Host == "" || u.User != nil { // the text may have a secret
+		return nil, errors.New("the URL is not valid: want s3://BUCKET/PREFIX, with the credentials in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
+	}
+	query, err := url.ParseQuery(u.RawQuery)
+	region := cmp.Or(query.Get("region"), os.Getenv("AWS_REGION"))
+	address := cmp.Or(query.Get("endpoint"), os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL"), "https://s3.amazonaws.com")
+	query.Del("region")
+	query.Del("endpoint")
+	if err != nil || len(query) > 0 {
+		return nil, errors.New("the URL has an unknown parameter: want only endpoint and region")
+	}
+	endpoint, err := url.Parse(address)
+	if err != nil || endpoint.Scheme != "http" && endpoint.Scheme != "https" || strings.Trim(endpoint.Path, "/") != "" {
+		return nil, fmt.Errorf("endpoint %q: want https://HOST:PORT or http://HOST:PORT", address)
+	}
+	client, err := minio.New(endpoint.Host, &minio.Options{
+		Secure: endpoint.Scheme == "https", Region: region,
+		MaxRetries: 1, // retry repeats requests, because minio-go does not repeat one whose response breaks off
+		Creds: credentials.NewChainCredentials([]credentials.Provider{
+			&credentials.EnvAWS{}, &credentials.FileAWSCredentials{}, &credentials.IAM{Client: &http.Client{Timeout: metadataTimeout}},
+		}),
+	})
+	if err != nil {
+		return nil, fmt.Errorf("endpoint %q: %w", address, err)
+	}
+	return &s3{client: client, bucket: u.Host, prefix: strings.TrimLeft(strings.Trim(u.Path, "/")+"/", "/")}, nil
+}
+
+// retry repeats a request until it succeeds, or the service refuses it for good.
+func (s *s3) retry(ctx context.Context, verb, name string, request func(context.Context) error) error {
+	delays := &backoff.ExponentialBackOff{InitialInterval: 100 * time.Millisecond, RandomizationFactor: 0.5, Multiplier: 2, MaxInterval: 10 * time.Second}
+	_, err := backoff.Retry(ctx, func() (none struct{}, err error) {
+		ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
+		defer cancel()
+		err = request(ctx)
+		switch refusal := minio.ToErrorResponse(err); {
+		case refusal.Code == minio.NoSuchKey:
+			err = backoff.Permanent(fs.ErrNotExist)
+		case refusal.StatusCode == http.StatusRequestedRangeNotSatisfiable:
+			err = backoff.Permanent(io.ErrUnexpectedEOF)
+		case refusal.StatusCode == http.StatusTooManyRequests, refusal.Code == "RequestTimeout", refusal.Code == "IncompleteBody":
+		case refusal.StatusCode/100 == 4, refusal.StatusCode == http.StatusInsufficientStorage:
+			err = backoff.Permanent(err)
+		}
+		return none, err
+	}, backoff.WithBackOff(delays), backoff.WithMaxTries(maxAttempts))
+	if err != nil {
+		return fmt.Errorf("%s s3://%s/%s%s: %w", verb, s.bucket, s.prefix, name, err)
+	}
+	return nil
+}
+
+// Put implements backup.Bucket. The service compares the MD5 of what it receives.
+func (s *s3) Put(ctx context.Context, name string, data []byte) error {
+	return s.retry(ctx, "write", name, func(ctx context.Context) error {
+		_, err := s.client.PutObject(ctx, s.bucket, s.prefix+name, bytes.NewReader(data), int64(len(data)),
+			minio.PutObjectOptions{DisableMultipart: true, SendContentMd5: true, DisableContentSha256: true})
+		return err
+	})
+}
+
+// Get implements backup.Bucket.
+func (s *s3) Get(ctx context.Context, name string, offset, size int64) ([]byte, error) {
+	if size == 0 {
+		return nil, nil
+	}
+	data := make([]byte, size)
+	return data, s.retry(ctx, "read", name, func(ctx context.Context) error {
+		var options minio.GetObjectOptions
+		if err := options.SetRange(offset, offset+size-1); err != nil {
+			return err
+		}
+		body, info, _, err := minio.Core{Client: s.client}.GetObject(ctx, s.bucket, s.prefix+name, options)
+		if err != nil {
+			return err
+		}
+		defer body.Close()
+		if info.Size >= 0 && info.Size < size {
+			return backoff.Permanent(io.ErrUnexpectedEOF)
+		}
+		if _, err := io.ReadFull(body, data); err != nil {
+			return errors.New("the response broke off: " + err.Error()) // io.ErrUnexpectedEOF would mean that the file is too short
+		}
+		return nil
+	})
+}
+
+// List implements backup.Bucket.
+func (s *s3) List(ctx context.Context, folder string) (files map[string]backup.File, err error) {
+	err = s.retry(ctx, "list", folder, func(ctx context.Context) error {
+		files = map[string]backup.File{}
+		for o := range s.client.ListObjectsIter(ctx, s.bucket, minio.ListObjectsOptions{Prefix: s.prefix + folder}) {
+			if o.Err != nil {
+				return o.Err
+			}
+			files[strings.TrimPrefix(o.Key, s.prefix)] = backup.File{Size: o.Size, Modified: o.LastModified}
+		}
+		return ctx.Err() // a cancelled list just ends
+	})
+	if err != nil {
+		return nil, err
+	}
+	return files, nil
+}
+
+// Delete implements backup.Bucket.
+func (s *s3) Delete(ctx context.Context, name string) error {
+	return s.retry(ctx, "delete", name, func(ctx context.Context) error {
+		return s.client.RemoveObject(ctx, s.bucket, s.prefix+name, minio.RemoveObjectOptions{})
+	})
+}

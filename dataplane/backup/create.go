@@ -1,0 +1,234 @@
+package backup
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/klauspost/compress/zstd"
+
+	"github.com/holdfast-io/holdfast/dataplane/capture"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/access"
+)
+
+// Source is the cluster of a backup.
+type Source interface {
+	// Describe returns the present state of the cluster.
+	Describe(ctx context.Context) (Cluster, error)
+	// Capture is capture.Run for the cluster.
+	Capture(ctx context.Context, o capture.Options, write func(capture.Piece) error) (*capture.Result, error)
+}
+
+// Cluster is what a backup must know of a cluster, besides its partitions.
+type Cluster struct {
+	ID      string
+	Level   partition.Level
+	Restore partition.Restore
+	Access  access.Table
+}
+
+// Options are the settings of one backup. Only Name is required.
+type Options struct {
+	Name        string
+	Rate        int64 // limits the copying, in bytes per second; 0 means no limit
+	IsFull      bool  // unchanged partitions are copied too
+	IsScheduled bool
+	Logger      *slog.Logger
+}
+
+// cleanupTimeout limits the removal of what a failed backup has stored.
+const cleanupTimeout = 10 * time.Second
+
+// Create makes a backup. The manifest is stored last, so a backup is complete or does not exist. After an error,
+// Create tries to remove what it has stored. The next Delete removes the rest.
+func (r Repository) Create(ctx context.Context, source Source, o Options) (*Manifest, error) {
+	return r.create(ctx, source, o, defaultSizes)
+}
+
+func (r Repository) create(ctx context.Context, source Source, o Options, s sizes) (m *Manifest, err error) {
+	if err := CheckName(o.Name); err != nil {
+		return nil, err
+	}
+	encoder, err := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1))
+	if err != nil {
+		return nil, err
+	}
+	c := creation{Repository: r, source: source, options: o}
+	c.writer = writer{bucket: r.Bucket, id: o.Name + "-" + rand.Text()[:10], sizes: s, encoder: encoder, blocks: map[list][]Block{}, buffers: map[list][]byte{}}
+	pending := backupsFolder + c.writer.id + pendingSuffix
+	if err := r.Bucket.Put(ctx, pending, nil); err != nil {
+		return nil, err
+	}
+	running, stop := context.WithCancel(ctx)
+	var renewing sync.WaitGroup
+	renewing.Go(func() {
+		for sleep(running, pendingInterval) {
+			_ = r.Bucket.Put(ctx, pending, nil) // if Delete removes objects meanwhile, commit notices it
+		}
+	})
+	m, err = c.run(running)
+	stop()
+	renewing.Wait()
+	_ = c.writer.wait() // a Put runs only after an error
+
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+	defer cancel()
+	if !c.mayBeComplete {
+		for _, o := range c.writer.objects[c.firstNew:] {
+			_ = r.Bucket.Delete(ctx, o.path()) // the next Delete removes what is left
+		}
+	}
+	_ = r.Bucket.Delete(ctx, pending) // otherwise the file ends after pendingTimeout
+	return m, err
+}
+
+// creation is the state of one Create.
+type creation struct {
+	Repository
+	source        Source
+	options       Options
+	writer        writer
+	firstNew      int  // the objects before this index belong to the earlier backup
+	mayBeComplete bool // the manifest may be stored, so the objects must stay
+}
+
+func (c *creation) run(ctx context.Context) (*Manifest, error) {
+	cluster, err := c.describe(ctx)
+	if err != nil {
+		return nil, err
+	}
+	files, err := c.checkNameIsFree(ctx)
+	if err != nil {
+		return nil, err
+	}
+	o := capture.Options{Rate: c.options.Rate, Logger: c.options.Logger}
+	if !c.options.IsFull {
+		if o.Previous, err = c.continueNewest(ctx, files, cluster.ID); err != nil {
+			return nil, err
+		}
+	}
+	result, err := c.source.Capture(ctx, o, func(p capture.Piece) error { return c.writer.add(ctx, p) })
+	if err != nil {
+		return nil, err
+	}
+	if cluster, err = c.describe(ctx); err != nil { // the level may have risen
+		return nil, err
+	}
+	if err := c.writer.flush(ctx); err != nil {
+		return nil, err
+	}
+	m := c.manifest(&cluster, result)
+	if err := c.commit(ctx, m); err != nil {
+		return nil, err
+	}
+	return m, nil
+}
+
+func (c *creation) describe(ctx context.Context) (Cluster, error) {
+	cluster, err := c.source.Describe(ctx)
+	switch {
+	case err != nil:
+		return cluster, err
+	case cluster.Restore.IsRunning():
+		return cluster, fmt.Errorf("the cluster has only a part of its keys, because the restore of backup %s is not complete", cluster.Restore.Backup)
+	}
+	return cluster, cluster.Level.Mark().Check()
+}
+
+// checkNameIsFree returns the files beside the manifests, or ErrExists.
+func (c *creation) checkNameIsFree(ctx context.Context) (map[string]File, error) {
+	files, err := c.Bucket.List(ctx, backupsFolder)
+	if _, exists := files[manifestPath(c.options.Name)]; exists {
+		return nil, fmt.Errorf("%s: %w", c.options.Name, ErrExists)
+	}
+	return files, err
+}
+
+// continueNewest gives the writer the blocks of the cluster's newest backup, and returns their points. It leaves
+// out a partition with a block in an object that is missing, or that is less than half in use. So a few unchanged
+// partitions do not keep many old objects.
+func (c *creation) continueNewest(ctx context.Context, files map[string]File, clusterID string) (*capture.Result, error) {
+	var base *Manifest
+	for _, name := range backupNames(files) {
+		if m, err := c.open(ctx, files, name); err == nil && m.ClusterID == clusterID {
+			base = m
+			break
+		}
+	}
+	if base == nil {
+		return nil, nil
+	}
+	stored, err := c.Bucket.List(ctx, objectsFolder)
+	if err != nil {
+		return nil, err
+	}
+	used := base.usedBytes()
+	isUnfit := func(b Block) bool {
+		o := base.Objects[b.Object]
+		return stored[o.path()].Size != o.Size || 2*used[b.Object] < o.Size
+	}
+	previous := &capture.Result{ClusterID: clusterID, Time: base.Time, Points: make([]capture.Point, len(base.Partitions))}
+	for id, p := range base.Partitions {
+		if !slices.ContainsFunc(p.blocks(), isUnfit) {
+			previous.Points[id] = p.point()
+			c.writer.blocks[list{partition.ID(id), false}], c.writer.blocks[list{partition.ID(id), true}] = p.Snapshot, p.Entries
+		}
+	}
+	c.writer.objects, c.firstNew = base.Objects, len(base.Objects)
+	return previous, nil
+}
+
+func (c *creation) manifest(cluster *Cluster, result *capture.Result) *Manifest {
+	m := &Manifest{
+		Summary: Summary{
+			LevelMark: cluster.Level.Mark(), Name: c.options.Name, ID: c.writer.id, ClusterID: result.ClusterID,
+			Time: result.Time.UTC().Truncate(time.Millisecond), IsScheduled: c.options.IsScheduled,
+		},
+		Access: cluster.Access, Objects: c.writer.objects,
+	}
+	for id, at := range result.Points {
+		m.Partitions = append(m.Partitions, Partition{
+			Lineage: at.Lineage, Sequence: at.Position.Sequence, Epoch: at.Position.Epoch, Hash: at.Hash, Now: at.Now,
+			Snapshot: c.writer.blocks[list{partition.ID(id), false}], Entries: c.writer.blocks[list{partition.ID(id), true}],
+		})
+	}
+	m.dropUnusedObjects(c.firstNew)
+	return m
+}
+
+// commit stores the manifest, if the bucket has all its objects.
+func (c *creation) commit(ctx context.Context, m *Manifest) error {
+	stored, err := c.Bucket.List(ctx, objectsFolder)
+	if err != nil {
+		return err
+	}
+	for _, o := range m.Objects {
+		if size := stored[o.path()].Size; size != o.Size {
+			return fmt.Errorf("%s has %d bytes, want %d: it was deleted or changed while the backup was made", o.path(), size, o.Size)
+		}
+	}
+	data, err := m.encode()
+	if _, errName := c.checkNameIsFree(ctx); err != nil || errName != nil {
+		return errors.Join(err, errName)
+	}
+	c.mayBeComplete = true
+	return c.Bucket.Put(ctx, manifestPath(m.Name), data)
+}
+
+// sleep waits for d. It returns false if ctx ends first.
+func sleep(ctx context.Context, d time.Duration) bool {
+	timer := time.NewTimer(d)
+	defer timer.Stop()
+	select {
+	case <-ctx.Done():
+		return false
+	case <-timer.C:
+		return true
+	}
+}

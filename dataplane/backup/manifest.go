@@ -1,0 +1,177 @@
+package backup
+
+import (
+	"bytes"
+	"compress/gzip"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"math/bits"
+	"regexp"
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/capture"
+	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport/access"
+)
+
+// maxManifestBytes limits the JSON of a manifest. It suffices for some 50 TB of data.
+const maxManifestBytes = 1 << 30
+
+// Summary is the part of a manifest that a list shows.
+type Summary struct {
+	partition.LevelMark           // a program must know this level to read the backup
+	Name                string    `json:"name"`
+	ID                  string    `json:"id"` // differs between two backups of the same name
+	ClusterID           string    `json:"cluster_id"`
+	Time                time.Time `json:"time"`      // the instant
+	IsScheduled         bool      `json:"scheduled"` // a node has made the backup, and will delete it
+	Bytes               int64     `json:"bytes"`     // the size of all blocks
+	NewBytes            int64     `json:"new_bytes"` // the size of the blocks that no earlier backup had
+}
+
+// Manifest describes a complete backup.
+type Manifest struct {
+	Summary
+	Access     access.Table `json:"access"`
+	Objects    []Object     `json:"objects"`
+	Partitions []Partition  `json:"partitions"`
+}
+
+// Object is a file with blocks of any partitions. Several backups may name it.
+type Object struct {
+	Name string `json:"name"`
+	Size int64  `json:"size"`
+}
+
+func (o Object) path() string { return objectsFolder + o.Name + objectSuffix }
+
+// Partition is the copy of a partition: its capture.Point, and the blocks with its two lists of pieces.
+type Partition struct {
+	Lineage  uint32           `json:"lineage"`
+	Sequence uint64           `json:"sequence"`
+	Epoch    partition.Epoch  `json:"epoch"`
+	Hash     uint64           `json:"hash,string"`
+	Now      entry.LoggedTime `json:"logged_time"`
+	Snapshot []Block          `json:"snapshot,omitempty"`
+	Entries  []Block          `json:"entries,omitempty"`
+}
+
+func (p *Partition) point() capture.Point {
+	return capture.Point{Lineage: p.Lineage, Position: entry.Position{Sequence: p.Sequence, Epoch: p.Epoch}, Hash: p.Hash, Now: p.Now}
+}
+
+func (p *Partition) blocks() []Block { return slices.Concat(p.Snapshot, p.Entries) }
+
+// Block is a part of an object: some pieces, compressed.
+type Block struct {
+	Object   int    `json:"object"` // an index of Manifest.Objects
+	Offset   int64  `json:"offset"`
+	Size     int64  `json:"size"`
+	Checksum uint32 `json:"crc32c"`
+}
+
+// NameOf returns the name of a backup that is made, or planned, at a time.
+func NameOf(t time.Time) string { return t.UTC().Format("2006-01-02T150405Z") }
+
+var validName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,99}$`)
+
+// CheckName returns an error unless a backup may have the name.
+func CheckName(name string) error {
+	if !validName.MatchString(name) {
+		return fmt.Errorf("name %q: want at most 100 letters, digits, '.', '_' and '-', with a letter or a digit first", name)
+	}
+	return nil
+}
+
+func (m *Manifest) encode() ([]byte, error) {
+	var out bytes.Buffer
+	w := gzip.NewWriter(&out)
+	err := errors.Join(json.NewEncoder(w).Encode(m), w.Close())
+	return out.Bytes(), err
+}
+
+// decodeManifest reads the level first, because a later level may change all other fields.
+func decodeManifest(data []byte) (*Manifest, error) {
+	var text []byte
+	r, err := gzip.NewReader(bytes.NewReader(data))
+	if err == nil {
+		text, err = io.ReadAll(io.LimitReader(r, maxManifestBytes))
+	}
+	var mark partition.LevelMark
+	if err == nil {
+		err = json.Unmarshal(text, &mark)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w: its manifest: %w", ErrCorrupt, err)
+	}
+	if err := mark.Check(); err != nil {
+		return nil, err
+	}
+	m := new(Manifest)
+	if err = json.Unmarshal(text, m); err == nil {
+		err = m.validate()
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%w: its manifest: %w", ErrCorrupt, err)
+	}
+	return m, nil
+}
+
+var validObjectName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)
+
+func (m *Manifest) validate() error {
+	if n := len(m.Partitions); bits.OnesCount(uint(n)) != 1 || n > partition.Slots || m.ID == "" {
+		return fmt.Errorf("it has the ID %q and %d partitions, want an ID and a power of two up to %d", m.ID, n, partition.Slots)
+	}
+	for _, o := range m.Objects {
+		if !validObjectName.MatchString(o.Name) {
+			return fmt.Errorf("it names the object %q", o.Name)
+		}
+	}
+	for id := range m.Partitions {
+		for _, b := range m.Partitions[id].blocks() {
+			if b.Object < 0 || b.Object >= len(m.Objects) || b.Offset < 0 || b.Size <= 0 || b.Size > maxBlockBytes || b.Offset > m.Objects[b.Object].Size-b.Size {
+				return fmt.Errorf("a block of %v is outside the objects: %+v", partition.ID(id), b)
+			}
+		}
+	}
+	return nil
+}
+
+// usedBytes returns how much of each object the backup needs.
+func (m *Manifest) usedBytes() []int64 {
+	used := make([]int64, len(m.Objects))
+	for id := range m.Partitions {
+		for _, b := range m.Partitions[id].blocks() {
+			used[b.Object] += b.Size
+		}
+	}
+	return used
+}
+
+// dropUnusedObjects removes the objects without a block from the list, and counts the bytes. The objects from
+// the index firstNew on belong to no earlier backup.
+func (m *Manifest) dropUnusedObjects(firstNew int) {
+	var kept []Object
+	index := make([]int, len(m.Objects))
+	for i, used := range m.usedBytes() {
+		if index[i] = len(kept); used > 0 {
+			kept = append(kept, m.Objects[i])
+		}
+		if m.Bytes += used; i >= firstNew {
+			m.NewBytes += used
+		}
+	}
+	m.Objects = kept
+	for _, p := range m.Partitions {
+		for _, list := range [][]Block{p.Snapshot, p.Entries} {
+			for i := range list {
+				list[i].Object = index[list[i].Object]
+			}
+		}
+	}
+}

@@ -1,0 +1,196 @@
+// Package backup keeps backups of a cluster in a directory or in S3. Package capture reads the cluster at one
+// instant. This package stores what capture delivers, reads it again, and deletes it. The holdfast command
+// calls it, and so does the node that makes the scheduled backups.
+//
+// The package never writes to a cluster: package restore does. DESIGN.md has the format.
+package backup
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+)
+
+// Bucket is a directory or a prefix in S3: see package bucket. A name has one folder, as in "objects/a".
+// The methods are safe for concurrent use. Their errors name the file.
+type Bucket interface {
+	// Put stores a file, durably and as a whole. It replaces a file of that name.
+	Put(ctx context.Context, name string, data []byte) error
+	// Get returns size bytes of a file from an offset on. The error wraps fs.ErrNotExist if the file is missing,
+	// and io.ErrUnexpectedEOF if it is too short.
+	Get(ctx context.Context, name string, offset, size int64) ([]byte, error)
+	// List returns the files of a folder by their names. A missing folder has no files.
+	List(ctx context.Context, folder string) (map[string]File, error)
+	// Delete removes a file, if it exists.
+	Delete(ctx context.Context, name string) error
+}
+
+// File describes a file of a Bucket.
+type File struct {
+	Size     int64 // in bytes
+	Modified time.Time
+}
+
+// The folders and the endings of a repository's files. Other files are never read or deleted.
+const (
+	backupsFolder  = "backups/"
+	objectsFolder  = "objects/"
+	manifestSuffix = ".json.gz"
+	pendingSuffix  = ".pending"
+	objectSuffix   = ".blocks"
+	// PartialSuffix follows the name of a file while a Bucket writes it.
+	PartialSuffix = ".partial"
+)
+
+// A backup that is being made renews its pending file every pendingInterval. After pendingTimeout, the backup
+// counts as given up.
+const (
+	pendingInterval = time.Minute
+	pendingTimeout  = 10 * time.Minute
+)
+
+// The errors of a Repository wrap one of these, or an error of the Bucket or of package capture.
+var (
+	ErrNotFound = errors.New("there is no such backup")
+	ErrExists   = errors.New("a backup of this name exists")
+	ErrCorrupt  = errors.New("the backup is damaged")
+)
+
+// Repository is the backups in one Bucket. Several processes may use a repository at the same time.
+type Repository struct{ Bucket Bucket }
+
+func manifestPath(name string) string { return backupsFolder + name + manifestSuffix }
+
+// backupNames returns the names of the manifests among some files, the newest first.
+func backupNames(files map[string]File) (names []string) {
+	for _, path := range slices.SortedFunc(maps.Keys(files), func(a, b string) int {
+		return cmp.Or(files[b].Modified.Compare(files[a].Modified), cmp.Compare(b, a))
+	}) {
+		if name, isManifest := strings.CutSuffix(strings.TrimPrefix(path, backupsFolder), manifestSuffix); isManifest {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// Open reads the manifest of a backup.
+func (r Repository) Open(ctx context.Context, name string) (*Manifest, error) {
+	files, err := r.Bucket.List(ctx, backupsFolder)
+	if err != nil {
+		return nil, err
+	}
+	return r.open(ctx, files, name)
+}
+
+func (r Repository) open(ctx context.Context, files map[string]File, name string) (*Manifest, error) {
+	file, exists := files[manifestPath(name)]
+	if !exists {
+		return nil, fmt.Errorf("%q: %w; holdfast backup list shows the names", name, ErrNotFound)
+	}
+	data, err := r.Bucket.Get(ctx, manifestPath(name), 0, min(file.Size, maxManifestBytes))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("%q: %w", name, ErrNotFound)
+	} else if err != nil {
+		return nil, err
+	}
+	m, err := decodeManifest(data)
+	if err != nil {
+		return nil, fmt.Errorf("backup %s: %w", name, err)
+	}
+	m.Name = name
+	return m, nil
+}
+
+// List returns the summaries of all backups, the oldest first. If some manifests cannot be read, List returns
+// the others and an error.
+func (r Repository) List(ctx context.Context) (all []Summary, err error) {
+	files, err := r.Bucket.List(ctx, backupsFolder)
+	for _, name := range backupNames(files) {
+		if m, errOpen := r.open(ctx, files, name); errOpen == nil {
+			all = append(all, m.Summary)
+		} else if !errors.Is(errOpen, ErrNotFound) {
+			err = errors.Join(err, errOpen)
+		}
+	}
+	slices.SortFunc(all, func(a, b Summary) int { return a.Time.Compare(b.Time) })
+	return all, err
+}
+
+// Deletion is the result of Delete.
+type Deletion struct {
+	FreedBytes int64 `json:"freed_bytes"`
+	// IsPostponed means that objects were kept because another backup is being made, which may need them.
+	// The next Delete removes them.
+	IsPostponed bool `json:"postponed"`
+}
+
+// Delete deletes backups, also damaged ones. Then it removes all objects that no manifest names. If one of the
+// names is unknown, Delete changes nothing.
+func (r Repository) Delete(ctx context.Context, names ...string) (Deletion, error) {
+	files, err := r.Bucket.List(ctx, backupsFolder)
+	if err != nil {
+		return Deletion{}, err
+	}
+	for _, name := range names {
+		if _, exists := files[manifestPath(name)]; !exists {
+			return Deletion{}, fmt.Errorf("%q: %w; nothing was deleted", name, ErrNotFound)
+		}
+	}
+	for _, name := range names {
+		if err := r.Bucket.Delete(ctx, manifestPath(name)); err != nil {
+			return Deletion{}, err
+		}
+	}
+	return r.removeUnused(ctx)
+}
+
+// removeUnused removes the objects that no manifest names. DESIGN.md explains the order of the steps.
+func (r Repository) removeUnused(ctx context.Context) (d Deletion, err error) {
+	unused, err := r.Bucket.List(ctx, objectsFolder)
+	if err != nil {
+		return d, err
+	}
+	before, err := r.Bucket.List(ctx, backupsFolder)
+	if err != nil {
+		return d, err
+	}
+	for path, file := range before {
+		if strings.HasSuffix(path, pendingSuffix) {
+			if time.Since(file.Modified) < pendingTimeout {
+				return Deletion{IsPostponed: true}, nil
+			}
+			unused[path] = file
+		}
+	}
+	for _, name := range backupNames(before) {
+		m, err := r.open(ctx, before, name)
+		if errors.Is(err, ErrNotFound) {
+			return Deletion{IsPostponed: true}, nil
+		} else if err != nil {
+			return d, fmt.Errorf("no object was removed, because another backup may need it: %w", err)
+		}
+		for _, o := range m.Objects {
+			delete(unused, o.path())
+		}
+	}
+	after, err := r.Bucket.List(ctx, backupsFolder)
+	if err != nil || !maps.EqualFunc(before, after, func(a, b File) bool { return a.Modified.Equal(b.Modified) }) {
+		return Deletion{IsPostponed: true}, err
+	}
+	for path, file := range unused {
+		if !strings.HasSuffix(strings.TrimSuffix(path, PartialSuffix), objectSuffix) && !strings.HasSuffix(path, pendingSuffix) {
+			continue
+		}
+		if err := r.Bucket.Delete(ctx, path); err != nil {
+			return d, err
+		}
+		d.FreedBytes += file.Size
+	}
+	return d, nil
+}

@@ -1,0 +1,87 @@
+package restore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/capture"
+	"github.com/holdfast-io/holdfast/dataplane/client"
+)
+
+// A batch has at most batchOperations operations, and about batchBytes bytes. A larger value is sent alone.
+const (
+	batchOperations = 500
+	batchBytes      = 1 << 20
+)
+
+// A batch is repeated for batchPatience while the cluster cannot take it. Each attempt has batchTimeout.
+const (
+	batchPatience = 2 * time.Minute
+	batchTimeout  = 20 * time.Second
+	batchPause    = 200 * time.Millisecond
+)
+
+// batcher sends operations in batches, one batch at a time. It is not safe for concurrent use.
+type batcher struct {
+	client *client.Client
+	// check, if set, gets the results of each batch.
+	check func([]client.OpResult) error
+
+	operations []client.Op
+	bytes      int
+}
+
+// add adds an operation of a size, in bytes. It first sends the batch, if the operation does not fit.
+func (b *batcher) add(ctx context.Context, op client.Op, size int) error {
+	if len(b.operations) == batchOperations || b.bytes+size > batchBytes {
+		if err := b.flush(ctx); err != nil {
+			return err
+		}
+	}
+	b.operations, b.bytes = append(b.operations, op), b.bytes+size
+	return nil
+}
+
+// put adds the operation that gives a key a value of a backup.
+func (b *batcher) put(ctx context.Context, key string, v capture.Value) error {
+	var options []client.Option
+	if contentType := v.Format.ContentType(); contentType != "" {
+		options = append(options, client.ContentType(contentType))
+	}
+	if encoding := v.Format.ContentEncoding(); encoding != "" {
+		options = append(options, client.ContentEncoding(encoding))
+	}
+	if v.TTL > 0 {
+		options = append(options, client.TTL(v.TTL))
+	}
+	return b.add(ctx, client.PutOp(key, v.Value, options...), len(key)+len(v.Value))
+}
+
+// flush sends the batch. It also repeats a batch of unknown outcome: a restore gives each key only one value.
+func (b *batcher) flush(ctx context.Context) error {
+	operations := b.operations
+	b.operations, b.bytes = nil, 0
+	for began := time.Now(); len(operations) > 0; {
+		attempt, cancel := context.WithTimeout(ctx, batchTimeout)
+		results, err := b.client.Batch(attempt, operations)
+		cancel()
+		switch {
+		case err == nil && b.check != nil:
+			return b.check(results)
+		case err == nil:
+			return nil
+		case errors.Is(err, client.ErrInvalid), errors.Is(err, client.ErrPermissionDenied):
+			return err
+		case time.Since(began) > batchPatience:
+			return fmt.Errorf("the cluster has not taken a batch for %v: %w", batchPatience, err)
+		}
+		select {
+		case <-ctx.Done():
+			return errors.Join(ctx.Err(), err)
+		case <-time.After(batchPause):
+		}
+	}
+	return nil
+}

@@ -1,0 +1,87 @@
+package backup
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/capture"
+	"github.com/holdfast-io/holdfast/dataplane/metrics"
+)
+
+// fakeNode takes a minute for a capture.
+type fakeNode struct {
+	*fakeCluster
+	isPrimary atomic.Bool
+	captures  atomic.Int32 // counts the complete captures
+}
+
+func (n *fakeNode) MakesBackups() bool { return n.isPrimary.Load() }
+
+func (n *fakeNode) Capture(ctx context.Context, o capture.Options, write func(capture.Piece) error) (*capture.Result, error) {
+	if !sleep(ctx, time.Minute) {
+		return nil, ctx.Err()
+	}
+	n.captures.Add(1)
+	return n.fakeCluster.Capture(ctx, o, write)
+}
+
+func TestScheduleMakesEachBackupOnce(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T, r Repository, b *memoryBucket, c *fakeCluster) { // the time is 2000-01-01 00:00 UTC
+		mustCreate(t, r, c, "by-hand", defaultSizes)
+		if _, err := r.Create(t.Context(), newFakeCluster("lost"), Options{Name: "of-another-cluster", IsScheduled: true}); err != nil {
+			t.Fatal(err)
+		}
+		var isFull atomic.Bool
+		b.before = func(verb, _ string) error {
+			if verb == "put" && isFull.Load() {
+				return syscall.ENOSPC
+			}
+			return nil
+		}
+		start := func() (*fakeNode, *Scheduler) {
+			n := &fakeNode{fakeCluster: newFakeCluster("shop")}
+			s := NewScheduler(Schedule{Bucket: b, Every: time.Hour, Keep: 2}, n, slog.New(slog.DiscardHandler), metrics.NewRegistry(nil))
+			go s.Run(t.Context())
+			return n, s
+		}
+		first, _ := start()
+		second, scheduler := start()
+		after := func(d time.Duration, captures int32, hours ...string) {
+			t.Helper()
+			sleep(t.Context(), d)
+			want := []string{"by-hand", "of-another-cluster"}
+			for _, hour := range hours {
+				want = append(want, "2000-01-01T"+hour+"0000Z")
+			}
+			all, err := r.List(t.Context())
+			made := first.captures.Load() + second.captures.Load()
+			if err != nil || made != captures || len(all) != len(want) || slices.ContainsFunc(all, func(s Summary) bool { return !slices.Contains(want, s.Name) }) {
+				t.Fatalf("at %v: %d captures and %+v, %v; want %d and %v", time.Now(), made, all, err, captures, want)
+			}
+		}
+		setPrimary := func(n *fakeNode) { first.isPrimary.Store(n == first); second.isPrimary.Store(n == second) }
+		setPrimary(first)
+		after(30*time.Second, 0)
+		setPrimary(second) // during the backup
+		after(10*time.Minute, 1, "00")
+		setPrimary(first) // after the backup
+		after(2*time.Hour, 3, "01", "02")
+
+		setPrimary(second)
+		isFull.Store(true)
+		if after(2*time.Hour, 3, "01", "02"); !strings.Contains(scheduler.Failure(), "no space") {
+			t.Errorf("the failure is %q", scheduler.Failure())
+		}
+		isFull.Store(false)
+		if after(5*time.Minute, 4, "02", "04"); scheduler.Failure() != "" {
+			t.Errorf("the failure is still %q", scheduler.Failure())
+		}
+	})
+}

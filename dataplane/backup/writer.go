@@ -1,0 +1,127 @@
+package backup
+
+import (
+	"context"
+	"fmt"
+	"hash/crc32"
+
+	"github.com/klauspost/compress/zstd"
+
+	"github.com/holdfast-io/holdfast/dataplane/capture"
+	"github.com/holdfast-io/holdfast/dataplane/codec"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// sizes are the sizes of what a writer makes, in bytes. Tests use smaller ones.
+type sizes struct {
+	object   int // an object is stored when it has reached this size
+	block    int // a list's pieces become a block when they have reached this size
+	buffered int // all pieces that are in no block yet have at most this size
+}
+
+var defaultSizes = sizes{object: 64 << 20, block: 4 << 20, buffered: 32 << 20}
+
+// maxBlockBytes limits a block, before and after its compression. Its last piece may be the largest one.
+const maxBlockBytes = 8<<20 + capture.MaxReplyBytes
+
+var castagnoli = crc32.MakeTable(crc32.Castagnoli)
+
+// list names one of the two lists of pieces of a partition.
+type list struct {
+	partition partition.ID
+	isEntries bool
+}
+
+// writer packs pieces into blocks, and blocks into objects. It stores one object while it fills the next. A
+// writer is not safe for concurrent use.
+type writer struct {
+	bucket  Bucket
+	id      string // the names of the new objects begin with the ID of the backup
+	sizes   sizes
+	encoder *zstd.Encoder
+
+	objects  []Object // the objects of the earlier backup, and then the new ones
+	blocks   map[list][]Block
+	buffers  map[list][]byte // the pieces that are in no block yet, each with its length
+	buffered int             // the size of all buffers
+	object   []byte          // the blocks of the next object
+	storing  chan error      // gets the result of the running Put; nil if none runs
+}
+
+// add takes the next piece.
+func (w *writer) add(ctx context.Context, p capture.Piece) error {
+	if p.IsFirst {
+		for _, l := range []list{{p.Partition, false}, {p.Partition, true}} {
+			w.buffered -= len(w.buffers[l])
+			delete(w.buffers, l)
+			delete(w.blocks, l)
+		}
+	}
+	l := list{p.Partition, p.IsEntries}
+	before := len(w.buffers[l])
+	w.buffers[l] = codec.AppendString(w.buffers[l], p.Data)
+	w.buffered += len(w.buffers[l]) - before
+	switch {
+	case len(w.buffers[l]) >= w.sizes.block:
+		return w.pack(ctx, l)
+	case w.buffered > w.sizes.buffered:
+		return w.packAll(ctx, w.buffered/len(w.buffers)) // small blocks would make the manifest long
+	}
+	return nil
+}
+
+// packAll makes a block of each buffer that has at least a size.
+func (w *writer) packAll(ctx context.Context, size int) error {
+	for l, buffer := range w.buffers {
+		if len(buffer) >= size {
+			if err := w.pack(ctx, l); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// pack makes a block of a buffer.
+func (w *writer) pack(ctx context.Context, l list) error {
+	offset := len(w.object)
+	w.object = w.encoder.EncodeAll(w.buffers[l], w.object)
+	block := w.object[offset:]
+	w.blocks[l] = append(w.blocks[l], Block{Object: len(w.objects), Offset: int64(offset), Size: int64(len(block)), Checksum: crc32.Checksum(block, castagnoli)})
+	w.buffered -= len(w.buffers[l])
+	delete(w.buffers, l)
+	if len(w.object) < w.sizes.object {
+		return nil
+	}
+	return w.store(ctx)
+}
+
+// store begins to store the object, when the one before is stored.
+func (w *writer) store(ctx context.Context) error {
+	if err := w.wait(); err != nil || len(w.object) == 0 {
+		return err
+	}
+	o, data, done := Object{Name: fmt.Sprintf("%s-%06d", w.id, len(w.objects)), Size: int64(len(w.object))}, w.object, make(chan error, 1)
+	w.objects, w.object, w.storing = append(w.objects, o), nil, done
+	go func() { done <- w.bucket.Put(ctx, o.path(), data) }()
+	return nil
+}
+
+// wait returns when no Put runs.
+func (w *writer) wait() (err error) {
+	if w.storing != nil {
+		err, w.storing = <-w.storing, nil
+	}
+	return err
+}
+
+// flush stores all pieces.
+func (w *writer) flush(ctx context.Context) error {
+	if err := w.packAll(ctx, 0); err != nil {
+		return err
+	}
+	if err := w.store(ctx); err != nil {
+		return err
+	}
+	return w.wait()
+}
