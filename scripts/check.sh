@@ -221,6 +221,7 @@ nightly() {
   stage "chaos" chaos -duration 6m
   stage "chaos with the race detector" full_chaos -duration 6m
   stage "chaos with certificates" chaos "${race_flags[@]}" -secure -duration 3m
+  stage "backups" chaos -backups 200 -partitions 64 -large 0 -duration 2m
   stage "long faults" chaos -only long -clients 8 -lists 2 -watches 2
   stage "examples" go run ./scripts/chaos examples -duration 2m -longest 5s
   stage "power losses" make powerloss LOSSES=60

@@ -16,6 +16,7 @@ type defect struct {
 	edits        []overlay.Edit         // changes of the program
 	lie          func(path string) bool // the paths whose fsync has no effect
 	isRace       bool                   // only the race detector notices the defect
+	backups      int                    // this value replaces the flag -backups
 	restoreEvery int                    // this value replaces the flag -restore
 }
 
@@ -35,6 +36,8 @@ var faultDefects = []defect{
 		"return v != nil && now < v.GrantUntil()", "return v != nil && v.GrantUntil() != 0")},
 	{name: "data-race", noticedBy: "kill everything", isRace: true, edits: edit("cmd/holdfast/node.go",
 		"	config := dataplane.Config{\n", "	go func() { c.Zone = \"\" }()\n	config := dataplane.Config{\n")},
+	{name: "no-hold", noticedBy: "restart node", backups: 300, edits: edit("dataplane/replica/commit.go",
+		"case r.isHeld():", "case r.isHeld() && false:")},
 	{name: "long-pause", noticedBy: "stale requests", edits: edit("transport/httpguard/pause.go",
 		"maxPause = 10 * time.Second", "maxPause = time.Hour")},
 	{name: "any-directory", noticedBy: "returning directory", edits: edit("coordinator/internal/raftgroup/raft_stream.go",

@@ -27,6 +27,7 @@ type faultsCommand struct {
 	Readers    int           `default:"1" help:"Further clients for each node, which only read there, also while the node is paused or cut off."`
 	Lists      int           `default:"6" help:"Further clients, which list, and send batches and transactions."`
 	Watches    int           `default:"8" help:"Clients that watch keys, and continue at other nodes."`
+	Backups    int           `help:"Make one backup after another, and check that each is of one instant. The faults go on until there are this many backups."`
 	Keys       int           `default:"24" help:"Keys in use at a time."`
 	Pause      time.Duration `default:"15ms" help:"Mean time between two requests of a client."`
 	Large      int           `default:"1000" help:"One value in this many has up to 8 MiB. 0: none."`
@@ -57,7 +58,11 @@ func (c *faultsCommand) Run(ctx context.Context) error {
 		}
 	}
 	if c.Sabotage != "" {
-		return c.runDefects(ctx, faultDefects, func(d *defect) trial { return c.newTrial(kindNamed(d.noticedBy)) })
+		return c.runDefects(ctx, faultDefects, func(d *defect) trial {
+			flags := *c
+			flags.Backups = max(c.Backups, d.backups)
+			return flags.newTrial(kindNamed(d.noticedBy))
+		})
 	}
 	if len(c.Only) == 0 {
 		return c.runTrials(ctx, []trial{c.newTrial(anyKind)})
@@ -108,6 +113,7 @@ const (
 	finalClient      = 3001
 	nemesisWriter    = 4001
 	firstReader      = 5001
+	numberWriter     = 6001
 )
 
 // faultsTest injects faults under load, and checks the whole history at the end.
@@ -173,7 +179,17 @@ func (t *faultsTest) injectUnderLoad(ctx context.Context) (err error) {
 	load.Go(func() error { t.watchRecovery(loading); return nil })
 	load.Go(func() error { t.starved = t.watchStarvation(loading); return nil })
 	if !t.only.isLong {
-		return t.repeat(ctx, t.flags.Duration, t.injectNext)
+		b := &backups{nemesis: t.nemesis, nodes: t.cluster.Nodes}
+		if t.flags.Backups > 0 {
+			load.Go(func() error { return b.writeNumbers(loading) })
+			load.Go(func() error { return b.run(loading) })
+			defer func() { printHolds(ctx, t.cluster.Nodes) }()
+		}
+		err := t.repeat(ctx, t.flags.Duration, t.injectNext)
+		for err == nil && ctx.Err() == nil && !b.hasFailed.Load() && b.made.Load() < int64(t.flags.Backups) {
+			err = t.repeat(ctx, 20*time.Second, t.injectNext)
+		}
+		return err
 	}
 	wait.Sleep(ctx, time.Second) // the clients write before the fault too
 	if err := t.only.inject(t.nemesis, ctx, t.only.name); err != nil {

@@ -24,7 +24,11 @@ import (
 	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	os.Setenv("AWS_ACCESS_KEY_ID", "test") // the commands must not look for the credentials of this machine
+	os.Setenv("AWS_SECRET_ACCESS_KEY", "test")
+	goleak.VerifyTestMain(m)
+}
 
 // defaultPartitions is how many partitions a cluster has. With as few, files and moves take less time. make nightly
 // uses as many as the program does by default.
@@ -135,9 +139,14 @@ func killAll(t *testing.T, members ...*cluster.Member) {
 // exit code, and all output.
 func holdfast(t *testing.T, servers []*cluster.Member, args ...string) (code int, output string) {
 	t.Helper()
+	return holdfastWithin(t, time.Minute, servers, args...)
+}
+
+func holdfastWithin(t *testing.T, timeout time.Duration, servers []*cluster.Member, args ...string) (code int, output string) {
+	t.Helper()
 	binary, err := cluster.Binary()
 	must(t, err)
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, binary, args...)
 	for _, m := range servers {

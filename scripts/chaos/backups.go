@@ -1,0 +1,185 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/backup"
+	"github.com/holdfast-io/holdfast/dataplane/backup/bucket"
+	"github.com/holdfast-io/holdfast/dataplane/capture"
+	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+	"github.com/holdfast-io/holdfast/scripts/internal/history"
+	"github.com/holdfast-io/holdfast/transport/wait"
+)
+
+const (
+	numberKeys   = 64
+	numberPrefix = "number-"
+	// backupPatience is the longest time without a complete backup, whatever the faults.
+	backupPatience = 3 * time.Minute
+)
+
+// backups makes one backup after another, while one client writes 1, 2, 3, ... to 64 keys in turn. Each write
+// begins when the one before is acknowledged. So the keys have 64 consecutive numbers at any instant.
+type backups struct {
+	*nemesis
+	nodes        []*cluster.Member
+	acknowledged atomic.Int64 // the highest number that is written
+	made         atomic.Int64
+	hasFailed    atomic.Bool
+}
+
+// keysInTurn returns the keys. They are in different partitions, if there are enough.
+func keysInTurn(partitions int) (keys []string) {
+	for n := 0; len(keys) < numberKeys; n++ {
+		if key := numberPrefix + strconv.Itoa(n); int(partition.OfString(key, partitions)) == len(keys)%partitions {
+			keys = append(keys, key)
+		}
+	}
+	return keys
+}
+
+// writeNumbers writes until ctx ends.
+func (b *backups) writeNumbers(ctx context.Context) error {
+	config := client.Config{Certificates: b.cluster.Client, Timeout: 3 * time.Second, RoundRobin: true}
+	for _, m := range b.nodes {
+		config.Servers = append(config.Servers, m.HTTP)
+	}
+	c, err := client.New(config)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	for keys := keysInTurn(b.cluster.Options.Partitions); ctx.Err() == nil; {
+		n := b.acknowledged.Load() + 1
+		o := history.Operation{
+			Client: numberWriter, Kind: history.Put, Key: keys[n%numberKeys], Value: strconv.FormatInt(n, 10), Call: time.Since(b.start), Outcome: history.Unknown,
+		}
+		for ctx.Err() == nil && o.Outcome != history.Applied { // all attempts are one write
+			if w, err := c.Put(ctx, o.Key, []byte(o.Value), client.IdempotencyKey(o.Value)); err == nil {
+				o.Outcome, o.Node, o.ETag, o.Found = history.Applied, w.Info.Node, w.ETag, !w.Created
+				b.acknowledged.Store(n)
+			} else {
+				wait.Sleep(ctx, 20*time.Millisecond)
+			}
+		}
+		o.Return = time.Since(b.start)
+		b.history.Add(o)
+	}
+	return nil
+}
+
+// run makes and checks backups until ctx ends.
+func (b *backups) run(ctx context.Context) (err error) {
+	defer func() { b.hasFailed.Store(err != nil) }()
+	dir := filepath.Join(b.dir, "backups")
+	files, err := bucket.Open(dir)
+	if err != nil {
+		return err
+	}
+	r := backup.Repository{Bucket: files}
+	var kept []string
+	attempts, lastAt := 0, time.Now()
+	defer func() {
+		fmt.Printf("%d backups had %d consecutive numbers, of %d in all; %d attempts ended without a backup\n", b.made.Load(), numberKeys, b.acknowledged.Load(), attempts-int(b.made.Load()))
+	}()
+	for wait.Sleep(ctx, 10*time.Millisecond) {
+		name, before := strconv.Itoa(attempts), b.acknowledged.Load()
+		if before < numberKeys {
+			continue
+		}
+		out, err := b.create(ctx, dir, name).CombinedOutput()
+		if ctx.Err() != nil {
+			break
+		}
+		if attempts++; err != nil {
+			if b.log("backup %s failed: %.300s", name, strings.TrimSpace(string(out))); time.Since(lastAt) > backupPatience {
+				return fmt.Errorf("no backup for %v: %w", backupPatience, err)
+			}
+			continue
+		}
+		after := b.acknowledged.Load()
+		// The deletion comes first: it must keep what the new backup shares with the old ones.
+		_, err = r.Delete(context.WithoutCancel(ctx), kept...)
+		if err = errors.Join(err, checkNumbers(context.WithoutCancel(ctx), r, name, before, after+1)); err != nil {
+			return err
+		}
+		kept, lastAt = []string{name}, time.Now()
+		b.made.Add(1)
+	}
+	return nil
+}
+
+// create returns the command that makes a backup. It begins at a random node.
+func (b *backups) create(ctx context.Context, dir, name string) *exec.Cmd {
+	cmd := exec.CommandContext(ctx, b.cluster.Options.Binary, "backup", "create", dir, "--name", name, "--rate", "1GiB")
+	for _, i := range b.random.Perm(len(b.nodes)) {
+		cmd.Args = append(cmd.Args, "--server", b.nodes[i].HTTP)
+	}
+	if b.cluster.ClientCerts != "" {
+		cmd.Args = append(cmd.Args, "--certs-dir", b.cluster.ClientCerts)
+	}
+	return cmd
+}
+
+// checkNumbers reads a whole backup. Its numbers must be consecutive, and the highest one between two limits.
+func checkNumbers(ctx context.Context, r backup.Repository, name string, lowest, highest int64) error {
+	var mu sync.Mutex
+	var numbers []int64
+	m, err := r.Open(ctx, name)
+	if err == nil {
+		err = m.EachPartition(ctx, 0, func(ctx context.Context, id partition.ID) error {
+			return r.Read(ctx, m, id, capture.Visitor{Value: func(v capture.Value) error {
+				if !strings.HasPrefix(string(v.Key), numberPrefix) {
+					return nil
+				}
+				n, err := strconv.ParseInt(string(v.Value), 10, 64)
+				mu.Lock()
+				defer mu.Unlock()
+				numbers = append(numbers, n)
+				return err
+			}})
+		})
+	}
+	if err != nil {
+		return violation("backup %s cannot be read: %v", name, err)
+	}
+	slices.Sort(numbers)
+	numbers = slices.Compact(numbers)
+	if len(numbers) != numberKeys || numbers[numberKeys-1]-numbers[0] != numberKeys-1 {
+		return violation("backup %s is of no instant: it has the numbers %v", name, numbers)
+	}
+	if last := numbers[numberKeys-1]; last < lowest || last > highest {
+		return violation("backup %s ends with the number %d, but was made between %d and %d", name, last, lowest, highest)
+	}
+	return nil
+}
+
+// printHolds prints how long the backups have stopped commits, as far as the running processes know it.
+func printHolds(ctx context.Context, nodes []*cluster.Member) {
+	all, short, longest := uint64(0), uint64(0), 0.0
+	for _, m := range nodes {
+		metrics, _ := m.Metrics(ctx) // a node that does not answer is left out
+		longest = max(longest, metrics.Sum("holdfast_longest_hold_seconds"))
+		for _, series := range metrics["holdfast_hold_seconds"].GetMetric() {
+			all += series.GetHistogram().GetSampleCount()
+			for _, b := range series.GetHistogram().GetBucket() {
+				if b.GetUpperBound() == 0.05 {
+					short += b.GetCumulativeCount()
+				}
+			}
+		}
+	}
+	fmt.Printf("%d of %d holds of primaries since the nodes' last starts took longer than 50 ms; the longest took %.0f ms\n", all-short, all, 1000*longest)
+}

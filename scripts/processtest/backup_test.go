@@ -1,0 +1,262 @@
+package processtest
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/backup"
+	"github.com/holdfast-io/holdfast/dataplane/backup/bucket"
+	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+)
+
+// backupKeys is the number of keys of 1,000 bytes in the backups. HOLDFAST_BACKUP_KEYS sets it, for measurements.
+var backupKeys = func() int {
+	n, _ := strconv.Atoi(os.Getenv("HOLDFAST_BACKUP_KEYS"))
+	return cmp.Or(n, map[bool]int{false: 2000, true: 200_000}[isNightly()])
+}()
+
+func backupKey(i int) string { return fmt.Sprintf("data/%08d", i) }
+
+// backupValue returns a value that cannot be compressed.
+func backupValue(i int) []byte {
+	value := make([]byte, 1000)
+	rand.NewChaCha8([32]byte{byte(i), byte(i >> 8), byte(i >> 16), byte(i >> 24)}).Read(value)
+	return value
+}
+
+func fillForBackup(t *testing.T, c *cluster.Cluster) {
+	t.Helper()
+	user := newClient(t, client.Config{Timeout: time.Minute}, c.Nodes...)
+	for from := 0; from < backupKeys; from += 1000 {
+		var batch []client.Op
+		for i := from; i < min(from+1000, backupKeys); i++ {
+			batch = append(batch, client.PutOp(backupKey(i), backupValue(i)))
+		}
+		waitUntil(t, time.Minute, "a batch is written", func() error { _, err := user.Batch(t.Context(), batch); return err })
+	}
+}
+
+// checkFilled fails unless the keys with a prefix are those of fillForBackup.
+func checkFilled(t *testing.T, c *cluster.Cluster, prefix string) {
+	t.Helper()
+	i := 0
+	for item, err := range newClient(t, client.Config{Timeout: time.Minute}, c.Nodes...).List(t.Context(), prefix, client.WithValues()) {
+		if err != nil || "data/"+strings.TrimPrefix(item.Key, prefix) != backupKey(i) || !bytes.Equal(item.Value, backupValue(i)) {
+			t.Fatalf("key %d: got %q with %d bytes, %v", i, item.Key, len(item.Value), err)
+		}
+		i++
+	}
+	if i != backupKeys {
+		t.Fatalf("%s has %d keys, want %d", prefix, i, backupKeys)
+	}
+}
+
+// lose ends a cluster, and deletes all its directories.
+func lose(t *testing.T, c *cluster.Cluster) {
+	t.Helper()
+	killAll(t, c.Members()...)
+	for _, m := range c.Members() {
+		must(t, m.Wipe())
+	}
+}
+
+// runBackup runs holdfast backup, and checks its exit code and output. It may take longer than a minute.
+func runBackup(t *testing.T, servers []*cluster.Member, code int, text string, args ...string) string {
+	t.Helper()
+	got, out := holdfastWithin(t, 20*time.Minute, servers, append([]string{"backup"}, args...)...)
+	if got != code || !strings.Contains(out, text) {
+		t.Fatalf("holdfast backup %q: got exit code %d, want %d and %q:\n%s", args, got, code, text, out)
+	}
+	t.Logf("backup %s: %s", args[0], out)
+	return out
+}
+
+func mustDo(t *testing.T, m *cluster.Member, status int, method, path, body string, headers ...string) *cluster.Response {
+	t.Helper()
+	r, err := m.Do(t.Context(), method, path, body, headers...)
+	if err != nil || r.Status != status {
+		t.Fatalf("%s %s: got %.500s, %v, want status %d", method, path, fmt.Sprint(r), err, status)
+	}
+	return r
+}
+
+func TestLostClusterReturnsInAnotherShape(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	old := start(t, cluster.Options{Nodes: 3, Partitions: 16})
+	fillForBackup(t, old)
+	const increment = `{"then":[{"op":"increment","key":"counter","delta":1}]}`
+	once := []string{"Idempotency-Key", "once", "Content-Type", "application/json"}
+	large := strings.Repeat("0123456789abcdef", 8<<20/16)
+	n := old.Nodes[0]
+	etag := mustDo(t, n, 201, "PUT", "/v1/kv/page?ttl=1h", "<p>", "Content-Type", "text/html", "Content-Encoding", "br").Header.Get("ETag")
+	mustDo(t, n, 201, "PUT", "/v1/kv/expired?ttl=1ms", "v")
+	mustDo(t, n, 201, "PUT", "/v1/kv/%FF%00", "")
+	mustDo(t, n, 201, "PUT", "/v1/kv/large", large)
+	mustDo(t, n, 200, "POST", "/v1/txn", increment, once...)
+	mustDo(t, n, 201, "PUT", "/v1/kv/changed", "first", once...)
+	mustDo(t, n, 200, "PUT", "/v1/kv/changed", "second")
+	mustDo(t, n, 201, "PUT", "/v1/kv/deleted", "v")
+	mustDo(t, n, 204, "DELETE", "/v1/kv/deleted", "", once...)
+	mustDo(t, n, 404, "GET", "/v1/kv/expired", "")
+	runBackup(t, old.Nodes, 0, "Backup first has", "create", dir, "--name", "first", "--rate", "1GiB")
+	runBackup(t, old.Coordinators, 0, "Backup second has", "create", dir, "--name", "second")
+	runBackup(t, old.Nodes, 3, "not empty", "restore", dir, "second")
+	mustDo(t, n, 200, "GET", "/v1/kv/changed", "")
+	lose(t, old)
+
+	runBackup(t, nil, 0, "1 backup deleted", "delete", dir, "first")
+	runBackup(t, nil, 0, "second", "list", dir)
+	runBackup(t, nil, 0, "had every key", "verify", dir, "--restore")
+	c := start(t, cluster.Options{Nodes: 5, Partitions: 64})
+	runBackup(t, c.Nodes, 0, fmt.Sprintf("Restored %d keys", backupKeys+5), "restore", dir, "second")
+	checkFilled(t, c, "data/")
+	n = c.Nodes[4]
+	waitUntil(t, time.Minute, "the node serves", func() error { return n.Get(t.Context(), "/v1/kv/page", nil) })
+	h := mustDo(t, n, 200, "GET", "/v1/kv/page", "").Header
+	if left, _ := strconv.ParseFloat(h.Get("Holdfast-Expires-In"), 64); left <= 0 || left >= 3600 || h.Get("Content-Type") != "text/html" || h.Get("Content-Encoding") != "br" {
+		t.Errorf("the restored page has %v", h)
+	}
+	mustDo(t, n, 412, "PUT", "/v1/kv/page", "", "If-Match", etag)
+	mustDo(t, n, 200, "GET", "/v1/kv/%FF%00", "")
+
+	// The clients repeat their requests, and get the first results.
+	if r := mustDo(t, n, 200, "POST", "/v1/txn", increment, once...); !strings.Contains(r.Body, `"value":"1"`) {
+		t.Errorf("the repeated transaction got %s", r.Body)
+	}
+	etag = mustDo(t, n, 201, "PUT", "/v1/kv/changed", "first", once...).Header.Get("ETag")
+	mustDo(t, n, 412, "PUT", "/v1/kv/changed", "", "If-Match", etag)
+	mustDo(t, n, 422, "PUT", "/v1/kv/changed", "another request", once...)
+	if r := mustDo(t, n, 204, "DELETE", "/v1/kv/deleted", "", once...); r.Header.Get("Holdfast-Existed") != "true" {
+		t.Errorf("the repeated deletion got %v", r.Header)
+	}
+	for key, want := range map[string]string{"counter": "1", "changed": "second", "large": large} {
+		if got := mustDo(t, n, 200, "GET", "/v1/kv/"+key, "").Body; got != want {
+			t.Errorf("%s is %.20q, want %.20q", key, got, want)
+		}
+	}
+
+	// The results are in the next backup too: once for each of the four partitions that share slots with an old one.
+	runBackup(t, c.Nodes, 0, "", "create", dir, "--name", "third", "--rate", "1GiB")
+	runBackup(t, nil, 0, "12 results of Idempotency-Keys", "verify", dir)
+
+	runBackup(t, c.Nodes, 3, "--overwrite", "restore", dir, "second", "--prefix", "data/")
+	runBackup(t, c.Nodes, 0, fmt.Sprintf("Restored %d keys", backupKeys), "restore", dir, "second", "--prefix", "data/", "--to", "copy/")
+	checkFilled(t, c, "copy/")
+}
+
+func TestBrokenRestoreContinues(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	old := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 64})
+	fillForBackup(t, old)
+	runBackup(t, old.Nodes, 0, "", "create", dir, "--name", "a", "--rate", "1GiB")
+	runBackup(t, old.Nodes, 0, "0 B of them new", "create", dir, "--name", "b")
+	lose(t, old)
+	files, err := bucket.Open(dir)
+	must(t, err)
+	m, err := backup.Repository{Bucket: files}.Open(t.Context(), "a")
+	must(t, err)
+	last := m.Partitions[63].Snapshot[0]
+	flipBit := func() {
+		path := filepath.Join(dir, "objects", m.Objects[last.Object].Name+".blocks")
+		data, err := os.ReadFile(path)
+		must(t, err)
+		data[last.Offset] ^= 1
+		must(t, os.WriteFile(path, data, 0o600))
+	}
+	flipBit()
+	runBackup(t, nil, 1, "partition-63: the backup is damaged", "verify", dir, "a")
+
+	c := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4})
+	n := c.Nodes[0]
+	runBackup(t, c.Nodes, 1, "the restore continues", "restore", dir, "a")
+	killAll(t, c.Members()...)
+	must(t, c.Start())
+	waitForReplicas(t, c)
+	for _, request := range [][2]string{{"GET", "/v1/kv/" + backupKey(0)}, {"GET", "/v1/kv/k?consistency=stale"}, {"PUT", "/v1/kv/k"}, {"GET", "/v1/kv"}, {"DELETE", "/v1/kv?prefix=d"}} {
+		if r := mustDo(t, n, 503, request[0], request[1], ""); !strings.Contains(r.Body, "being restored") {
+			t.Errorf("%v: got %s", request, r.Body)
+		}
+	}
+	mustDo(t, n, 503, "POST", "/v1/batch", `{"operations":[{"op":"get","key":"k"}]}`, "Content-Type", "application/json")
+	mustDo(t, n, 503, "POST", "/v1/txn", `{"then":[{"op":"get","key":"k"}]}`, "Content-Type", "application/json")
+	mustDo(t, n, 503, "GET", "/v1/kv", "", "Holdfast-Restore", "another")
+	waitForExitCode(t, c.Nodes, 6, []string{"a restore is not complete"}, "status")
+	runBackup(t, c.Nodes, 1, "is not complete", "create", dir)
+	runBackup(t, c.Nodes, 3, "another backup", "restore", dir, "b")
+
+	var seen mapjson.Cluster
+	must(t, n.Get(t.Context(), "/v1/cluster", &seen))
+	left := 0
+	for i := range backupKeys {
+		if int(partition.OfString(backupKey(i), 64)) >= seen.Restore.Partitions {
+			left++
+		}
+	}
+	flipBit()
+	runBackup(t, c.Nodes, 0, fmt.Sprintf("Restored %d keys", left), "restore", dir, "a")
+	checkFilled(t, c, "data/")
+	mustDo(t, n, 503, "POST", "/v1/batch", `{"operations":[{"op":"put","key":"late","value":""}]}`, "Content-Type", "application/json", "Holdfast-Restore", m.ID)
+
+	mustRun(t, c.Nodes, "delete", "--prefix", "data/", "--yes")
+	flipBit()
+	runBackup(t, c.Nodes, 1, "damaged", "restore", dir, "a")
+	runBackup(t, c.Nodes, 0, "may lack keys", "restore", dir, "a", "--give-up")
+	writeAndRead(t, c, "open")
+}
+
+func TestNodesMakeBackupsWithRights(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	options := cluster.Options{Coordinators: 1, Nodes: 3, Partitions: 4, Secure: true, NodeFlags: []string{"--backup-url", dir, "--backup-every", "1s", "--backup-keep", "2"}}
+	old := accessCluster{start(t, options), t}
+	old.run("role", "set", "app", "--grant", "read,write:app/")
+	old.run("user", "set", "ci", "--role", "app")
+	old.run("cert", "revoke", "client/stolen")
+	token := old.newToken("--ttl", "1h")
+	old.run("put", "app/k", "v")
+	old.run("backup", "create", t.TempDir())
+	for _, path := range []string{"GET /v1/access-table", "POST /v1/capture"} {
+		method, path, _ := strings.Cut(path, " ")
+		mustDo(t, old.Nodes[0], http.StatusForbidden, method, path, "", "Authorization", "Bearer "+token)
+	}
+	var first mapjson.Partition
+	must(t, old.Get(t.Context(), "/v1/partitions/0", &first))
+	killAll(t, old.Member(string(first.Primary)))
+	killedAt := time.Now()
+	waitUntil(t, time.Minute, "two newer backups are the only ones", func() error {
+		var list struct{ Backups []backup.Summary }
+		_, out := holdfast(t, nil, "backup", "list", dir, "--json")
+		if err := json.Unmarshal([]byte(out), &list); err != nil || len(list.Backups) != 2 || list.Backups[0].Time.Before(killedAt) {
+			return errors.New(out)
+		}
+		return nil
+	})
+	lose(t, old.Cluster)
+	name := strings.Fields(runBackup(t, nil, 0, "the roles [app], the users [ci=app], the tokens ["+idOf(token), "verify", dir))[1]
+
+	options.Nodes = 1 // the new cluster has the same schedule
+	c := accessCluster{start(t, options), t}
+	c.run("backup", "restore", dir, name, "--access")
+	if status := statusOf(t, c.Nodes[0], token, "app/k"); status != http.StatusOK {
+		t.Errorf("the old token got %d", status)
+	}
+	if out := c.run("user", "list") + c.run("cert", "revoked"); !strings.Contains(out, "ci") || !strings.Contains(out, "client/stolen") {
+		t.Errorf("users and revoked certificates:\n%s", out)
+	}
+}
