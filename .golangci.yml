@@ -577,6 +577,7 @@ linters:
           files: ["**/coordinator/mapclient/*.go", "!$test"]
           deny: *project
           allow:
+            - github.com/holdfast-io/holdfast/coordinator/datadir$
             - github.com/holdfast-io/holdfast/transport/certs$
             - github.com/holdfast-io/holdfast/partition$
             - github.com/holdfast-io/holdfast/transport/access$

@@ -44,7 +44,8 @@ type Config struct {
 
 	// AdvertiseHTTPAddr is the HTTP address that others use. Default: the one listened on.
 	AdvertiseHTTPAddr string
-	// AdvertisePeerAddr is the peer address that others use. Default: the one in InitialCluster.
+	// AdvertisePeerAddr is the peer address that others use. Default: the one in InitialCluster,
+	// or else PeerAddr.
 	AdvertisePeerAddr string
 	// AllowedHosts lists the names that HTTP clients may use for this coordinator in Host, besides
 	// IP addresses, localhost and the advertised name. "*" allows any name.
@@ -54,8 +55,9 @@ type Config struct {
 	// With Certificates, it is always on.
 	Authorization httpaccess.Settings
 
-	// InitialCluster maps the ID of every member, this one included, to its advertised peer
-	// address.
+	// InitialCluster maps the ID of every founding member to its advertised peer address. A coordinator
+	// that it does not name founds nothing, and waits until an operator adds it. Later the group knows its
+	// members itself, and only an address that has changed since the last start has an effect.
 	InitialCluster map[string]string
 	// Settings apply when the cluster is created. Later, Partitions and Ephemeral must be zero or match the
 	// cluster's. The others are ignored then, because an operator can change them.
@@ -147,7 +149,7 @@ func (c Config) withDefaults() Config {
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
 	}
-	c.AdvertisePeerAddr = cmp.Or(c.AdvertisePeerAddr, c.InitialCluster[c.ID])
+	c.AdvertisePeerAddr = cmp.Or(c.AdvertisePeerAddr, c.InitialCluster[c.ID], c.PeerAddr)
 	return c
 }
 
@@ -174,10 +176,7 @@ func (c Config) Validate() error {
 	if c.PeerAddr == "" {
 		fault("peer-addr is missing")
 	}
-	own, ok := c.InitialCluster[c.ID]
-	if !ok {
-		fault("initial-cluster does not name this coordinator, %q", c.ID)
-	} else if c.AdvertisePeerAddr != "" && c.AdvertisePeerAddr != own {
+	if own, ok := c.InitialCluster[c.ID]; ok && c.AdvertisePeerAddr != "" && c.AdvertisePeerAddr != own {
 		fault("advertise-peer-addr is %s, but initial-cluster has %s=%s: want the same address", c.AdvertisePeerAddr, c.ID, own)
 	}
 	errs = append(errs, validateMembers(c.InitialCluster)...)
@@ -204,7 +203,7 @@ func (c *Config) validateSecurity() error {
 	}
 	exposed := []string{c.HTTPAddr, c.AdvertiseHTTPAddr}
 	if c.Network == nil || transport.ReachesOtherMachines(c.Network) {
-		exposed = append(exposed, c.PeerAddr, c.InitialCluster[c.ID])
+		exposed = append(exposed, c.PeerAddr, c.AdvertisePeerAddr, c.InitialCluster[c.ID])
 	}
 	return transport.CheckExposure(c.Certificates, c.Insecure, exposed...)
 }
@@ -214,18 +213,16 @@ func validateMembers(members map[string]string) (errs []error) {
 	fault := func(format string, args ...any) { errs = append(errs, fmt.Errorf("initial-cluster"+format, args...)) }
 	idOf := map[string]string{}
 	for id, addr := range members {
-		if host, _, err := net.SplitHostPort(addr); err != nil {
+		if err := raftgroup.CheckAddr(addr); err != nil {
 			fault(": %s=%s: %w", id, addr, err)
-		} else if ip := net.ParseIP(host); host == "" || ip != nil && ip.IsUnspecified() {
-			fault(": %s=%s: other coordinators cannot reach this address; want a host", id, addr)
 		}
 		if other, duplicate := idOf[addr]; duplicate {
 			fault(": %s and %s have the same address %s", other, id, addr)
 		}
 		idOf[addr] = id
 	}
-	if n := len(members); n > 0 && n%2 == 0 {
-		fault(" has %d members: want an odd number, three or five", n)
+	if n := len(members); n == 0 || n > raftgroup.MaxMembers {
+		fault(" has %d members: want 1 to %d", n, raftgroup.MaxMembers)
 	}
 	return errs
 }

@@ -17,7 +17,7 @@ func TestValidateReportsAllFaults(t *testing.T) {
 	if err == nil {
 		t.Fatal("got no error")
 	}
-	for _, part := range []string{"id", "data-dir", "peer-addr", "h:2", "0.0.0.0:5", "odd", "min-in-sync"} {
+	for _, part := range []string{"id", "data-dir", "peer-addr", "h:2", "0.0.0.0:5", "min-in-sync"} {
 		if !strings.Contains(err.Error(), part) {
 			t.Errorf("got %v, want a fault about %s", err, part)
 		}

@@ -32,7 +32,7 @@ func (c *Coordinator) addGauges(detector *loops.Detector) {
 			reportNodeFaults(detector.Health(f.Map()), report)
 		}
 	})
-	m.Faults("member_fault", "1 for each coordinator that the leader finds unreachable, lagging or vacant.", "member", func(report func(member, fault string)) {
+	m.Faults("member_fault", "1 for each coordinator that the leader finds unreachable, lagging or joining, and for the leader of an even number of voters.", "member", func(report func(member, fault string)) {
 		if c.member.Leading() {
 			reportMemberFaults(c.member.Coordinators(), report)
 		}
@@ -72,10 +72,21 @@ func reportNodeFaults(health map[partition.NodeID]liveness.Health, report func(n
 }
 
 func reportMemberFaults(members []mapjson.Coordinator, report func(member, fault string)) {
+	voters, leader := len(members), ""
 	for _, one := range members {
-		if one.State != "leader" && one.State != "follower" {
+		switch one.State {
+		case "leader":
+			leader = one.ID
+		case "follower":
+		case "joining":
+			voters--
+			fallthrough
+		default:
 			report(one.ID, one.State)
 		}
+	}
+	if voters%2 == 0 && leader != "" {
+		report(leader, "even-group")
 	}
 }
 

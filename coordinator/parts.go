@@ -85,7 +85,7 @@ func (c *Coordinator) newRouter(detector *loops.Detector, leases *loops.Leases) 
 		NoteRefusal: c.member.Discovery().NoteRefusal,
 	})
 	commands := admin.NewCommands(admin.CommandsConfig{
-		ID: config.ID, InitialCluster: config.InitialCluster, IsAuthorizing: config.Authorization.Enabled, Certificates: config.Certificates,
+		ID: config.ID, IsAuthorizing: config.Authorization.Enabled, Certificates: config.Certificates,
 		Scope: c.scope, FSM: c.fsm, Member: c.member, Detector: detector, Rebalancer: c.loops, Nodes: c.streams,
 	})
 	return &router{

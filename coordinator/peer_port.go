@@ -82,11 +82,13 @@ func (p *peerPort) Message(conn transport.Conn, body []byte) {
 		}
 		p.streams.ForwardHints(sender, m)
 	case protocol.AccessVersion, protocol.AccessTable:
-		if _, isVersion := m.(protocol.AccessVersion); sender.Role != protocol.RoleNode && !(isVersion && p.discovery.IsMember(sender)) {
+		if _, isVersion := m.(protocol.AccessVersion); sender.Role != protocol.RoleNode && !(isVersion && sender.Role == protocol.RoleCoordinator) {
 			p.closeMalformed(conn, fmt.Errorf("%w: %T from a %s, want a node", protocol.ErrMalformed, m, sender.Role))
 			return
 		}
-		p.streams.HandleAccess(conn, sender, m)
+		if sender.Role == protocol.RoleNode || p.discovery.IsMember(sender) { // a new member repeats its message
+			p.streams.HandleAccess(conn, sender, m)
+		}
 	case protocol.Follow:
 		if !m.Stop && m.ClusterID != "" { // the sender may have learned its cluster after the handshake
 			sender.ClusterID = m.ClusterID
@@ -112,17 +114,18 @@ func (p *peerPort) Request(conn transport.Conn, body []byte, reply func([]byte))
 		_ = conn.Close()
 		return
 	}
-	err = checkRole(sender, m)
-	if _, discovers := m.(protocol.DiscoveryRequest); err == nil && sender.Role == protocol.RoleCoordinator && !discovers && !p.discovery.IsMember(sender) {
-		err = fmt.Errorf("%w: initial-cluster does not name coordinator %q, which may not send %T", protocol.ErrMalformed, sender.Name, m)
-	}
-	if err != nil {
+	if err = checkRole(sender, m); err != nil {
 		p.refuseMalformed(conn, err, reply)
+		return
+	}
+	if _, discovers := m.(protocol.DiscoveryRequest); sender.Role == protocol.RoleCoordinator && !discovers && !p.discovery.IsMember(sender) {
+		// The sender may have just been added or removed. Invalid would end a node whose registration it forwards.
+		reply(protocol.Encode(protocol.Reply{Code: protocol.Retry, Text: fmt.Sprintf("coordinator %q is no member of the group", sender.Name)}))
 		return
 	}
 	switch m := m.(type) {
 	case protocol.DiscoveryRequest:
-		reply(protocol.Encode(p.member.AnswerDiscovery(m)))
+		p.member.AnswerDiscovery(m, func(a protocol.DiscoveryResponse) { reply(protocol.Encode(a)) })
 	case protocol.ConfirmTerm:
 		reply(protocol.Encode(protocol.Reply{Code: protocol.OK, Term: p.member.Term()}))
 	case protocol.ForwardedRequest:

@@ -71,12 +71,12 @@ func TestRequestsNeedTheirRole(t *testing.T) {
 		} {
 			switch m := call(t, g, leader, test.sender, test.request).(type) {
 			case protocol.Reply:
-				if allowed := m.Code != protocol.Invalid; allowed != test.allowed {
+				if allowed := m.Code != protocol.Invalid && !strings.Contains(m.Text, "no member"); allowed != test.allowed {
 					t.Errorf("%s: got %+v, want it allowed: %v", name, m, test.allowed)
 				}
 			case protocol.DiscoveryResponse:
-				if !test.allowed || m.RaftToken == 0 {
-					t.Errorf("%s: got %+v, want it allowed: %v, with a token", name, m, test.allowed)
+				if !test.allowed || len(m.Founders) == 0 {
+					t.Errorf("%s: got %+v, want it allowed: %v, with the founders", name, m, test.allowed)
 				}
 			default:
 				t.Errorf("%s: got %T, want a reply", name, m)

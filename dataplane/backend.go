@@ -102,6 +102,8 @@ func (b backend) Coordinators() (leader string, all []mapjson.Coordinator) {
 	for _, c := range status.Coordinators {
 		state := "unreachable"
 		switch {
+		case c.Unlisted:
+			continue
 		case c.Connected && c.ID != "" && c.ID == status.Leader:
 			state = "leader"
 		case c.Connected:

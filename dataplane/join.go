@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"path/filepath"
 	"sync"
 	"time"
 
@@ -33,7 +34,8 @@ func (n *DataNode) join(ctx context.Context, join joinFunc) error {
 	identity, recovered := n.storage.Identity(), n.recoveredReplicas()
 	config := mapclient.Config{
 		NodeID: n.cfg.NodeID, Coordinators: n.cfg.Coordinators, Application: n.cfg.Application, Zone: n.cfg.Zone,
-		HTTPAddr: httpAddr, PeerAddr: peerAddr, AnswersAddressChecks: true,
+		CoordinatorsFile: filepath.Join(n.cfg.DataDir, "coordinators.json"),
+		HTTPAddr:         httpAddr, PeerAddr: peerAddr, AnswersAddressChecks: true,
 		Store: identity.StoreID, Incarnation: identity.Incarnation,
 		AcceptedIncarnation: identity.Accepted, AcceptedMapVersion: identity.AcceptedMapVersion, LaterIncarnations: identity.LaterIncarnations,
 		OnAccepted: n.storage.AcceptIncarnation, ClusterID: identity.ClusterID, Settings: identity.Settings, StoredLevel: n.storage.Level,

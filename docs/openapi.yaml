@@ -1073,8 +1073,27 @@ paths:
     post:
       operationId: addCoordinator
       x-right: admin
-      summary: Add a removed coordinator again, with an empty data directory
+      summary: Add a coordinator that runs with an empty data directory
       tags: [coordinators]
+      requestBody: &coordinatorAddress
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [peer_addr]
+              properties:
+                peer_addr: { type: string, description: "The coordinator's peer address, HOST:PORT." }
+      responses: *commandResponses
+
+  /v1/coordinators/{id}/move:
+    parameters: *commandParametersOfCoordinator
+    post:
+      operationId: moveCoordinator
+      x-right: admin
+      summary: Change the address of a coordinator that runs there with its data directory
+      tags: [coordinators]
+      requestBody: *coordinatorAddress
       responses: *commandResponses
 
   /v1/recover:
@@ -2369,7 +2388,7 @@ components:
         id: { type: string }
         peer_addr: { type: string }
         http_addr: { type: string, description: Empty if it is unknown. }
-        state: { enum: [leader, follower, unreachable, lagging, vacant], description: Only coordinators report the last two. }
+        state: { enum: [leader, follower, unreachable, lagging, joining], description: Only coordinators report the last two. }
     Settings:
       description: The settings of the cluster.
       type: object

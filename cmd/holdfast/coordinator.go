@@ -19,7 +19,7 @@ type coordinatorCommand struct {
 	DataDir        directory         `required:"" placeholder:"DIR" help:"Directory for the data. It is created if it does not exist."`
 	HTTPAddr       string            `name:"http-addr" placeholder:"HOST:PORT" default:"127.0.0.1:7080" help:"Address for administration, status and metrics."`
 	PeerAddr       string            `placeholder:"HOST:PORT" default:"127.0.0.1:7081" help:"Address for the other coordinators and the nodes."`
-	InitialCluster map[string]string `required:"" mapsep:"," placeholder:"ID=HOST:PORT,..." limit:"an odd number of coordinators" help:"All coordinators with their peer addresses."`
+	InitialCluster map[string]string `required:"" mapsep:"," placeholder:"ID=HOST:PORT,..." limit:"at most 8; an odd number to found a cluster" help:"The coordinators that found the cluster, with their peer addresses. One that the list does not name waits for holdfast coordinators add."`
 
 	addressFlags       `group:"addresses"`
 	securityFlags      `group:"security"`

@@ -1,7 +1,9 @@
 package main
 
 import (
+	"cmp"
 	"context"
+	"crypto/rand"
 	"fmt"
 	"net/url"
 
@@ -12,8 +14,9 @@ import (
 
 type coordinatorsCommand struct {
 	List         coordinatorsListCommand         `cmd:"" default:"withargs" group:"state" help:"List the coordinators."`
-	Remove       coordinatorsRemoveCommand       `cmd:"" help:"Remove a coordinator that lost its data directory."`
-	Add          coordinatorsAddCommand          `cmd:"" help:"Add a coordinator with an empty data directory in place of a removed one."`
+	Add          coordinatorsAddCommand          `cmd:"" help:"Add a coordinator that runs with an empty data directory."`
+	Remove       coordinatorsRemoveCommand       `cmd:"" help:"Remove a coordinator. If it runs, it exits."`
+	Move         coordinatorsMoveCommand         `cmd:"" help:"Change the address of a coordinator that runs there with its data directory."`
 	MarkRestored coordinatorsMarkRestoredCommand `cmd:"" help:"Mark a coordinator's data directory as restored from a backup. Run it before the coordinator starts."`
 }
 
@@ -41,22 +44,42 @@ type coordinatorFlags struct {
 	Coordinator string `arg:"" help:"ID of the coordinator, such as c1."`
 }
 
-func (f coordinatorFlags) runCommand(ctx context.Context, t *terminal, action, result string) error {
-	return f.change(ctx, t, "/v1/coordinators/"+url.PathEscape(f.Coordinator)+"/"+action, nil, f.Coordinator+" "+result)
+// runCommand sends a change of the group. The leader waits for other coordinators, so one attempt may take half
+// of the timeout.
+func (f coordinatorFlags) runCommand(ctx context.Context, t *terminal, action string, body any, result string) error {
+	var done coordinator.AdminResult
+	path := "/v1/coordinators/" + url.PathEscape(f.Coordinator) + "/" + action
+	if err := f.send(ctx, &adminRequest{path: path, operationID: cmp.Or(f.OperationID, rand.Text()), minAttempt: f.Timeout / 2}, body, &done); err != nil {
+		return err
+	}
+	return f.printResult(t, done, f.Coordinator+" "+result)
 }
 
 type coordinatorsRemoveCommand struct{ coordinatorFlags }
 
 // Run removes a coordinator.
 func (c *coordinatorsRemoveCommand) Run(ctx context.Context, t *terminal) error {
-	return c.runCommand(ctx, t, "remove", "was removed. Start it with an empty data directory, then run: holdfast coordinators add "+c.Coordinator)
+	return c.runCommand(ctx, t, "remove", nil, "was removed")
 }
 
-type coordinatorsAddCommand struct{ coordinatorFlags }
+type coordinatorsAddCommand struct {
+	coordinatorFlags
+	Address string `arg:"" help:"Its peer address, such as 10.0.0.4:7081."`
+}
 
 // Run adds a coordinator.
 func (c *coordinatorsAddCommand) Run(ctx context.Context, t *terminal) error {
-	return c.runCommand(ctx, t, "add", "was added")
+	return c.runCommand(ctx, t, "add", map[string]string{"peer_addr": c.Address}, "was added, and votes")
+}
+
+type coordinatorsMoveCommand struct {
+	coordinatorFlags
+	Address string `arg:"" help:"Its new peer address, such as 10.0.0.4:7081."`
+}
+
+// Run changes a coordinator's address.
+func (c *coordinatorsMoveCommand) Run(ctx context.Context, t *terminal) error {
+	return c.runCommand(ctx, t, "move", map[string]string{"peer_addr": c.Address}, "was moved to "+c.Address)
 }
 
 type coordinatorsMarkRestoredCommand struct {

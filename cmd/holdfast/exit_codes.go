@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/coordinator/mapclient"
 	"github.com/holdfast-io/holdfast/dataplane/client"
 )
@@ -35,7 +36,7 @@ var exitCodes = []struct {
 	{exitOutcomeUnknown, "writes, admin commands", "the outcome is unknown: repeat it with the same ID"},
 	{exitDegraded, "status", "the cluster has a fault"},
 	{exitIncarnationRefused, "node, dev", "the coordinators refuse this node: do not restart it automatically"},
-	{exitNodeRemoved, "node", "the node was removed from the cluster: do not restart it"},
+	{exitNodeRemoved, "node, coordinator", "the server was removed from the cluster: do not restart it"},
 }
 
 // exitHelp formats exitCodes for the help.
@@ -82,7 +83,7 @@ func exitCodeOf(err error) int {
 		return int(silent)
 	case errors.As(err, &withCode):
 		return withCode.code
-	case errors.As(err, &refused) && refused.Removed:
+	case errors.As(err, &refused) && refused.Removed, errors.Is(err, coordinator.ErrRemoved):
 		return exitNodeRemoved
 	case errors.As(err, &refused) && !refused.Temporary:
 		return exitIncarnationRefused

@@ -84,12 +84,12 @@ func TestCoordinatorStatesComeFromLeader(t *testing.T) {
 		}
 		leader.Config.Handler = http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Holdfast-Coordinator", "c1")
-			fmt.Fprint(w, cluster("vacant"))
+			fmt.Fprint(w, cluster("joining"))
 		})
 		node := newFakeNode(t, map[string]string{
 			"GET /v1/cluster": cluster("follower"), "GET /v1/nodes": `{"nodes":[]}`, "GET /v1/partitions": `{"partitions":[]}`,
 		}, http.StatusOK)
-		if code, out, _ := execute(t, "", "coordinators", "list", "--server", node); code != 0 || !strings.Contains(out, "vacant") {
+		if code, out, _ := execute(t, "", "coordinators", "list", "--server", node); code != 0 || !strings.Contains(out, "joining") {
 			t.Errorf("got exit code %d: %s", code, out)
 		}
 	})

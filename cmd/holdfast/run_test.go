@@ -180,8 +180,6 @@ func TestUsageErrors(t *testing.T) {
 			"--advertise-http-addr"},
 		"all interfaces advertised":     {append(node, "--peer-addr", "0.0.0.0:1", "--advertise-peer-addr", "[::]:1"), "cannot connect"},
 		"coordinator's address":         {append(coordinator, "--initial-cluster", "c1=a", "--http-addr", ":7080"), "--advertise-http-addr"},
-		"not in its own cluster":        {append(coordinator, "--initial-cluster", "c2=127.0.0.1:1"), "does not name this coordinator"},
-		"an even number":                {append(coordinator, "--initial-cluster", "c1=127.0.0.1:1,c2=127.0.0.1:2"), "odd"},
 		"settings":                      {append(coordinator, "--initial-cluster", "c1=127.0.0.1:1", "--replication-factor", "2", "--min-in-sync", "3"), "min-in-sync"},
 		"a coordinator's name":          {append(coordinator, "--initial-cluster", "c1=a:1", "--id", "c 1"), "letters, digits"},
 		"a node's name":                 {append(node, "--id", "n1,n2"), "letters, digits"},

@@ -119,7 +119,7 @@ func Join(ctx context.Context, config Config) (*Client, error) {
 func Follow(ctx context.Context, config FollowConfig) (*Client, error) {
 	full := Config{
 		isFollower: true, Application: config.Application, Coordinators: config.Coordinators, OnMap: config.OnMap, Certificates: config.Certificates, Insecure: config.Insecure,
-		Network: config.Network, Logger: config.Logger,
+		CoordinatorsFile: config.CoordinatorsFile, Network: config.Network, Logger: config.Logger,
 	}
 	if err := full.forMapClient().Validate(); err != nil {
 		return nil, fmt.Errorf("follow the map: %w", err)

@@ -34,8 +34,12 @@ type Config struct {
 	// NodeID is the name of this node in the cluster. Required.
 	NodeID partition.NodeID
 	// Coordinators are the peer addresses, "host:port", of at least one coordinator. Required.
-	// The client learns the addresses of the others.
+	// The client learns the addresses of the others, and follows when coordinators are added, moved or removed.
 	Coordinators []string
+	// CoordinatorsFile is a file in an existing directory, in which the client keeps the addresses that it has learned.
+	// After a restart, the program then finds coordinators that have all left the addresses in Coordinators. The
+	// client ignores the file if Coordinators or ClusterID have changed. Default: no file.
+	CoordinatorsFile string
 	// Application is the kind of program that the cluster serves, as its coordinators were
 	// started with. Default: "holdfast", the data nodes. Choose another name, because all
 	// nodes of a cluster share its partitions.
@@ -150,13 +154,14 @@ type Config struct {
 // FollowConfig is the configuration with which a program follows a cluster's map.
 // Coordinators is required.
 type FollowConfig struct {
-	Coordinators []string // Config explains this field, and the following ones
-	Application  string   // Follow fails if the cluster serves another application; "" accepts all
-	OnMap        func(m *partition.Map)
-	Certificates *certs.Store // the certificates belong to a follower
-	Insecure     bool
-	Network      transport.Network
-	Logger       *slog.Logger
+	Coordinators     []string // Config explains this field, and the following ones
+	CoordinatorsFile string
+	Application      string // Follow fails if the cluster serves another application; "" accepts all
+	OnMap            func(m *partition.Map)
+	Certificates     *certs.Store // the certificates belong to a follower
+	Insecure         bool
+	Network          transport.Network
+	Logger           *slog.Logger
 }
 
 // DefaultApplication is the application of the data nodes.
@@ -178,7 +183,7 @@ func (c Config) Validate() error {
 // forMapClient returns the configuration of the coordinators' client, without the functions that newMapClient adds.
 func (c *Config) forMapClient() mapclient.Config {
 	return mapclient.Config{
-		NodeID: c.NodeID, IsFollower: c.isFollower, Coordinators: c.Coordinators, Application: c.Application,
+		NodeID: c.NodeID, IsFollower: c.isFollower, Coordinators: c.Coordinators, CoordinatorsFile: c.CoordinatorsFile, Application: c.Application,
 		Zone: c.Zone, HTTPAddr: c.HTTPAddr, PeerAddr: c.PeerAddr, Store: c.Store, Incarnation: c.Incarnation,
 		AcceptedIncarnation: c.AcceptedIncarnation, LaterIncarnations: c.LaterIncarnations, AcceptedMapVersion: c.AcceptedMapVersion,
 		OnAccepted: c.OnAccepted, ClusterID: c.ClusterID, Settings: c.Settings, StoredReplicas: c.StoredReplicas,

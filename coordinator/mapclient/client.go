@@ -38,16 +38,17 @@ type Client struct {
 	closed  chan struct{}
 
 	acceptance
-	connections atomic.Pointer[[]*coordinator]
-	announced   atomic.Pointer[[]protocol.CoordinatorAddrs] // the last keepalive named these coordinators
-	keepalive   atomic.Pointer[protocol.Keepalive]          // the followed coordinator sent this one last
-	stream      mapStream
-	mapUpdate   sync.Mutex // a stream holds the lock while it compares its map with newest, and replaces newest
-	newest      atomic.Pointer[partition.Map]
-	delivered   atomic.Pointer[partition.Map] // Config.OnMap has handled this map last
-	changed     atomic.Pointer[chan struct{}] // Notify closes and replaces the channel
-	proposals   proposalQueue
-	access      accessTables
+	connections  atomic.Pointer[[]*coordinator]
+	announced    atomic.Pointer[[]knownCoordinator] // see group
+	groupChanged chan struct{}                      // a signal wakes storeGroups
+	keepalive    atomic.Pointer[protocol.Keepalive] // the followed coordinator sent this one last
+	stream       mapStream
+	mapUpdate    sync.Mutex // a stream holds the lock while it compares its map with newest, and replaces newest
+	newest       atomic.Pointer[partition.Map]
+	delivered    atomic.Pointer[partition.Map] // Config.OnMap has handled this map last
+	changed      atomic.Pointer[chan struct{}] // Notify closes and replaces the channel
+	proposals    proposalQueue
+	access       accessTables
 }
 
 // Layer is a library on top of the client that must act in step with it. Its methods must not block.
@@ -83,7 +84,7 @@ func Join(ctx context.Context, config Config) (*Client, error) {
 // New returns a client with a valid configuration and an empty map. Its goroutines end with ctx. layer may be nil.
 func New(ctx context.Context, config Config, layer Layer) *Client {
 	config = config.withDefaults()
-	c := &Client{config: config, layer: layer, log: config.Logger, closed: make(chan struct{})}
+	c := &Client{config: config, layer: layer, log: config.Logger, closed: make(chan struct{}), groupChanged: make(chan struct{}, 1)}
 	if layer == nil {
 		c.layer = noLayer{c}
 	}
@@ -101,6 +102,10 @@ func New(ctx context.Context, config Config, layer Layer) *Client {
 
 // Start dials the coordinators, and starts all goroutines of the client.
 func (c *Client) Start() {
+	if c.config.CoordinatorsFile != "" {
+		c.loadGroup()
+		c.wg.Go(c.storeGroups)
+	}
 	c.connect()
 	c.wg.Go(c.supervise)
 	if c.config.OnMap != nil {

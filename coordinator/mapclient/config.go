@@ -20,12 +20,13 @@ type Config struct {
 	NodeID partition.NodeID
 	// IsFollower means that the program only follows the map. A follower has no NodeID. If it has no
 	// Application either, it accepts every cluster.
-	IsFollower   bool
-	Coordinators []string
-	Application  string
-	Zone         string
-	HTTPAddr     string
-	PeerAddr     string
+	IsFollower       bool
+	Coordinators     []string
+	CoordinatorsFile string
+	Application      string
+	Zone             string
+	HTTPAddr         string
+	PeerAddr         string
 	// AnswersAddressChecks says that this program calls AnswerAddressCheck for connections
 	// to PeerAddr, and sends its node ID in the header Holdfast-Node from HTTPAddr. The
 	// coordinators then check new addresses. So they do not accept a node that other nodes

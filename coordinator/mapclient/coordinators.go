@@ -115,7 +115,7 @@ func (c *Client) verify(theirs []byte, peer *certs.Peer) (any, error) {
 // the client refused theirs.
 func (c *Client) allRefused() (string, bool) {
 	reason := ""
-	for _, l := range c.coordinators() {
+	for _, l := range c.members() {
 		var refusal *transport.RefusedError
 		if err := l.conn.Err(); err == nil || !errors.As(err, &refusal) {
 			return "", false
@@ -131,7 +131,7 @@ func (c *Client) wasRemoved() bool {
 	if _, known := c.Map().Node(c.config.NodeID); known || !c.accepted.Load() {
 		return false
 	}
-	return !slices.ContainsFunc(c.coordinators(), func(l *coordinator) bool { return !errors.Is(l.conn.Err(), certs.ErrRefused) })
+	return !slices.ContainsFunc(c.members(), func(l *coordinator) bool { return !errors.Is(l.conn.Err(), certs.ErrRefused) })
 }
 
 // BestCoordinator returns the link for a request: that of the leader if the client knows the leader, else
@@ -159,22 +159,19 @@ func (c *Client) BestCoordinator() transport.Link {
 
 // updateCoordinators dials the coordinators that another one has named, and disconnects
 // from those that left the group. A node sends heartbeats to all coordinators, so that each
-// coordinator can lead. Configured addresses are never removed.
+// coordinator can lead. Configured addresses are never removed: restored coordinators may return there.
 func (c *Client) updateCoordinators() {
-	announced := c.announced.Load()
-	if announced == nil {
-		return
-	}
+	group := c.group()
 	var links, removed []*coordinator
 	for _, l := range c.coordinators() {
-		if l.configured || slices.ContainsFunc(*announced, func(m protocol.CoordinatorAddrs) bool { return m.PeerAddr == l.addr || l.hasName(m.ID) }) && !c.isDuplicate(l) {
+		if l.configured || l.isIn(group) && !c.isDuplicate(l) {
 			links = append(links, l)
 		} else {
 			removed = append(removed, l)
 		}
 	}
 	dialed := false
-	for _, m := range *announced {
+	for _, m := range group {
 		if !slices.ContainsFunc(links, func(l *coordinator) bool { return l.addr == m.PeerAddr || l.hasName(m.ID) }) {
 			links, dialed = append(links, c.dial(m.PeerAddr, false)), true
 		}
@@ -186,6 +183,20 @@ func (c *Client) updateCoordinators() {
 	for _, l := range removed {
 		_ = l.conn.Close()
 	}
+}
+
+// isIn reports whether the connection leads to a member of a group. While the group is unknown, all do.
+func (l *coordinator) isIn(group []knownCoordinator) bool {
+	return group == nil || slices.ContainsFunc(group, func(m knownCoordinator) bool { return m.PeerAddr == l.addr || l.hasName(m.ID) })
+}
+
+// members returns the connections without those to configured addresses that the group has left.
+func (c *Client) members() []*coordinator {
+	group := c.group()
+	if links := slices.DeleteFunc(slices.Clone(c.coordinators()), func(l *coordinator) bool { return !l.isIn(group) }); len(links) > 0 {
+		return links
+	}
+	return c.coordinators() // the new members are about to be dialed
 }
 
 // isDuplicate reports whether a learned address leads to a coordinator that is configured

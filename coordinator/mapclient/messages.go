@@ -64,9 +64,6 @@ func (h streamHandler) Message(conn transport.Conn, body []byte) {
 		return
 	}
 	if b, is := m.(protocol.Keepalive); is {
-		if last := h.c.announced.Swap(&b.Coordinators); last == nil || !slices.Equal(*last, b.Coordinators) {
-			defer signal(h.c.stream.check)
-		}
 		h.c.stream.recordNewerMap(h.from, &b, h.c.Map().Version)
 	}
 	if h.c.recordActivity(conn, m) { // otherwise the client follows another stream now
@@ -116,6 +113,7 @@ func (h streamHandler) handleStream(conn transport.Conn, m protocol.Message) {
 // takeKeepalive stores a keepalive of the followed coordinator.
 func (c *Client) takeKeepalive(m *protocol.Keepalive) {
 	last := c.keepalive.Swap(m)
+	c.takeGroup(m)
 	if c.stream.recordRollback(m) {
 		c.Notify() // the node must report its replicas, or need not wait any more
 	}

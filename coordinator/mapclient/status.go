@@ -26,6 +26,7 @@ type CoordinatorStatus struct {
 	PeerAddr  string
 	HTTPAddr  string
 	Connected bool
+	Unlisted  bool  // the address is configured, but the group has no coordinator there
 	Err       error // Err says why the coordinator is disconnected; it is nil before the first attempt has ended
 }
 
@@ -43,7 +44,7 @@ func (c *Client) Status() Status {
 	}
 	live := false
 	for _, l := range c.coordinators() {
-		s := CoordinatorStatus{ID: known[l.addr].ID, PeerAddr: l.addr, HTTPAddr: known[l.addr].HTTPAddr, Err: l.conn.Err()}
+		s := CoordinatorStatus{ID: known[l.addr].ID, PeerAddr: l.addr, HTTPAddr: known[l.addr].HTTPAddr, Err: l.conn.Err(), Unlisted: !l.isIn(c.group())}
 		if h, connected := l.identity(); connected {
 			s.ID, s.HTTPAddr, s.Connected = h.Name, h.HTTPAddr, true
 			live = true
@@ -70,7 +71,7 @@ func (s Status) ConnectErrors() error {
 // Keepalive returns the last keepalive of the followed coordinator, or nil. The keepalive must not be modified.
 func (c *Client) Keepalive() *protocol.Keepalive { return c.keepalive.Load() }
 
-// reportUnreachable logs unreachable coordinators at once and then every 10 s. It calls
+// reportUnreachable logs unreachable coordinators at once, and members then every 10 s. It calls
 // Config.OnCoordinatorStatus after each change.
 func (c *Client) reportUnreachable(now time.Time) {
 	changed := false
@@ -80,7 +81,7 @@ func (c *Client) reportUnreachable(now time.Time) {
 		case l.conn.Connected():
 			changed = changed || !l.wasConnected
 			l.wasConnected, l.warned = true, time.Time{}
-		case err != nil && now.Sub(l.warned) >= warnInterval:
+		case err != nil && (l.warned.IsZero() || now.Sub(l.warned) >= warnInterval && l.isIn(c.group())):
 			changed = changed || l.wasConnected || l.warned.IsZero()
 			l.wasConnected, l.warned = false, now
 			c.log.Warn("coordinator unreachable; retrying", "addr", l.addr, "err", err)

@@ -38,7 +38,7 @@ type Handshake struct {
 	ClusterID   string // ClusterID is "" if unknown
 	Application string // Application is "" if unknown
 	Store       partition.StoreID
-	Incarnation partition.Incarnation // only a node has an incarnation
+	Incarnation partition.Incarnation // a follower has none; a coordinator's is random
 	HTTPAddr    string                // only a coordinator advertises this address
 	PeerAddr    string                // only a coordinator advertises this address
 	Levels      partition.LevelRange
@@ -67,10 +67,12 @@ func DecodeHandshake(b []byte) (Handshake, error) {
 	return h, nil
 }
 
-// DiscoveryRequest is what a coordinator with an empty data directory asks the others.
+// DiscoveryRequest asks another coordinator about its group. A coordinator sends it while it has no group or
+// no leader, and the leader before it changes the group.
 type DiscoveryRequest struct {
 	Self         CoordinatorIdentity
 	ForeignNodes []ForeignNode
+	HasGroup     bool // the sender has founded or joined a group
 }
 
 // ForeignNode is a node that connected to a coordinator but belongs to another cluster. It
@@ -86,24 +88,30 @@ type CoordinatorIdentity struct {
 	Store partition.StoreID
 }
 
+// GroupMember is a member of the coordinators' group.
+type GroupMember struct {
+	ID       string
+	Store    partition.StoreID
+	PeerAddr string
+}
+
 // DiscoveryResponse answers a DiscoveryRequest.
 type DiscoveryResponse struct {
 	Self CoordinatorIdentity
-	// Group is the initial Raft group, as the sender has stored it; empty if it has not.
-	Group     []CoordinatorIdentity
-	ClusterID string // ClusterID is "" if the sender knows of no cluster
+	// Founders have founded the sender's group, and Members are in it now. Both are empty if the sender has no group.
+	Founders, Members []GroupMember
+	ClusterID         string // ClusterID is "" if the sender knows of no cluster
 	// ExistingClusterID is the cluster that the sender's operator wants continued,
 	// although the sender's data directory is empty; "" for none.
 	ExistingClusterID string
-	// RaftToken is the group's token for Raft connections; 0 while there is no group.
-	RaftToken uint64
-	// VoterVacant means that the requester was removed from the group. It waits until an
-	// operator adds it with its new data directory.
-	VoterVacant bool
-	// VoterAssigned means that the requester was added again with its new data directory. It
-	// starts Raft with an empty log, and the leader sends the rest.
-	VoterAssigned bool
-	ForeignNodes  []ForeignNode
+	// Removed comes from a leader: the requester has a group, and the committed configuration lacks it.
+	Removed bool
+	// Applied is the index of the last Raft entry that the sender has applied. It is zero unless the sender
+	// is ready.
+	Applied      uint64
+	LiveNodes    int      // the sender receives the heartbeats of so many nodes
+	Connected    []string // the sender is connected to these members
+	ForeignNodes []ForeignNode
 }
 
 // Before a new node registers, the leader checks that its advertised addresses lead to

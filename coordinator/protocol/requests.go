@@ -167,12 +167,13 @@ const (
 	ActionHoldUpgrade
 	ActionSettings
 	ActionRestore
+	ActionMoveCoordinator
 )
 
 var adminActionNames = [...]string{ActionDrain: "drain", ActionUndrain: "undrain", ActionRemove: "remove", ActionWeight: "weight", ActionRebalance: "rebalance",
 	ActionAddCoordinator: "add coordinator", ActionRemoveCoordinator: "remove coordinator", ActionAcceptStart: "accept-start", ActionCancelMoves: "cancel moves",
 	ActionNewLineage: "new-lineage", ActionFinishUpgrade: "upgrade finish", ActionHoldUpgrade: "upgrade hold", ActionSettings: "settings set",
-	ActionRestore: "backup restore"}
+	ActionRestore: "backup restore", ActionMoveCoordinator: "move coordinator"}
 
 // String returns the action's name, as the command line has it.
 func (a AdminAction) String() string {
@@ -203,6 +204,7 @@ type AdminRequest struct {
 	IncarnationNumber uint64
 	Settings          partition.SettingsChange // the argument of ActionSettings
 	Restore           partition.RestoreStep    // the argument of ActionRestore
+	PeerAddr          string                   // the argument of ActionAddCoordinator and ActionMoveCoordinator
 }
 
 // RecoverPartitionRequest is an operator's command for a partition without a primary.

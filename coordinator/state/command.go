@@ -216,6 +216,8 @@ type AdminCommand struct {
 	Note      string
 	// Operator is the caller, for the events: "token/k3j9x2". It is "" if authorization is off.
 	Operator string
+	// Event, of the last step of a change of the coordinators, is the text of its event.
+	Event string
 }
 
 // ReportForeignMap names the map of a node or a follower. If that map is newer than the

@@ -143,9 +143,9 @@ func TestEventsOfOperators(t *testing.T) {
 	s.tell(byAnna("d", ChangeAccess{Change: access.CreateToken{Token: access.Token{ID: "k3", Role: "viewer", Secret: access.Hash{1}}}}),
 		"access info token k3: Created with role viewer, by token/anna")
 	s.tell(AdminCommand{ID: "e", Node: "c3", Unfinished: true, RemovedStore: 5})
-	s.tell(AdminCommand{ID: "e", Node: "c3", Operator: "token/anna"}, "coordinator info c3: Removed: its vote is vacant, by token/anna")
+	s.tell(AdminCommand{ID: "e", Node: "c3", Operator: "token/anna", Event: "Removed"}, "coordinator info c3: Removed, by token/anna")
 	s.tell(AdminCommand{ID: "f", Node: "c3", Unfinished: true})
-	s.tell(AdminCommand{ID: "f", Node: "c3"}, "coordinator info c3: Added with a new data directory")
+	s.tell(AdminCommand{ID: "f", Node: "c3", Event: "Added"}, "coordinator info c3: Added")
 	s.tell(RegisterNode{Node: node(5)}, "node info n5: Joined")
 
 	restart := s.nextIncarnation(3)

@@ -81,12 +81,8 @@ func (m *Machine) applyAdmin(index uint64, c AdminCommand) Result {
 			operation.Unfinished, operation.Refused = false, truncate(r.Err.Error())
 		}
 	}
-	if known && c.Command == nil && c.Refused == "" { // this is the last step of a change of the coordinators
-		text := "Added with a new data directory"
-		if operation.RemovedStore != partition.NoStore {
-			text = "Removed: its vote is vacant"
-		}
-		(&narrator{eventLog: &m.bookkeeping.Events, operator: c.Operator}).say(Event{Kind: "coordinator", Subject: string(c.Node), Text: text})
+	if c.Event != "" {
+		(&narrator{eventLog: &m.bookkeeping.Events, operator: c.Operator}).say(Event{Kind: "coordinator", Subject: string(c.Node), Text: truncate(c.Event)})
 	}
 	after := m.Map()
 	operation.Version, operation.Rebalance, operation.Level = after.Version, after.Rebalance, after.Level

@@ -119,9 +119,16 @@ func (d *diagnosis) checkCoordinators() {
 	add("coordinator-lags", "lagging", "seconds behind the leader.", func(name string) string {
 		return fmt.Sprintf("Check the disk and the network of %s.", name)
 	})
-	add("coordinator-removed", "vacant", "no longer in the group.", func(name string) string {
-		return fmt.Sprintf("Start %s with an empty data directory, then run `holdfast coordinators add %[1]s`.", name)
+	add("coordinator-joins", "joining", "being added, without a vote so far.", func(name string) string {
+		return fmt.Sprintf("If it lasts, repeat `holdfast coordinators add` to see what %s waits for, or run `holdfast coordinators remove %[1]s`.", name)
 	})
+	if n := len(d.out.Cluster.Coordinators) - len(d.coordinatorsIn("joining")); n > 0 && n%2 == 0 {
+		d.add(Fault{
+			Code: "coordinators-even", Level: Warning, Runbook: "One coordinator lags or fails", Title: fmt.Sprintf("The group has %d coordinators.", n),
+			ToDo: "Complete the change with `holdfast coordinators add` or `holdfast coordinators remove`.", Wait: "The group works.",
+			Risk: fmt.Sprintf("A leader needs %d of them, so the group survives no more failures than with one coordinator less.", n/2+1),
+		})
+	}
 }
 
 // checkReports finds that the status lacks all that only coordinators know.

@@ -168,7 +168,10 @@ var faultCases = map[string]struct {
 	}, "critical no-leader", []string{"Put the directories back."}},
 	"coordinator gone":    {func(s *scene) { s.leader.Cluster.Coordinators[1].State = "unreachable" }, "warning coordinator-down", []string{"Coordinator c2 is unreachable"}},
 	"coordinator lags":    {func(s *scene) { s.leader.Cluster.Coordinators[1].State = "lagging" }, "warning coordinator-lags", []string{"network of c2"}},
-	"coordinator removed": {func(s *scene) { s.leader.Cluster.Coordinators[2].State = "vacant" }, "warning coordinator-removed", []string{"`holdfast coordinators add c3`"}},
+	"coordinator removed": {func(s *scene) { s.leader.Cluster.Coordinators = s.leader.Cluster.Coordinators[:2] }, "warning coordinators-even", []string{"`holdfast coordinators add`"}},
+	"coordinator joins": {func(s *scene) {
+		s.leader.Cluster.Coordinators = append(s.leader.Cluster.Coordinators, mapjson.Coordinator{ID: "c4", State: "joining"})
+	}, "warning coordinator-joins", []string{"`holdfast coordinators remove c4`"}},
 	"no coordinator answers": {func(s *scene) { s.coordinators["c1"] = answer[CoordinatorReport]{err: errors.New("c1: refused")} },
 		"warning no-report", []string{"whether the partition map is frozen", "c1: refused"}},
 	"no coordinator has answered a page yet": {func(s *scene) { s.coordinators["c1"], s.isHasty = answer[CoordinatorReport]{}, true }, "info no-report", nil},

@@ -74,7 +74,7 @@ type Coordinator struct {
 	ID       string `json:"id"`
 	PeerAddr string `json:"peer_addr"`
 	HTTPAddr string `json:"http_addr"` // HTTPAddr is "" if unknown
-	State    string `json:"state"`     // "leader", "follower", "lagging" or "unreachable"
+	State    string `json:"state"`     // "leader", "follower", "lagging", "joining" or "unreachable"
 }
 
 // Cluster is the answer to /v1/cluster.

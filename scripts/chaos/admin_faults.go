@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/holdfast-io/holdfast/partition"
@@ -113,5 +114,10 @@ func (n *nemesis) replaceCoordinator(_ context.Context, kind string) error {
 	if err := errors.Join(m.Wipe(), m.Start()); err != nil {
 		return err
 	}
-	return n.insist("/v1/coordinators/"+m.Name+"/add", "")
+	return n.addCoordinator(m)
+}
+
+// addCoordinator adds a coordinator that runs with an empty disk.
+func (n *nemesis) addCoordinator(m *cluster.Member) error {
+	return n.insist("/v1/coordinators/"+m.Name+"/add", fmt.Sprintf(`{"peer_addr":%q}`, n.cluster.AdvertisedPeer(m)))
 }

@@ -76,7 +76,7 @@ func (n *nemesis) replaceKeepingDirectory(ctx context.Context, m *cluster.Member
 	if err := errors.Join(m.Kill(), os.Rename(m.Data, old), n.insist("/v1/coordinators/"+m.Name+"/remove", "")); err != nil {
 		return err
 	}
-	if err := errors.Join(m.Start(), n.insist("/v1/coordinators/"+m.Name+"/add", "")); err != nil {
+	if err := errors.Join(m.Start(), n.addCoordinator(m)); err != nil {
 		return err
 	}
 	return n.awaitFollowers(ctx)

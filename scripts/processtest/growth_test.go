@@ -23,8 +23,8 @@ func wantReplicas(t *testing.T, c *cluster.Cluster, replicas, minInSync int) {
 	}
 }
 
-// Under load, one node with one replica grows to three replicas. No request fails, and the data then survives
-// the loss of the first node's disk.
+// Under load, one node with one replica grows to three replicas, and one coordinator to five. No request fails,
+// and the data then survives the loss of the first node's disk.
 func TestClusterGrowsUnderLoad(t *testing.T) {
 	c := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 8})
 	mustRun(t, c.Nodes, "throttle", "0")
@@ -42,7 +42,7 @@ func TestClusterGrowsUnderLoad(t *testing.T) {
 	if out := mustRun(t, c.Nodes, "settings", "set", "replication-factor", "3"); !strings.Contains(out, "Each partition has 3 replicas. A write needs 2 in sync.") {
 		t.Errorf("got %q, want three replicas and their majority", out)
 	}
-	c.Options.Replicas = 3
+	c.Options.Nodes, c.Options.Replicas = 3, 3
 	wantReplicas(t, c, 3, 2)
 	l.waitForEveryKey(t)
 
@@ -50,9 +50,14 @@ func TestClusterGrowsUnderLoad(t *testing.T) {
 	must(t, first.Kill(), first.Start())
 	waitForExitCode(t, c.Nodes, 0, []string{"2 (the majority)"}, "settings")
 	waitForReplicas(t, c)
+	exchangeCoordinators(t, c)
+	l.waitForEveryKey(t)
 	l.finish(t, 0, c.Nodes...)
 	must(t, c.Nodes[0].Kill())
 	l.verify(t, c.Nodes[1:]...)
+	must(t, c.Nodes[0].Start()) // its flags name only c1
+	waitUntilReady(t, c.Nodes[0])
+	waitForExitCode(t, c.Nodes[:1], 0, nil, "status")
 }
 
 // Under load, three replicas become one, and two nodes leave. No request fails.

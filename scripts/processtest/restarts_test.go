@@ -16,7 +16,9 @@ import (
 	"testing"
 	"time"
 
+	"github.com/holdfast-io/holdfast/partition/mapjson"
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+	"github.com/holdfast-io/holdfast/transport/wait"
 )
 
 func TestGracefulShutdownFailsNoRequest(t *testing.T) {
@@ -189,4 +191,42 @@ func TestOrderedStart(t *testing.T) {
 	nodesFirst := c.Members()
 	slices.Reverse(nodesFirst)
 	startInOrder(nodesFirst)
+}
+
+// With the most partitions, a restarted node has its share of the primaries again a minute after it is in sync.
+func TestPrimariesOfManyPartitionsReturn(t *testing.T) {
+	if !isNightly() {
+		t.Skip("it takes minutes; set HOLDFAST_NIGHTLY")
+	}
+	const partitions = 16384
+	c := newCluster(t, cluster.Options{Coordinators: 1, Nodes: 3, Partitions: partitions})
+	must(t, c.Start())
+	n1 := c.Nodes[0]
+	inSync := func() error {
+		wait.Sleep(t.Context(), 500*time.Millisecond)
+		return n1.Get(t.Context(), "/syncz", nil)
+	}
+	waitUntil(t, 3*time.Minute, "n1 is in sync", inSync)
+	must(t, n1.Kill())
+	waitUntil(t, time.Minute, "n1 has no primaries", func() error {
+		wait.Sleep(t.Context(), time.Second)
+		all, err := c.Partitions(t.Context())
+		if i := slices.IndexFunc(all.Partitions, func(p mapjson.Partition) bool { return p.Primary == "n1" }); i >= 0 {
+			return fmt.Errorf("got %+v", all.Partitions[i])
+		}
+		return err
+	})
+	started := time.Now()
+	must(t, n1.Start())
+	waitUntil(t, 3*time.Minute, "n1 is in sync again", inSync)
+	synced := time.Since(started)
+	waitUntil(t, time.Minute, "n1 has its primaries", func() error {
+		wait.Sleep(t.Context(), 500*time.Millisecond)
+		metrics, err := n1.Metrics(t.Context())
+		if n := metrics.Sum("holdfast_partitions_primary"); err == nil && n < partitions/3 {
+			return fmt.Errorf("it serves %v", n)
+		}
+		return err
+	})
+	t.Logf("n1 was in sync %v after its start, and had its primaries after %v", synced, time.Since(started))
 }

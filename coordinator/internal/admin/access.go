@@ -83,8 +83,8 @@ func (c *Commands) checkNodesReported(current *access.Table) error {
 // judges returns the other servers that judge requests by the access table and may not be connected. Servers with
 // the library do not judge; this coordinator cannot recognise such servers while they are away.
 func (c *Commands) judges() (names []string) {
-	for _, id := range c.memberIDs {
-		if id != c.ID && !c.voters.IsVacant(id) {
+	for _, id := range c.Member.Members().IDs() {
+		if id != c.ID {
 			names = append(names, id)
 		}
 	}
@@ -143,7 +143,7 @@ func (c *Commands) checkRevocation(change access.Change) error {
 		return fmt.Errorf("%w: %s is the certificate of an authority that has signed that of coordinator %s: first give all coordinators certificates of another one", access.ErrInvalid, subject, c.ID)
 	}
 	id, isCoordinator := strings.CutPrefix(subject, string(certs.Coordinator)+"/")
-	if !isCoordinator || !slices.Contains(c.memberIDs, id) || c.voters.IsVacant(id) {
+	if !isCoordinator || !slices.Contains(c.Member.Members().IDs(), id) {
 		return nil
 	}
 	return fmt.Errorf("%w: coordinator %s votes: revoke the serial number of its certificate, or first run holdfast coordinators remove %s", access.ErrInvalid, id, id)

@@ -9,8 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
-	"slices"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -52,10 +50,9 @@ type Nodes interface {
 
 // CommandsConfig has what admin commands need. The fields up to Certificates are those of coordinator.Config.
 type CommandsConfig struct {
-	ID             string
-	InitialCluster map[string]string
-	IsAuthorizing  bool
-	Certificates   *certs.Store
+	ID            string
+	IsAuthorizing bool
+	Certificates  *certs.Store
 
 	Scope      *lifecycle.Scope
 	FSM        *fsm.FSM
@@ -70,14 +67,13 @@ type Commands struct {
 	CommandsConfig
 	log             *slog.Logger
 	voters          *raftgroup.Voters
-	memberIDs       []string      // all members, sorted
-	voterChangeSlot chan struct{} // voterChangeSlot has an element while a coordinator is added or removed
+	voterChangeSlot chan struct{} // voterChangeSlot has an element while a coordinator is added, moved or removed
 }
 
 // NewCommands returns the admin commands of a coordinator.
 func NewCommands(c CommandsConfig) *Commands {
 	return &Commands{
-		CommandsConfig: c, log: c.Scope.Logger(), voters: c.Member.Voters(), memberIDs: slices.Sorted(maps.Keys(c.InitialCluster)),
+		CommandsConfig: c, log: c.Scope.Logger(), voters: c.Member.Voters(),
 		voterChangeSlot: make(chan struct{}, 1),
 	}
 }

@@ -145,6 +145,23 @@ func memberCommand(action protocol.AdminAction) parseCommand[memberBody] {
 	}
 }
 
+type addressBody struct {
+	PeerAddr string `json:"peer_addr"`
+}
+
+// addressCommand is a command about a coordinator and its peer address.
+func addressCommand(action protocol.AdminAction) parseCommand[addressBody] {
+	return func(operation, id string, body addressBody) (protocol.Message, error) {
+		if !partition.NodeID(id).IsValid() {
+			return nil, fmt.Errorf("coordinator %q: want at most %d letters, digits, '.', '_' and '-'", id, partition.MaxNameSize)
+		}
+		if err := raftgroup.CheckAddr(body.PeerAddr); err != nil {
+			return nil, fmt.Errorf("peer_addr %q: %w, as in 10.0.0.4:7081", body.PeerAddr, err)
+		}
+		return protocol.AdminRequest{Operation: operation, Action: action, Node: partition.NodeID(id), PeerAddr: body.PeerAddr}, nil
+	}
+}
+
 // rebalanceCommand changes the rebalancing settings.
 func rebalanceCommand(operation, _ string, change *partition.RebalanceChange) (protocol.Message, error) {
 	if change == nil {

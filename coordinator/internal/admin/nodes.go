@@ -36,8 +36,8 @@ func (c *Commands) runAdminCommand(ctx context.Context, o protocol.AdminRequest)
 	if err != nil || found && !recorded.Unfinished {
 		return operationReply(&op, recorded, err, answer)
 	}
-	if o.Action == protocol.ActionAddCoordinator || o.Action == protocol.ActionRemoveCoordinator {
-		recorded, err = c.changeVoters(ctx, &op, o.Action)
+	if o.Action == protocol.ActionAddCoordinator || o.Action == protocol.ActionRemoveCoordinator || o.Action == protocol.ActionMoveCoordinator {
+		recorded, err = c.changeVoters(ctx, &op, &o)
 		return operationReply(&op, recorded, err, answer)
 	}
 	m := c.FSM.Map()
@@ -79,6 +79,9 @@ func adminOperation(o *protocol.AdminRequest) operation {
 	if o.Node != "" {
 		op.name += " " + string(o.Node)
 	}
+	if o.PeerAddr != "" {
+		op.name += " at " + o.PeerAddr
+	}
 	request := *o
 	request.Operation, request.Confirmed, request.IncarnationNumber = "", false, 0
 	op.fingerprint = fingerprintOf(request)
@@ -113,7 +116,7 @@ func (c *Commands) planAdminCommand(m *partition.Map, o *protocol.AdminRequest, 
 		return state.SetRestore{Step: o.Restore, Mask: newLineage(0)}, nil
 	case protocol.ActionCancelMoves:
 		return cancelMoves(m, o.Moves)
-	case protocol.ActionDrain, protocol.ActionUndrain, protocol.ActionRemove, protocol.ActionWeight, protocol.ActionAddCoordinator, protocol.ActionRemoveCoordinator:
+	case protocol.ActionDrain, protocol.ActionUndrain, protocol.ActionRemove, protocol.ActionWeight, protocol.ActionAddCoordinator, protocol.ActionRemoveCoordinator, protocol.ActionMoveCoordinator:
 	}
 	n, known := m.Node(o.Node)
 	if !known {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
@@ -12,22 +11,23 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/internal/raftgroup"
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/state"
-	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport"
 )
 
-// connectTimeout limits the wait for a coordinator that is to be added and may have just started.
-const connectTimeout = 5 * time.Second
+// memberTimeout limits each wait for other coordinators: for one that has just started, and for those that must
+// be ready before a change. A wait takes at most half of the time that the command has left.
+const memberTimeout = 15 * time.Second
 
 // refusal is the leader's reason not to apply an admin command.
 type refusal struct{ error }
 
 func refused(format string, args ...any) error { return refusal{fmt.Errorf(format, args...)} }
 
-// changeVoters removes or adds a coordinator, as the leader.
+// changeVoters adds, moves or removes a coordinator, as the leader.
 //
 // This takes several steps. The operation is recorded as unfinished before the first, so a repeated
 // command continues where the last attempt stopped. It never removes a later data directory.
-func (c *Commands) changeVoters(ctx context.Context, op *operation, command protocol.AdminAction) (state.OperationRecord, error) {
+func (c *Commands) changeVoters(ctx context.Context, op *operation, o *protocol.AdminRequest) (state.OperationRecord, error) {
 	select {
 	case c.voterChangeSlot <- struct{}{}: // only one change runs at a time
 		defer func() { <-c.voterChangeSlot }()
@@ -38,11 +38,14 @@ func (c *Commands) changeVoters(ctx context.Context, op *operation, command prot
 	if err != nil || known.ID != "" && !known.Unfinished {
 		return known, err
 	}
-	change := c.addCoordinator
-	if command == protocol.ActionRemoveCoordinator {
-		change = c.removeCoordinator
+	switch o.Action {
+	case protocol.ActionAddCoordinator:
+		known, err = c.addCoordinator(ctx, op, known, o.PeerAddr)
+	case protocol.ActionMoveCoordinator:
+		known, err = c.moveCoordinator(ctx, op, known, o.PeerAddr)
+	default:
+		known, err = c.removeCoordinator(ctx, op, known)
 	}
-	known, err = change(ctx, op, known)
 	var reason refusal
 	if errors.As(err, &reason) {
 		return c.recordRefusal(ctx, op, reason)
@@ -53,110 +56,201 @@ func (c *Commands) changeVoters(ctx context.Context, op *operation, command prot
 	return known, err
 }
 
-// removeCoordinator removes a coordinator's data directory from Raft's configuration. Its vote is vacant
-// then.
+// removeCoordinator removes a coordinator from the group, if a majority of the remaining ones is ready.
 func (c *Commands) removeCoordinator(ctx context.Context, op *operation, progress state.OperationRecord) (state.OperationRecord, error) {
-	id, voters := string(op.node), c.voters.Stores()
-	if progress.Unfinished && voters[id] != progress.RemovedStore {
-		return c.finishOperation(ctx, op)
+	const event = "Removed from the group"
+	members := c.Member.Members()
+	m, isMember := members.Find(string(op.node))
+	remaining := slices.DeleteFunc(members.Voting(), func(v raftgroup.GroupMember) bool { return v.ID == m.ID })
+	switch {
+	case progress.Unfinished && m.Store != progress.RemovedStore:
+		return c.finishOperation(ctx, op, event)
+	case !isMember:
+		return progress, refused("it is no member of the group; want one of %v", members.IDs())
+	case len(remaining) == 0:
+		return progress, refused("it is the last coordinator: add another one first")
 	}
-	// An interrupted removal is checked again: other coordinators may have been removed since, or may have
-	// failed.
-	names := slices.Sorted(maps.Keys(voters))
-	if err := c.checkRemoval(names, id); err != nil {
-		return progress, err
-	}
-	switch err := c.checkMajorityWithout(names, id); {
-	case err != nil && progress.Unfinished: // the other voters may be connecting again after the interruption
-		return progress, fmt.Errorf("%w: %w", raftgroup.ErrNotApplied, err)
-	case err != nil:
-		return progress, refusal{err}
-	}
-	progress, err := c.applyOperation(ctx, op, state.AdminCommand{Unfinished: true, RemovedStore: voters[id]})
+	progress, err := c.applyOperation(ctx, op, state.AdminCommand{Unfinished: true, RemovedStore: m.Store})
 	if err != nil || !progress.Unfinished {
 		return progress, err
 	}
-	if err := c.voters.Remove(ctx, id, progress.RemovedStore); err != nil {
+	unmet, err := c.voters.Survey(ctx, memberTimeout, func(answers raftgroup.Answers) error { return checkMajority(remaining, answers) })
+	switch {
+	case err != nil:
+		return progress, err
+	case unmet != nil:
+		return progress, refusal{unmet}
+	case m.ID == c.ID:
+		c.Member.TransferLeadership(ctx)
+		return progress, fmt.Errorf("%w: %s leads, and another coordinator must take over first", raftgroup.ErrNotApplied, m.ID)
+	}
+	if err := c.voters.Remove(ctx, m); err != nil {
 		return progress, err
 	}
-	return c.finishOperation(ctx, op)
+	return c.finishOperation(ctx, op, event)
 }
 
-// checkRemoval returns why a coordinator must not be removed. Only one may be out of the group.
-func (c *Commands) checkRemoval(voters []string, id string) error {
+// checkMajority returns an error unless a majority of the voters after a change is ready.
+func checkMajority(voters raftgroup.Group, answers raftgroup.Answers) error {
+	missing := slices.DeleteFunc(voters.IDs(), answers.IsReady)
+	if n := len(voters) - len(missing); n <= len(voters)/2 {
+		return fmt.Errorf("only %d of the %d coordinators that would vote are ready, want a majority: first start or remove %v", n, len(voters), missing)
+	}
+	return nil
+}
+
+// addCoordinator adds a coordinator without a vote. It gets its vote when it could lead. So one that fails
+// meanwhile costs the group nothing.
+func (c *Commands) addCoordinator(ctx context.Context, op *operation, progress state.OperationRecord, addr string) (state.OperationRecord, error) {
+	members := c.Member.Members()
+	m, isMember := members.Find(string(op.node))
+	var err error
 	switch {
-	case !slices.Contains(c.memberIDs, id):
-		return refused("there is no coordinator %s; want one of %v", id, c.memberIDs)
-	case id == c.ID:
-		return refused("it leads: stop it first, so that another one leads")
-	case !slices.Contains(voters, id):
-		return refused("it was already removed; %s lets it vote again with a new data directory", raftgroup.AddCoordinatorCommand(id))
-	case len(voters) < len(c.memberIDs):
-		return refused("another coordinator is removed: only %v of %v vote; add that one first", voters, c.memberIDs)
+	case !isMember:
+		m, err = c.checkAddition(ctx, members, string(op.node), addr)
+	case m.Addr != addr || !m.Joining && !progress.Unfinished:
+		err = refused("it is a member already, at %s. If its data directory is lost, first run holdfast coordinators remove %s", m.DialAddr(), m.ID)
 	}
-	return nil
-}
-
-// checkMajorityWithout returns an error unless a majority of the other voters is reachable.
-func (c *Commands) checkMajorityWithout(voters []string, id string) error {
-	remaining, reachable := 0, 0
-	for _, v := range voters {
-		if v == id {
-			continue
-		}
-		remaining++
-		if c.voters.IsReachable(v) {
-			reachable++
-		}
-	}
-	if reachable <= remaining/2 {
-		return fmt.Errorf("only %d of the %d remaining coordinators are reachable, want a majority: start the others first", reachable, remaining)
-	}
-	return nil
-}
-
-// addCoordinator gives a vacant vote to the data directory of the coordinator that waits for it.
-func (c *Commands) addCoordinator(ctx context.Context, op *operation, progress state.OperationRecord) (state.OperationRecord, error) {
-	id := string(op.node)
-	if progress.Unfinished && !c.voters.IsVacant(id) {
-		return c.finishOperation(ctx, op)
-	}
-	store, err := c.checkAddition(ctx, id)
 	if err != nil {
 		return progress, err
 	}
 	if progress, err = c.applyOperation(ctx, op, state.AdminCommand{Unfinished: true}); err != nil || !progress.Unfinished {
 		return progress, err
 	}
-	if err := c.voters.Add(ctx, id, store); err != nil {
-		return progress, markPartlyApplied(err)
+	if !isMember {
+		if err := c.voters.Put(ctx, m); err != nil {
+			return progress, err
+		}
 	}
-	return c.finishOperation(ctx, op)
+	if m.Joining {
+		if err := c.promote(ctx, m); err != nil {
+			return progress, markPartlyApplied(err)
+		}
+	}
+	return c.finishOperation(ctx, op, "Added to the group at "+addr)
 }
 
-// checkAddition returns the data directory of the coordinator that waits for a vacant vote.
-func (c *Commands) checkAddition(ctx context.Context, id string) (partition.StoreID, error) {
-	addr, known := c.InitialCluster[id]
-	if !known || id == c.ID || !c.voters.IsVacant(id) {
-		return 0, refused("it is not a vacant coordinator: %v of %v vote", slices.Sorted(maps.Keys(c.voters.Stores())), c.memberIDs)
+// checkAddition returns the coordinator that waits at an address, as a joining member.
+func (c *Commands) checkAddition(ctx context.Context, members raftgroup.Group, id, addr string) (none raftgroup.GroupMember, err error) {
+	if len(members) >= raftgroup.MaxMembers {
+		return none, refused("the group has %d members, and may have no more: remove one first", len(members))
 	}
-	wait := lifecycle.TimeLeft(ctx, 2*connectTimeout) / 2 // the rest is for the commit
-	for started := c.Scope.Now(); !c.voters.IsReachable(id) && c.Scope.Now()-started < wait && ctx.Err() == nil; {
-		c.Scope.Sleep(raftgroup.RetryInterval)
+	for _, m := range members {
+		if m.FlagAddr != "" { // the new member would get the old address
+			return none, refused("only --initial-cluster has the address of %s: first run holdfast coordinators move %[1]s %s", m.ID, m.FlagAddr)
+		}
 	}
-	if err := ctx.Err(); err != nil {
-		return 0, fmt.Errorf("%w: %s cannot be reached: %w", raftgroup.ErrNotApplied, id, err)
+	h, err := c.probe(ctx, members, id, addr)
+	if err == nil && h.ClusterID != "" {
+		err = refused("its data directory has been in a group: start it with an empty one")
 	}
-	store, isConnected := c.voters.RunningStore(id)
-	if !isConnected {
-		return 0, refused("it cannot be reached at %s: start it there with an empty directory, then repeat the command", addr)
-	}
-	return store, nil
+	return raftgroup.GroupMember{ID: id, Store: h.Store, Addr: addr, Joining: true}, err
 }
 
-// finishOperation applies the last step of an operation.
-func (c *Commands) finishOperation(ctx context.Context, op *operation) (state.OperationRecord, error) {
-	known, err := c.applyOperation(ctx, op, state.AdminCommand{})
+// promote gives a joining member its vote, when it has the log, and is connected to the other members and the nodes.
+func (c *Commands) promote(ctx context.Context, m raftgroup.GroupMember) error {
+	if err := c.Member.RecordLevels(ctx); err != nil { // from here on, the level rises only if the member knows it
+		return err
+	}
+	m.Joining = false
+	voters := append(c.Member.Members().Voting(), m)
+	unmet, err := c.voters.Survey(ctx, memberTimeout, func(answers raftgroup.Answers) error {
+		if !answers.IsReady(m.ID) {
+			return errors.New("it has not caught up; see its log")
+		}
+		if err := c.checkReached(m.ID, answers); err != nil {
+			return err
+		}
+		return checkMajority(voters, answers)
+	})
+	if unmet != nil {
+		return refused("%w. It stays in the group without a vote: repeat the command, or run holdfast coordinators remove %s", unmet, m.ID)
+	} else if err != nil {
+		return err
+	}
+	return c.voters.Put(ctx, m)
+}
+
+// checkReached returns an error unless the ready members and all live nodes reach a member.
+func (c *Commands) checkReached(member string, answers raftgroup.Answers) error {
+	own := answers[member]
+	for id, other := range answers {
+		if id != member && answers.IsReady(id) && !(slices.Contains(own.Connected, id) && slices.Contains(other.Connected, member)) {
+			return fmt.Errorf("it and %s do not reach each other", id)
+		}
+	}
+	if want := answers[c.ID].LiveNodes; own.LiveNodes < want {
+		return fmt.Errorf("only %d of %d live nodes reach it", own.LiveNodes, want)
+	}
+	return nil
+}
+
+// moveCoordinator changes the address of a member that runs there already. The member keeps its vote.
+func (c *Commands) moveCoordinator(ctx context.Context, op *operation, progress state.OperationRecord, addr string) (state.OperationRecord, error) {
+	members := c.Member.Members()
+	m, isMember := members.Find(string(op.node))
+	switch {
+	case !isMember:
+		return progress, refused("it is no member of the group; want one of %v", members.IDs())
+	case progress.Unfinished && m.Addr == addr:
+		return c.finishMove(ctx, op, m)
+	}
+	switch h, err := c.probe(ctx, members, m.ID, addr); {
+	case err != nil:
+		return progress, err
+	case h.Store != m.Store:
+		return progress, refused("it runs there with another data directory: bring its own along, or remove it and add it")
+	case c.voters.RunsElsewhere(h):
+		return progress, refused("another process runs with a copy of its data directory at %s: stop one of them", m.DialAddr())
+	}
+	progress, err := c.applyOperation(ctx, op, state.AdminCommand{Unfinished: true})
+	if err != nil || !progress.Unfinished {
+		return progress, err
+	}
+	m.Addr = addr
+	if err := c.voters.Put(ctx, m); err != nil {
+		return progress, err
+	}
+	return c.finishMove(ctx, op, m)
+}
+
+// finishMove waits until the nodes use a member's new address. Otherwise a script could move all coordinators
+// before the nodes have learned of one.
+func (c *Commands) finishMove(ctx context.Context, op *operation, m raftgroup.GroupMember) (state.OperationRecord, error) {
+	unmet, err := c.voters.Survey(ctx, memberTimeout, func(answers raftgroup.Answers) error { return c.checkReached(m.ID, answers) })
+	if unmet != nil {
+		return state.OperationRecord{}, refused("the group has the new address, but %w. Mend that, and repeat the command", unmet)
+	} else if err != nil {
+		return state.OperationRecord{}, markPartlyApplied(err)
+	}
+	return c.finishOperation(ctx, op, "Moved to "+m.Addr)
+}
+
+// probe returns the handshake of the coordinator that runs at its new address.
+func (c *Commands) probe(ctx context.Context, members raftgroup.Group, id, addr string) (protocol.Handshake, error) {
+	for _, m := range members {
+		if m.ID != id && (m.Addr == addr || m.FlagAddr == addr) {
+			return protocol.Handshake{}, refused("the group has %s at that address", m.ID)
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, lifecycle.ShareOf(ctx, memberTimeout))
+	defer cancel()
+	h, err := c.voters.Probe(ctx, id, addr)
+	switch {
+	case errors.Is(err, transport.ErrRefused):
+		err = refusal{err}
+	case err != nil:
+		err = refused("%w; start it there, then repeat the command", err)
+	}
+	return h, err
+}
+
+// finishOperation applies the last step of an operation, with the text of its event.
+func (c *Commands) finishOperation(ctx context.Context, op *operation, event string) (state.OperationRecord, error) {
+	if err := c.Member.RecordLevels(ctx); err != nil { // a removed coordinator holds no upgrade back
+		return state.OperationRecord{}, markPartlyApplied(err)
+	}
+	known, err := c.applyOperation(ctx, op, state.AdminCommand{Event: event})
 	return known, markPartlyApplied(err)
 }
 

@@ -195,7 +195,7 @@ func (d *Discovery) setBootstrapBlockers(list []protocol.ForeignNode) {
 
 // BootstrapBlocked returns why no cluster is created, or nil.
 func (d *Discovery) BootstrapBlocked() error {
-	if d.ClusterID() != "" {
+	if waiting := d.waiting.Load(); d.ClusterID() != "" || d.dir.record().isAdded() || waiting != nil && waiting.awaitsOperator {
 		return nil
 	}
 	if list := d.ForeignCallers(); len(list) > 0 {

@@ -118,14 +118,14 @@ func (mb *Member) announceLoop() {
 			return
 		case <-mb.leadership.committed:
 			mb.scope.Sleep(announceDelay)
-			_ = mb.barrier(mb.running.Load()) // after a failure, Raft's next request tells the followers
+			_ = mb.barrier(mb.scope.Context(), mb.running.Load()) // after a failure, Raft's next request tells the followers
 		}
 	}
 }
 
 // barrier returns when this coordinator has applied everything that was in its log before the call.
-func (mb *Member) barrier(g *runningRaft) error {
-	ctx, cancel := context.WithTimeout(mb.scope.Context(), mb.config.RequestTimeout)
+func (mb *Member) barrier(ctx context.Context, g *runningRaft) error {
+	ctx, cancel := context.WithTimeout(ctx, mb.config.RequestTimeout)
 	defer cancel()
 	return g.ask(ctx, func() raft.Future { return g.raft.Barrier(lifecycle.TimeLeft(ctx, enqueueTimeout)) })
 }

@@ -1,7 +1,6 @@
 package raftgroup
 
 import (
-	"cmp"
 	"crypto/rand"
 	"encoding/binary"
 	"encoding/json"
@@ -11,7 +10,6 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
-	"slices"
 	"sync"
 	"sync/atomic"
 
@@ -83,10 +81,11 @@ type memberRecord struct {
 	Store               partition.StoreID `json:"store_id"` // Store identifies the data directory
 	// Founders are the founding members with their data directories. They are written before Raft has
 	// any state.
-	Founders []founder `json:"group,omitempty"`
-	// Token is the token of Raft's connections in a replacement data directory. In a founding one it
-	// is 0, and follows from Founders.
-	Token uint64 `json:"token,omitempty"`
+	Founders Group `json:"founders,omitempty"`
+	// Members are the members that this coordinator knew last.
+	Members Group `json:"members,omitempty"`
+	// InitialCluster is the flag of the last start: see withChangedFlags.
+	InitialCluster map[string]string `json:"initial_cluster,omitempty"`
 	// RaftStarted is written before Raft runs for the first time. From then on Raft's files must exist.
 	RaftStarted bool `json:"started,omitempty"`
 	// RestoredThrough is the last Raft entry of a directory that MarkRestored has marked. It is zero
@@ -104,38 +103,14 @@ func (m memberRecord) identity() protocol.CoordinatorIdentity {
 	return protocol.CoordinatorIdentity{ID: m.ID, Store: m.Store}
 }
 
-// isReplacement reports whether this directory replaces a lost one of a founding member.
-func (m memberRecord) isReplacement() bool { return m.Token != 0 }
+// isAdded reports whether this directory has joined a group that others had founded.
+func (m memberRecord) isAdded() bool { return len(m.Founders) > 0 && !m.Founders.has(m.identity()) }
 
 // isRestored reports whether MarkRestored has marked the directory, and the group has not recorded that.
 func (m memberRecord) isRestored() bool { return m.RestoredThrough.Index != 0 }
 
-// founder is a founding member with its data directory, and its address at that time.
-type founder struct {
-	ID    string            `json:"id"`
-	Store partition.StoreID `json:"store_id"`
-	Addr  string            `json:"peer_addr"`
-}
-
-func sortFounders(g []founder) []founder {
-	slices.SortFunc(g, func(a, b founder) int { return cmp.Compare(a.ID, b.ID) })
-	return g
-}
-
-// founderIdentities returns the founders in the form of the protocol.
-func (m *memberRecord) founderIdentities() []protocol.CoordinatorIdentity {
-	out := make([]protocol.CoordinatorIdentity, len(m.Founders))
-	for i, g := range m.Founders {
-		out[i] = protocol.CoordinatorIdentity{ID: g.ID, Store: g.Store}
-	}
-	return out
-}
-
 // groupToken returns the token that Raft's connections begin with. It identifies the group.
 func (m *memberRecord) groupToken() uint64 {
-	if m.isReplacement() {
-		return m.Token
-	}
 	h := xxhash.New()
 	for _, g := range m.Founders {
 		fmt.Fprintf(h, "%s=%v\n", g.ID, g.Store)
@@ -201,7 +176,7 @@ func (m *memberRecord) save(dir string) error {
 	if err != nil {
 		return fmt.Errorf("write %s: %w", memberFile, err)
 	}
-	if err := writeFileAtomic(filepath.Join(dir, memberFile), append(raw, '\n')); err != nil {
+	if err := datadir.WriteFileAtomic(filepath.Join(dir, memberFile), append(raw, '\n')); err != nil {
 		return fmt.Errorf("write %s: %w", memberFile, err)
 	}
 	return nil
@@ -227,25 +202,6 @@ func lockDir(dir string) (*flock.Flock, error) {
 	return lock, nil
 }
 
-// writeFileAtomic writes and syncs a new file, and renames it to path.
-func writeFileAtomic(path string, content []byte) error {
-	temporary := path + ".new"
-	f, err := os.OpenFile(temporary, os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	if _, err = f.Write(content); err == nil {
-		err = f.Sync()
-	}
-	if err = errors.Join(err, f.Close()); err != nil {
-		return err
-	}
-	if err := os.Rename(temporary, path); err != nil {
-		return err
-	}
-	return syncDir(filepath.Dir(path))
-}
-
 // mkdirAllSynced creates a directory and its parents, and syncs each parent. Otherwise a power loss
 // could remove the directory with all its files, although these are synced.
 func mkdirAllSynced(path string) error {
@@ -260,16 +216,8 @@ func mkdirAllSynced(path string) error {
 		return err
 	}
 	exists := err != nil
-	if err := syncDir(parent); err != nil && !(exists && errors.Is(err, fs.ErrPermission)) {
+	if err := datadir.SyncDir(parent); err != nil && !(exists && errors.Is(err, fs.ErrPermission)) {
 		return err // without permission to read the parent, this process has not created the directory
 	}
 	return nil
-}
-
-func syncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -37,8 +38,12 @@ type Discovery struct {
 	scope    *lifecycle.Scope
 	fsm      *fsm.FSM
 	dir      *directory
-	peers    map[string]*peer
+	peers    *peers
 	httpAddr string // httpAddr is set by Member.Connect, before the first handshake
+
+	members     func() Group          // see Member.Members
+	updatePeers func()                // see Member.updatePeers
+	incarnation partition.Incarnation // incarnation tells this process from one with a copy of its directory
 
 	requests *discoveryRequests
 	callers  callers
@@ -52,8 +57,8 @@ func (d *Discovery) waitReason(id string) error {
 	switch waiting := d.waiting.Load(); {
 	case waiting == nil:
 		return errGroupIncomplete
-	case waiting.vacant:
-		return fmt.Errorf("coordinator %s was removed from the group: run %s to let it vote with its new data directory", id, AddCoordinatorCommand(id))
+	case waiting.awaitsOperator:
+		return fmt.Errorf("coordinator %s is no member of the group: to add it, run %s", id, AddCoordinatorCommand(id, d.config.AdvertisePeerAddr))
 	case len(waiting.missing) == 0:
 		return fmt.Errorf("%w: waiting for nodes of an existing cluster to connect", errGroupIncomplete)
 	default:
@@ -75,9 +80,10 @@ func (d *Discovery) discover(ctx context.Context, timeout time.Duration) error {
 	own := d.dir.record()
 	began, lastWarning := time.Now(), time.Now()
 	for {
+		d.updatePeers()
 		answers := d.askPeers() // earlier answers do not count: a member may have restarted with another directory
 		d.requests.addMissing(answers)
-		decision, err := decideGroup(own.identity(), d.config.InitialCluster, answers)
+		decision, err := decideGroup(own.identity(), d.config.InitialCluster, d.candidates(), answers)
 		if errors.Is(err, ErrDataDirEmptied) && time.Since(began) < removalDelay && ctx.Err() == nil {
 			select {
 			case <-ctx.Done():
@@ -92,8 +98,10 @@ func (d *Discovery) discover(ctx context.Context, timeout time.Duration) error {
 			decision.founders = nil // these founders would begin a new group
 		}
 		if decision.founders != nil {
-			d.waiting.Store(nil)
-			return d.joinGroup(decision.founders, answers)
+			defer d.waiting.Store(nil)
+			return d.dir.update(func(m *memberRecord) {
+				m.Founders, m.Members, m.InitialCluster = decision.founders, decision.members, d.config.InitialCluster
+			})
 		}
 		d.waiting.Store(&decision)
 		if timeout != noTimeout && d.allUnreachable(decision) || ctx.Err() != nil {
@@ -111,35 +119,35 @@ func (d *Discovery) discover(ctx context.Context, timeout time.Duration) error {
 	}
 }
 
-// joinGroup writes the group to member.json.
-func (d *Discovery) joinGroup(founders []founder, answers map[string]protocol.DiscoveryResponse) error {
-	return d.dir.update(func(m *memberRecord) {
-		m.Founders = founders
-		if a := replacementAnswer(answers); a != nil {
-			m.Token = a.RaftToken
-		}
-	})
+// candidates returns the peer addresses of the coordinators that one without a group asks: those of
+// initial-cluster, and those of a cluster that have called. The flag may be older than the group.
+func (d *Discovery) candidates() map[string]string {
+	addrs := maps.Clone(d.config.InitialCluster)
+	d.requests.mu.Lock()
+	defer d.requests.mu.Unlock()
+	maps.Copy(addrs, d.requests.callers)
+	return addrs
 }
 
 // anyInGroup reports whether any other member has a group.
 func anyInGroup(answers map[string]protocol.DiscoveryResponse) bool {
 	for _, a := range answers {
-		if len(a.Group) > 0 {
+		if len(a.Founders) > 0 {
 			return true
 		}
 	}
 	return false
 }
 
-// allUnreachable reports whether an attempt to connect to each missing member has failed. It returns
-// false for a removed coordinator, which waits for the operator.
+// allUnreachable reports whether an attempt to connect to each missing member has failed.
 func (d *Discovery) allUnreachable(waiting groupDecision) bool {
-	if waiting.vacant {
-		return false
-	}
 	for _, id := range waiting.missing {
+		p := d.peers.all()[id]
+		if p == nil {
+			return false // it has only just called
+		}
 		select {
-		case <-d.peers[id].dialFailed:
+		case <-p.dialFailed:
 		default:
 			return false
 		}
@@ -150,10 +158,11 @@ func (d *Discovery) allUnreachable(waiting groupDecision) bool {
 // askPeers asks all connected members who they are, and returns their answers.
 func (d *Discovery) askPeers() map[string]protocol.DiscoveryResponse {
 	answers := make(map[string]protocol.DiscoveryResponse)
-	request := protocol.Encode(protocol.DiscoveryRequest{Self: d.dir.record().identity(), ForeignNodes: d.ForeignCallers()})
+	own := d.dir.record()
+	request := protocol.Encode(protocol.DiscoveryRequest{Self: own.identity(), ForeignNodes: d.ForeignCallers(), HasGroup: len(own.Founders) > 0})
 	var wg sync.WaitGroup
 	var mu sync.Mutex
-	for id, p := range d.peers {
+	for id, p := range d.peers.all() {
 		if !p.link.Connected() {
 			continue
 		}
@@ -182,10 +191,11 @@ type discoveryRequests struct {
 	wake    chan struct{} // wake has an element after a request with new content
 	mu      sync.Mutex
 	answers map[string]protocol.DiscoveryResponse // each request as an answer
+	callers map[string]string                     // the peer addresses of coordinators that have called, and have a cluster
 }
 
 func newDiscoveryRequests() *discoveryRequests {
-	return &discoveryRequests{wake: make(chan struct{}, 1), answers: make(map[string]protocol.DiscoveryResponse)}
+	return &discoveryRequests{wake: make(chan struct{}, 1), answers: make(map[string]protocol.DiscoveryResponse), callers: map[string]string{}}
 }
 
 // record remembers a request, and wakes discover if the request is new.
@@ -203,6 +213,15 @@ func (a *discoveryRequests) record(m protocol.DiscoveryRequest) {
 	}
 }
 
+// addCaller remembers a coordinator of a cluster.
+func (a *discoveryRequests) addCaller(id, addr string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if _, known := a.callers[id]; addr != "" && (known || len(a.callers) < 2*MaxMembers) {
+		a.callers[id] = addr
+	}
+}
+
 // addMissing adds the requests of members that have not answered.
 func (a *discoveryRequests) addMissing(answers map[string]protocol.DiscoveryResponse) {
 	a.mu.Lock()
@@ -212,29 +231,4 @@ func (a *discoveryRequests) addMissing(answers map[string]protocol.DiscoveryResp
 			answers[id] = s
 		}
 	}
-}
-
-// AnswerDiscovery returns what another coordinator needs to know to found or join the group. The answer
-// names the data directories that vote. Until Raft runs, it names the founding ones, and has no token.
-func (mb *Member) AnswerDiscovery(request protocol.DiscoveryRequest) protocol.DiscoveryResponse {
-	own, caller := mb.dir.record(), request.Self
-	if _, isPeer := mb.peers[caller.ID]; isPeer && len(own.Founders) == 0 {
-		mb.discovery.requests.record(request)
-	}
-	a := protocol.DiscoveryResponse{
-		Self: own.identity(), Group: own.founderIdentities(),
-		ClusterID: own.ClusterID, ExistingClusterID: mb.config.ClusterID, ForeignNodes: mb.discovery.ForeignCallers(),
-	}
-	if len(a.Group) == 0 {
-		return a
-	}
-	if voters := mb.voters.Stores(); len(voters) > 0 {
-		a.RaftToken = own.groupToken()
-		isFounder := !own.isReplacement() && slices.Contains(a.Group, caller)
-		a.VoterVacant, a.VoterAssigned = voters[caller.ID] == partition.NoStore, voters[caller.ID] == caller.Store && !isFounder
-		for i := range a.Group {
-			a.Group[i].Store = voters[a.Group[i].ID]
-		}
-	}
-	return a
 }

@@ -3,6 +3,7 @@ package raftgroup
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
@@ -186,11 +187,6 @@ func (mb *Member) updateFollowerLag(g *runningRaft) {
 		mb.leadership.followerLag.update(time.Now(), nil, 0, nil) // only a leader has followers
 		return
 	}
-	var followers []string
-	for _, id := range mb.config.memberIDs() {
-		if id != mb.config.ID && !mb.voters.IsVacant(id) {
-			followers = append(followers, id)
-		}
-	}
+	followers := slices.DeleteFunc(mb.Members().IDs(), func(id string) bool { return id == mb.config.ID })
 	mb.leadership.followerLag.update(time.Now(), followers, g.raft.CommitIndex(), g.transport.followerIndexes())
 }

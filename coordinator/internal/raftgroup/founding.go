@@ -22,118 +22,89 @@ func errReplaceMember(id string) error {
 
 // replaceSteps says how an operator replaces a lost data directory.
 func replaceSteps(id string) string {
-	return fmt.Sprintf("run holdfast coordinators remove %s, start the coordinator again with an empty directory, and run %s", id, AddCoordinatorCommand(id))
+	return fmt.Sprintf("run holdfast coordinators remove %s, start the coordinator again with an empty directory, and run %s", id, AddCoordinatorCommand(id, "HOST:PORT"))
 }
 
-// AddCoordinatorCommand returns the command that gives a removed coordinator a new data directory.
-func AddCoordinatorCommand(id string) string { return "holdfast coordinators add " + id }
+// AddCoordinatorCommand returns the command that adds a coordinator to the group.
+func AddCoordinatorCommand(id, addr string) string {
+	return "holdfast coordinators add " + id + " " + addr
+}
 
 // groupDecision is what a coordinator without Raft state does next.
 type groupDecision struct {
-	founders []founder // the group to found or join, or nil if the coordinator must wait
-	missing  []string  // the coordinators to wait for, sorted
-	vacant   bool      // the coordinator waits for an operator to add it
+	founders       Group    // those of the group to found or join, or nil if the coordinator must wait
+	members        Group    // the members of that group, this coordinator among them
+	missing        []string // the coordinators to wait for, sorted
+	awaitsOperator bool     // the coordinator waits for an operator to add it
 }
 
-// decideGroup decides what a coordinator without Raft state does, from the answers of the others.
+// decideGroup decides what a coordinator without Raft state does, from the answers of the others. asked are
+// the coordinators of initial, and those that have called.
 //
 // A member writes the IDs of all founding data directories to disk before it starts Raft. So one
 // member with a group is enough to tell a slow starter from an emptied member. The group names the
 // present data directory of a slow starter, and an earlier one of an emptied member.
 //
-// A new group is founded only if all members have answered and none has a group. A member that did
-// not answer could have voted and committed in an existing one.
-func decideGroup(self protocol.CoordinatorIdentity, initial map[string]string, answers map[string]protocol.DiscoveryResponse) (groupDecision, error) {
-	for id, a := range answers {
-		if a.Self.ID != id {
-			return groupDecision{}, fmt.Errorf("initial-cluster has %s=%s, but the coordinator at that address is %q", id, initial[id], a.Self.ID)
-		}
+// A new group is founded only if all coordinators have answered and none has a group. One that did
+// not answer could have voted and committed in an existing one. A coordinator that initial does not name founds nothing.
+func decideGroup(self protocol.CoordinatorIdentity, initial, asked map[string]string, answers map[string]protocol.DiscoveryResponse) (groupDecision, error) {
+	if anyInGroup(answers) {
+		return existingGroup(self, initial, answers)
 	}
-	if a := replacementAnswer(answers); a != nil {
-		if !a.VoterAssigned {
-			return groupDecision{vacant: true}, nil
-		}
-		founders, err := checkFounders(self, initial, a.Self.ID, *a)
-		return groupDecision{founders: founders}, err
+	if _, isNamed := initial[self.ID]; !isNamed {
+		return groupDecision{awaitsOperator: true}, nil
 	}
-	founders, err := existingGroup(self, initial, answers)
-	if err != nil || founders != nil {
-		return groupDecision{founders: founders}, err
-	}
-	return newGroup(self, initial, answers), nil
-}
-
-// existingGroup returns the group that other members have, or nil if none has one.
-func existingGroup(self protocol.CoordinatorIdentity, initial map[string]string, answers map[string]protocol.DiscoveryResponse) (group []founder, err error) {
-	for _, id := range slices.Sorted(maps.Keys(answers)) {
-		a := answers[id]
-		if len(a.Group) == 0 {
-			continue
-		}
-		existing, err := checkFounders(self, initial, id, a)
-		if err != nil {
-			return nil, err
-		}
-		if group != nil && !slices.Equal(group, existing) {
-			return nil, errors.New("the others belong to different groups: check initial-cluster of each")
-		}
-		group = existing
-	}
-	return group, nil
-}
-
-// newGroup returns the group of all members if all have answered.
-func newGroup(self protocol.CoordinatorIdentity, initial map[string]string, answers map[string]protocol.DiscoveryResponse) groupDecision {
-	var group []founder
-	var missing []string
-	for id, addr := range initial {
+	group, missing := Group{{ID: self.ID, Store: self.Store, Addr: initial[self.ID]}}, []string(nil)
+	for _, id := range slices.Sorted(maps.Keys(asked)) {
 		switch a, answered := answers[id]; {
 		case id == self.ID:
-			group = append(group, founder{ID: id, Store: self.Store, Addr: addr})
-		case answered:
-			group = append(group, founder{ID: id, Store: a.Self.Store, Addr: addr})
-		default:
+		case !answered:
 			missing = append(missing, id)
+		case a.Self.ID != id:
+			return groupDecision{}, fmt.Errorf("initial-cluster has %s=%s, but the coordinator at that address is %q", id, asked[id], a.Self.ID)
+		case initial[id] != "":
+			group = append(group, GroupMember{ID: id, Store: a.Self.Store, Addr: initial[id]})
 		}
 	}
 	if len(missing) > 0 {
-		slices.Sort(missing)
-		return groupDecision{missing: missing}
+		return groupDecision{missing: missing}, nil
 	}
-	return groupDecision{founders: sortFounders(group)}
+	if len(group)%2 == 0 {
+		return groupDecision{}, fmt.Errorf("initial-cluster has %d members: to found a group, want an odd number, such as three or five", len(group))
+	}
+	group = sortGroup(group)
+	return groupDecision{founders: group, members: group}, nil
 }
 
-// replacementAnswer returns the answer of a member that knows that this coordinator was removed, or
-// nil. Members may have applied different commands. It prefers an answer that assigns the vote to this
-// data directory, because a vote is vacant before it is assigned.
-func replacementAnswer(answers map[string]protocol.DiscoveryResponse) (best *protocol.DiscoveryResponse) {
+// existingGroup is decideGroup if another coordinator has a group. The members may have applied different
+// changes. An ID is free before it is added again, so the directory counts as emptied only if all agree.
+func existingGroup(self protocol.CoordinatorIdentity, initial map[string]string, answers map[string]protocol.DiscoveryResponse) (groupDecision, error) {
+	var founders, members Group
+	isFree := false
 	for _, id := range slices.Sorted(maps.Keys(answers)) {
-		if a := answers[id]; a.VoterAssigned || a.VoterVacant && best == nil {
-			best = &a
+		theirs, current := decodeGroup(answers[id].Founders), decodeGroup(answers[id].Members)
+		if len(theirs) == 0 {
+			continue
+		}
+		if founders != nil && !slices.EqualFunc(founders, theirs, func(a, b GroupMember) bool { return a.ID == b.ID && a.Store == b.Store }) {
+			return groupDecision{}, errors.New("the others belong to different groups: check initial-cluster of each")
+		}
+		founders = theirs
+		if _, isTaken := current.Find(self.ID); !isTaken {
+			isFree = true
+		} else if current.has(self) {
+			members = current
 		}
 	}
-	return best
-}
-
-// checkFounders returns the group of another member. It returns an error if this coordinator, with
-// this data directory, is not part of it.
-func checkFounders(self protocol.CoordinatorIdentity, initial map[string]string, peerID string, a protocol.DiscoveryResponse) ([]founder, error) {
-	var group []founder
-	var ids []string
-	known := false
-	for _, g := range a.Group {
-		ids = append(ids, g.ID)
-		if g.ID == self.ID {
-			known = true
-			if g.Store != self.Store {
-				return nil, fmt.Errorf("the data directory of %s is empty, but coordinator %s reports: %w", self.ID, peerID, errReplaceMember(self.ID))
-			}
-		}
-		group = append(group, founder{ID: g.ID, Store: g.Store, Addr: initial[g.ID]})
+	switch want := slices.Sorted(maps.Keys(initial)); {
+	case founders.has(self) && !slices.Equal(founders.IDs(), want):
+		return groupDecision{}, fmt.Errorf("initial-cluster names %s, but the others have founded a group of %s", strings.Join(want, ", "), strings.Join(founders.IDs(), ", "))
+	case founders.has(self):
+		return groupDecision{founders: founders, members: founders}, nil
+	case members != nil:
+		return groupDecision{founders: founders, members: members}, nil
+	case isFree:
+		return groupDecision{awaitsOperator: true}, nil
 	}
-	if want := slices.Sorted(maps.Keys(initial)); !known || !slices.Equal(ids, want) {
-		return nil, fmt.Errorf("initial-cluster names %s, but coordinator %s belongs to a group of %s",
-			strings.Join(want, ", "), peerID, strings.Join(ids, ", "))
-	}
-	return sortFounders(group), nil
+	return groupDecision{}, fmt.Errorf("the data directory of %s is empty, but %w", self.ID, errReplaceMember(self.ID))
 }

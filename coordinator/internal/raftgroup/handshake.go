@@ -23,11 +23,25 @@ func (d *Discovery) handshake() []byte {
 		m.ClusterID, m.Application = applied.ClusterID, applied.Application
 	}
 	h := protocol.Handshake{
-		Role: protocol.RoleCoordinator, Name: d.config.ID, Store: m.Store,
+		Role: protocol.RoleCoordinator, Name: d.config.ID, Store: m.Store, Incarnation: d.incarnation,
 		ClusterID: m.ClusterID, Application: m.Application,
 		PeerAddr: d.config.AdvertisePeerAddr, HTTPAddr: d.httpAddr, Levels: partition.OwnLevels(d.level()),
 	}
+	if own, isMember := d.members().Find(h.Name); isMember {
+		h.PeerAddr = own.DialAddr()
+	}
 	return h.Encode()
+}
+
+// verifyCaller is verifyHandshake for the peer port.
+func (d *Discovery) verifyCaller(raw []byte, peer *certs.Peer) (any, error) {
+	identity, err := d.verifyHandshake(raw, peer)
+	if h, _ := identity.(protocol.Handshake); h.Role == protocol.RoleCoordinator && h.ClusterID != "" && len(d.dir.record().Founders) == 0 {
+		if p := d.peers.all()[h.Name]; p == nil || !p.link.Connected() {
+			d.requests.addCaller(h.Name, h.PeerAddr)
+		}
+	}
+	return identity, err
 }
 
 // verifyHandshake checks the other side's handshake. Its error is sent to the other side.
@@ -57,9 +71,6 @@ func (d *Discovery) verifyHandshake(raw []byte, peer *certs.Peer) (any, error) {
 		d.NoteRefusal(h.Name, err.Error())
 		return nil, fmt.Errorf("coordinator %s refuses %s: %w", d.config.ID, h.Name, err)
 	}
-	if h.Role == protocol.RoleCoordinator && !d.IsMember(h) {
-		d.NoteRefusal(h.Name, "--initial-cluster of the other coordinators does not name it")
-	}
 	return h, nil
 }
 
@@ -84,64 +95,17 @@ func (d *Discovery) IsForeign(sender protocol.Handshake) bool {
 // IsMember reports whether a caller is another coordinator of the group. Any other coordinator may only
 // send a discovery request. The answer shows what is wrong with its configuration.
 func (d *Discovery) IsMember(sender protocol.Handshake) bool {
-	_, isNamed := d.config.InitialCluster[sender.Name] // the first handshakes come while Connect fills peers
+	_, isNamed := d.members().Find(sender.Name)
 	return isNamed && sender.Name != d.config.ID && sender.Role == protocol.RoleCoordinator
-}
-
-// checkMember returns an error unless a certificate belongs to another member of the group. It does not
-// ask whether the member was removed: a coordinator that lags behind could refuse its leader.
-func (d *Discovery) checkMember(peer *certs.Peer) error {
-	if err := peer.Check(certs.Coordinator, ""); err != nil || peer == nil {
-		return err
-	}
-	if _, isPeer := d.peers[peer.Identity.Name]; !isPeer {
-		return fmt.Errorf("initial-cluster does not name coordinator %s", peer.Identity.Name)
-	}
-	return nil
-}
-
-// checkClusterOfPeers stops the coordinator if most of the group's members say that it belongs to another
-// cluster: the coordinator then has the wrong data directory. The coordinator also stops if most members
-// say that another directory has replaced its own. Once the coordinator has seen a leader, its directory
-// is the right one, and the check ends.
-func (d *Discovery) checkClusterOfPeers(leader func() string) {
-	for d.scope.Context().Err() == nil && leader() == "" {
-		if refusing := d.peersOfOtherCluster(); len(refusing) > len(d.config.InitialCluster)/2 {
-			d.scope.Fail(fmt.Errorf("data directory %s belongs to cluster %s, but coordinators %s belong to another one: use the directory of their cluster, or correct initial-cluster",
-				d.config.DataDir, d.ClusterID(), strings.Join(refusing, ", ")))
-			return
-		}
-		if others := d.peersWithOtherVoter(); len(others) > len(d.config.InitialCluster)/2 {
-			d.scope.Fail(fmt.Errorf("data directory %s was replaced: coordinators %s say that %s votes with another one. Start it with that one. If that is lost: %s",
-				d.config.DataDir, strings.Join(others, ", "), d.config.ID, replaceSteps(d.config.ID)))
-			return
-		}
-		d.scope.Sleep(discoveryInterval)
-	}
-}
-
-// peersWithOtherVoter returns the members that know this coordinator with another data directory. A member
-// whose Raft does not run yet knows only the founding ones, and does not count.
-func (d *Discovery) peersWithOtherVoter() (ids []string) {
-	own := d.dir.record()
-	if len(own.Founders) == 0 {
-		return nil // discover asks
-	}
-	answers := d.askPeers()
-	for _, id := range slices.Sorted(maps.Keys(answers)) {
-		if a := answers[id]; a.RaftToken != 0 && !a.VoterVacant && slices.ContainsFunc(a.Group, func(g protocol.CoordinatorIdentity) bool { return g.ID == own.ID && g.Store != own.Store }) {
-			ids = append(ids, id)
-		}
-	}
-	return ids
 }
 
 // peersOfOtherCluster returns the members that refuse this coordinator because it belongs to another
 // cluster.
 func (d *Discovery) peersOfOtherCluster() (ids []string) {
-	for _, id := range slices.Sorted(maps.Keys(d.peers)) {
+	peers := d.peers.all()
+	for _, id := range slices.Sorted(maps.Keys(peers)) {
 		var refusal *transport.RefusedError
-		if errors.As(d.peers[id].link.Err(), &refusal) && refusal.ByPeer && strings.Contains(refusal.Reason, otherClusterText) {
+		if errors.As(peers[id].link.Err(), &refusal) && refusal.ByPeer && strings.Contains(refusal.Reason, otherClusterText) {
 			ids = append(ids, id)
 		}
 	}

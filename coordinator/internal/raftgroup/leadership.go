@@ -101,7 +101,7 @@ func (mb *Member) discoverGroup() error {
 func (mb *Member) becomeLeader(g *runningRaft) {
 	for g.raft.State() == raft.Leader && mb.scope.Context().Err() == nil {
 		term := g.raft.CurrentTerm()
-		if err := mb.barrier(g); err != nil {
+		if err := mb.barrier(mb.scope.Context(), g); err != nil {
 			mb.log.Warn("new leader has not caught up; retrying", "err", err)
 			mb.scope.Sleep(RetryInterval)
 			continue
@@ -132,7 +132,8 @@ func (mb *Member) becomeLeader(g *runningRaft) {
 
 // ConfirmTerm reports whether this coordinator leads in a term, and a majority is still in that term.
 func (mb *Member) ConfirmTerm(ctx context.Context, term uint64) bool {
-	votes := ownership.NewTermVotes(term, len(mb.peers)+1)
+	voters := mb.Members().Voting()
+	votes := ownership.NewTermVotes(term, len(voters))
 	if !mb.Leading() || votes.Add(mb.config.ID, mb.Term()) { // its own vote suffices if the group has one member
 		return mb.Leading() && mb.Term() == term
 	}
@@ -140,9 +141,13 @@ func (mb *Member) ConfirmTerm(ctx context.Context, term uint64) bool {
 		member string
 		term   uint64
 	}
-	replies := make(chan vote, len(mb.peers))
+	replies, asked := make(chan vote, len(voters)), 0
 	question := protocol.Encode(protocol.ConfirmTerm{})
-	for id, p := range mb.peers {
+	for id, p := range mb.peers.all() {
+		if h, _ := p.link.Identity().(protocol.Handshake); !voters.has(protocol.CoordinatorIdentity{ID: id, Store: h.Store}) {
+			continue
+		}
+		asked++
 		p.link.Call(question, lifecycle.TimeLeft(ctx, ownership.Lease), func(raw []byte, err error) {
 			reply := protocol.Reply{}
 			if err == nil {
@@ -151,7 +156,7 @@ func (mb *Member) ConfirmTerm(ctx context.Context, term uint64) bool {
 			replies <- vote{id, reply.Term}
 		})
 	}
-	for range mb.peers {
+	for range asked {
 		select {
 		case v := <-replies:
 			if votes.Add(v.member, v.term) {

@@ -31,14 +31,6 @@ func (mb *Member) coordinatorLevels(recorded []state.ProcessLevel) (levels []sta
 	return levels
 }
 
-// handshakeOf returns the handshake of another member, or false if the member is not connected.
-func (mb *Member) handshakeOf(id string) (h protocol.Handshake, connected bool) {
-	if p, isPeer := mb.peers[id]; isPeer {
-		h, connected = p.link.Identity().(protocol.Handshake)
-	}
-	return h, connected
-}
-
 // RecordLevels commits the levels of the coordinators if they have changed, as the leader. Its errors are those
 // of Commit.
 func (mb *Member) RecordLevels(ctx context.Context) error {

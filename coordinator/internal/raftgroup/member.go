@@ -9,8 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"maps"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -55,15 +53,14 @@ type Config struct {
 	Leases   Leases
 }
 
-// memberIDs returns the IDs of all members, sorted.
-func (c *Config) memberIDs() []string { return slices.Sorted(maps.Keys(c.InitialCluster)) }
-
 // Detector knows which maps the nodes have.
 type Detector interface {
 	// BecameLeader is called when a new leader has applied all earlier entries, before it commits any.
 	BecameLeader()
 	// AllMapsCompared reports whether the leader knows since then that no node has a newer map.
 	AllMapsCompared(*partition.Map) bool
+	// LiveNodes returns the nodes whose heartbeats this coordinator receives.
+	LiveNodes() []partition.NodeID
 }
 
 // Leases are the leases that a leader gives to nodes.
@@ -86,7 +83,7 @@ type Member struct {
 	leases   Leases
 
 	dir        *directory
-	peers      map[string]*peer // the other members; only Connect changes the map
+	peers      *peers
 	discovery  *Discovery
 	voters     *Voters
 	running    atomic.Pointer[runningRaft] // running is nil until the group is founded
@@ -97,13 +94,14 @@ type Member struct {
 func New(c Config) *Member {
 	mb := &Member{
 		config: &c, log: c.Scope.Logger(), scope: c.Scope, fsm: c.FSM, metrics: c.Metrics, detector: c.Detector, leases: c.Leases,
-		peers: make(map[string]*peer),
+		peers: newPeers(),
 	}
 	mb.dir = &directory{config: mb.config, log: mb.log, scope: mb.scope}
 	mb.discovery = &Discovery{
 		config: mb.config, log: mb.log, scope: mb.scope, fsm: mb.fsm, dir: mb.dir, peers: mb.peers, requests: newDiscoveryRequests(),
+		members: mb.Members, updatePeers: mb.updatePeers, incarnation: partition.Incarnation{Number: 1, ID: partition.IncarnationID(newStoreID())},
 	}
-	mb.voters = &Voters{running: &mb.running, peers: mb.peers}
+	mb.voters = &Voters{mb}
 	mb.leadership.diskResumed = make(chan struct{}, 1)
 	mb.leadership.committed = make(chan struct{}, 1)
 	return mb
@@ -112,7 +110,7 @@ func New(c Config) *Member {
 // Discovery returns what this member knows about its cluster and its callers.
 func (mb *Member) Discovery() *Discovery { return mb.discovery }
 
-// Voters returns Raft's configuration.
+// Voters returns the leader's means to change the group.
 func (mb *Member) Voters() *Voters { return mb.voters }
 
 // OpenDir creates and locks the data directory, and reads member.json.
@@ -121,8 +119,11 @@ func (mb *Member) OpenDir() error {
 		return err
 	}
 	m := mb.dir.record()
-	mb.leases.Init(m.ClusterID == "" && !m.isReplacement() && mb.config.ClusterID == "")
-	return mb.dir.checkSettings(m)
+	mb.leases.Init(m.ClusterID == "" && !m.isAdded() && mb.config.ClusterID == "")
+	if err := mb.dir.checkSettings(m); err != nil {
+		return err
+	}
+	return mb.dir.applyChangedFlags()
 }
 
 // UnlockDir unlocks the data directory, if OpenDir has locked it. Raft and all goroutines must have ended.
@@ -154,8 +155,8 @@ func (mb *Member) Join(ctx context.Context) error {
 
 // startGroup starts Raft. The group must be founded.
 func (mb *Member) startGroup() error {
-	if mb.dir.record().isReplacement() {
-		mb.leases.Init(false) // a replacement joins coordinators that may just have been restored
+	if mb.dir.record().isAdded() {
+		mb.leases.Init(false) // the coordinators that it joins may just have been restored
 	}
 	var g *runningRaft
 	err := mb.scope.Step("start Raft", func() (err error) {
@@ -176,7 +177,7 @@ func (mb *Member) Start() {
 	mb.scope.Go(mb.restoredLoop)
 	mb.scope.Go(mb.diskLoop)
 	mb.scope.Go(mb.announceLoop)
-	mb.scope.Go(func() { mb.discovery.checkClusterOfPeers(mb.Leader) })
+	mb.scope.Go(mb.membersLoop)
 }
 
 // Ready returns why this coordinator cannot serve requests now, or nil. While the group is being founded,

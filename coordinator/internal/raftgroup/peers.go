@@ -4,8 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
@@ -29,40 +32,114 @@ type peer struct {
 	failOnce   sync.Once
 }
 
+// peers are the links to the other coordinators.
+type peers struct {
+	current atomic.Pointer[map[string]*peer] // the map is immutable
+
+	mu struct { // mu is held while current is replaced
+		sync.Mutex
+		closed bool
+	}
+}
+
+func newPeers() *peers {
+	ps := &peers{}
+	ps.current.Store(&map[string]*peer{})
+	return ps
+}
+
+// all returns the peers by ID. The map is immutable.
+func (ps *peers) all() map[string]*peer { return *ps.current.Load() }
+
+// close closes all links for good.
+func (ps *peers) close() (err error) {
+	ps.mu.Lock()
+	ps.mu.closed = true
+	ps.mu.Unlock()
+	for _, p := range ps.all() {
+		err = errors.Join(err, p.link.Close())
+	}
+	return err
+}
+
+// addresses returns the peer address of each member. Without a group, it returns those that discovery asks.
+func (mb *Member) addresses() map[string]string {
+	addrs := map[string]string{}
+	for _, m := range mb.Members() {
+		addrs[m.ID] = m.DialAddr()
+	}
+	if len(addrs) == 0 {
+		return mb.discovery.candidates()
+	}
+	return addrs
+}
+
+// updatePeers opens and closes links until there is one for each address of another coordinator.
+func (mb *Member) updatePeers() {
+	ps := mb.peers
+	ps.mu.Lock()
+	if ps.mu.closed {
+		ps.mu.Unlock()
+		return
+	}
+	old, next := ps.all(), map[string]*peer{}
+	for id, addr := range mb.addresses() {
+		if p := old[id]; p != nil && p.addr == addr {
+			next[id] = p
+		} else if id != mb.config.ID {
+			next[id] = mb.dialPeer(id, addr)
+		}
+	}
+	ps.current.Store(&next)
+	ps.mu.Unlock()
+	for id, p := range old {
+		if next[id] != p {
+			_ = p.link.Close()
+		}
+	}
+}
+
+// dialPeer opens a link to a coordinator. With certificates, the other side must prove that it has the ID.
+func (mb *Member) dialPeer(id, addr string) *peer {
+	p := &peer{addr: addr, dialFailed: make(chan struct{})}
+	p.link = mb.config.Network.Dial(addr, transport.Options{
+		Certificates: mb.config.Certificates, Handshake: mb.discovery.handshake, Logger: mb.log,
+		OnDialError: func(error) { p.failOnce.Do(func() { close(p.dialFailed) }) },
+		Verify: func(theirs []byte, peer *certs.Peer) (any, error) {
+			if err := peer.Check(certs.Coordinator, id); err != nil {
+				return nil, fmt.Errorf("want coordinator %s at %s, but %w", id, addr, err)
+			}
+			return mb.discovery.verifyHandshake(theirs, peer)
+		},
+	})
+	return p
+}
+
+// handshakeOf returns the handshake of another member, or false if the member is not connected.
+func (mb *Member) handshakeOf(id string) (h protocol.Handshake, connected bool) {
+	if p, isPeer := mb.peers.all()[id]; isPeer {
+		h, connected = p.link.Identity().(protocol.Handshake)
+	}
+	return h, connected
+}
+
 // Connect opens the links to the other members. httpAddr is the HTTP address that this coordinator
 // advertises. Connect returns the options for the peer port, which lack only a handler.
 func (mb *Member) Connect(httpAddr string) (transport.Options, error) {
 	d := mb.discovery
 	d.httpAddr = httpAddr
-	base := transport.Options{Certificates: mb.config.Certificates, Handshake: d.handshake, Verify: d.verifyHandshake, Logger: mb.log}
-	for id, addr := range mb.config.InitialCluster {
-		if id == mb.config.ID {
-			continue
-		}
-		p := &peer{addr: addr, dialFailed: make(chan struct{})}
-		o := base
-		o.OnDialError = func(error) { p.failOnce.Do(func() { close(p.dialFailed) }) }
-		o.Verify = func(theirs []byte, peer *certs.Peer) (any, error) {
-			if err := peer.Check(certs.Coordinator, id); err != nil {
-				return nil, fmt.Errorf("initial-cluster has coordinator %s at %s, but %w", id, addr, err)
-			}
-			return d.verifyHandshake(theirs, peer)
-		}
-		p.link = mb.config.Network.Dial(addr, o)
-		mb.peers[id] = p
-		if err := mb.scope.CloseOnStop(p.link.Close); err != nil {
-			return transport.Options{}, err
-		}
-	}
-	base.Streams = map[byte]func(net.Conn, *certs.Peer){raftStreamKind: mb.acceptRaftConn}
-	return base, nil
+	mb.updatePeers()
+	return transport.Options{
+		Certificates: mb.config.Certificates, Handshake: d.handshake, Verify: d.verifyCaller, Logger: mb.log,
+		Streams: map[byte]func(net.Conn, *certs.Peer){raftStreamKind: mb.acceptRaftConn},
+	}, mb.scope.CloseOnStop(mb.peers.close)
 }
 
 // acceptRaftConn passes a connection of the peer port to Raft, if it runs. With certificates, the other
 // side must be another member.
 func (mb *Member) acceptRaftConn(conn net.Conn, peer *certs.Peer) {
 	defer mb.scope.StopOnPanic()
-	if err := mb.discovery.checkMember(peer); err != nil {
+	if err := mb.checkRaftCaller(peer); err != nil {
 		mb.log.Warn("raft connection refused", "addr", conn.RemoteAddr().String(), "identity", peer.Identity.String(), "serial", peer.Serial, "reason", err.Error())
 		_ = conn.Close()
 		return
@@ -74,23 +151,35 @@ func (mb *Member) acceptRaftConn(conn net.Conn, peer *certs.Peer) {
 	_ = conn.Close()
 }
 
+// checkRaftCaller returns an error unless a certificate belongs to another member. Without a leader, any
+// coordinator's certificate will do: the leader may have been added while this coordinator was away.
+func (mb *Member) checkRaftCaller(peer *certs.Peer) error {
+	if err := peer.Check(certs.Coordinator, ""); err != nil || peer == nil {
+		return err
+	}
+	if _, isMember := mb.Members().Find(peer.Identity.Name); !isMember && mb.Leader() != "" {
+		return fmt.Errorf("coordinator %s is no member of the group", peer.Identity.Name)
+	}
+	return nil
+}
+
 // dialRaft opens a connection for Raft to another member. The member must prove that it is the one
-// that InitialCluster has at that address.
-func (c *Config) dialRaft(ctx context.Context, addr string) (net.Conn, error) {
-	return c.Network.DialStream(ctx, addr, raftStreamKind, c.Certificates, func(p *certs.Peer) error {
-		for id, member := range c.InitialCluster {
-			if member == addr {
-				return p.Check(certs.Coordinator, id)
-			}
-		}
-		return fmt.Errorf("initial-cluster has no coordinator at %s", addr)
+// that the group has at that address.
+func (mb *Member) dialRaft(ctx context.Context, addr string) (net.Conn, error) {
+	members := mb.Members()
+	i := slices.IndexFunc(members, func(m GroupMember) bool { return m.DialAddr() == addr })
+	if i < 0 {
+		return nil, fmt.Errorf("the group has no coordinator at %s", addr)
+	}
+	return mb.config.Network.DialStream(ctx, addr, raftStreamKind, mb.config.Certificates, func(p *certs.Peer) error {
+		return p.Check(certs.Coordinator, members[i].ID)
 	})
 }
 
 // SendToPeers sends a message to the other members, and drops it for those that are not connected.
 func (mb *Member) SendToPeers(m protocol.Message) {
 	body := protocol.Encode(m)
-	for _, p := range mb.peers {
+	for _, p := range mb.peers.all() {
 		_ = p.link.Send(body)
 	}
 }
@@ -112,7 +201,7 @@ func OperatorOf(ctx context.Context) string {
 // the caller was judged.
 func (mb *Member) Forward(ctx context.Context, request []byte, version uint64) protocol.Reply {
 	leader := mb.Leader()
-	p, ok := mb.peers[leader]
+	p, ok := mb.peers.all()[leader]
 	if !ok {
 		return mb.NotLeaderReply()
 	}
@@ -168,22 +257,23 @@ func (mb *Member) NotLeaderReply() protocol.Reply {
 
 // Coordinators returns the state of all coordinators in this one's view, sorted by ID.
 func (mb *Member) Coordinators() []mapjson.Coordinator {
-	leader := mb.Leader()
+	leader, members, addrs := mb.Leader(), mb.Members(), mb.addresses()
 	var out []mapjson.Coordinator
-	for _, id := range mb.config.memberIDs() {
-		v := mapjson.Coordinator{ID: id, PeerAddr: mb.config.InitialCluster[id], State: "follower"}
-		if p, isPeer := mb.peers[id]; !isPeer {
+	for _, id := range slices.Sorted(maps.Keys(addrs)) {
+		v := mapjson.Coordinator{ID: id, PeerAddr: addrs[id], State: "follower"}
+		if id == mb.config.ID {
 			v.HTTPAddr = mb.discovery.httpAddr
-		} else if h, connected := p.link.Identity().(protocol.Handshake); connected {
+		} else if h, connected := mb.handshakeOf(id); connected {
 			v.HTTPAddr = h.HTTPAddr
 		} else {
 			v.State = "unreachable"
 		}
+		member, _ := members.Find(id)
 		switch {
 		case id == leader:
 			v.State = "leader"
-		case mb.voters.IsVacant(id):
-			v.State = "vacant"
+		case member.Joining:
+			v.State = "joining"
 		case v.State == "follower" && mb.leadership.followerLag.isLagging(id, time.Now()):
 			v.State = "lagging"
 		}

@@ -17,6 +17,8 @@ import (
 	"github.com/hashicorp/raft"
 	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 	"go.etcd.io/bbolt"
+
+	"github.com/holdfast-io/holdfast/coordinator/datadir"
 )
 
 // runningRaft is this member's running Raft, with its stores and connections.
@@ -52,9 +54,9 @@ func (mb *Member) startRaft() (*runningRaft, error) {
 		LogStore: stores.Log, StableStore: stores.Stable, writes: newWriteTimer(),
 		onFailure: mb.scope.Fail, applied: mb.appliedIndex, stopped: mb.scope.Context().Done(),
 	}
-	layer := newStreamLayer(mb.config.AdvertisePeerAddr, m.groupToken(), m.Store, mb.config.dialRaft, mb.log)
+	layer := newStreamLayer(mb.config.AdvertisePeerAddr, m.groupToken(), m.Store, mb.dialRaft, mb.log)
 	transport := &raftTransport{NetworkTransport: raft.NewNetworkTransportWithConfig(&raft.NetworkTransportConfig{
-		ServerAddressProvider: memberAddresses{mb.config.InitialCluster}, Logger: log, Stream: layer,
+		ServerAddressProvider: memberAddresses(mb.Members), Logger: log, Stream: layer,
 		MaxPool: 3, Timeout: time.Second,
 		// This turns Raft's pipeline off. After a refused request, the pipeline stops reading responses, and may
 		// then block for ever in its next request. Raft's Shutdown would wait for it.
@@ -115,7 +117,7 @@ func (d *directory) raftConfig(log *raftLogger) *raft.Config {
 }
 
 // createRaftFiles creates Raft's files. It first deletes what an interrupted attempt has left: Raft has never
-// run here. All founding members write the same first configuration. In a replacement data directory the files stay
+// run here. All founding members write the same first configuration. In an added data directory the files stay
 // empty, and the leader sends the log and the configuration.
 func (d *directory) createRaftFiles(conf *raft.Config) error {
 	dir := d.config.DataDir
@@ -129,7 +131,7 @@ func (d *directory) createRaftFiles(conf *raft.Config) error {
 	if err != nil {
 		return err
 	}
-	if m := d.record(); !m.isReplacement() {
+	if m := d.record(); !m.isAdded() {
 		var servers raft.Configuration
 		for _, g := range m.Founders {
 			servers.Servers = append(servers.Servers, raft.Server{ID: serverID(g.ID, g.Store), Address: raft.ServerAddress(g.Addr)})
@@ -137,7 +139,7 @@ func (d *directory) createRaftFiles(conf *raft.Config) error {
 		_, trans := raft.NewInmemTransport("")
 		err = raft.BootstrapCluster(conf, store, store, snapshots, trans, servers)
 	}
-	if err := errors.Join(err, store.Close(), syncDir(dir)); err != nil {
+	if err := errors.Join(err, store.Close(), datadir.SyncDir(dir)); err != nil {
 		return err
 	}
 	return d.update(func(m *memberRecord) { m.RaftStarted = true })
@@ -198,17 +200,16 @@ func (g *runningRaft) awaitAnswers() {
 	}
 }
 
-// memberAddresses returns the members' addresses from the configuration. Raft's own configuration
-// may have old ones.
-type memberAddresses struct{ initial map[string]string }
+// memberAddresses returns the members, with the addresses at which this coordinator calls them.
+type memberAddresses func() Group
 
 // ServerAddr implements raft.ServerAddressProvider.
-func (a memberAddresses) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
+func (members memberAddresses) ServerAddr(id raft.ServerID) (raft.ServerAddress, error) {
 	name, store := splitStore(id)
-	if addr, ok := a.initial[name]; ok {
-		return raft.ServerAddress(serverID(addr, store)), nil // streamLayer.Dial asks for that directory
+	if m, found := members().Find(name); found {
+		return raft.ServerAddress(serverID(m.DialAddr(), store)), nil // streamLayer.Dial asks for that directory
 	}
-	return "", fmt.Errorf("initial-cluster does not name coordinator %s", id)
+	return "", fmt.Errorf("coordinator %s is no member of the group", id)
 }
 
 // raftLogger writes Raft's log, which uses hclog, to slog. Raft's errors become warnings, because most

@@ -173,7 +173,7 @@ func (mb *Member) CheckRollback(seen partition.Stamp) {
 	}
 	mb.scope.Go(func() {
 		defer mb.leadership.checkingRollback.Store(false)
-		if err := mb.barrier(g); err != nil {
+		if err := mb.barrier(mb.scope.Context(), g); err != nil {
 			return
 		}
 		if version := mb.fsm.Map().Version; mb.fsm.CompareStamp(seen) != state.KnownStamp {

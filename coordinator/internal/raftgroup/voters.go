@@ -2,15 +2,22 @@ package raftgroup
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"slices"
 	"strings"
-	"sync/atomic"
+	"time"
 
 	"github.com/hashicorp/raft"
 
 	"github.com/holdfast-io/holdfast/coordinator/internal/lifecycle"
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport"
 )
+
+// MaxMembers limits the coordinators of a group: seven, and one that is about to replace another.
+const MaxMembers = 8
 
 // serverID returns a coordinator's name in Raft: its ID and its data directory. So a vote belongs to a
 // directory, and one that was replaced is no member when it comes back.
@@ -25,59 +32,144 @@ func splitStore[T ~string](text T) (name string, store partition.StoreID) {
 	return name, store
 }
 
-// Voters is Raft's configuration: which data directory has the vote of each member. Its methods are safe
-// for concurrent use.
-type Voters struct {
-	running *atomic.Pointer[runningRaft]
-	peers   map[string]*peer
-}
+// Voters examines and changes the members of the group, as the leader. Its methods are safe for concurrent
+// use. The errors of changes wrap ErrNotApplied or ErrOutcomeUnknown.
+type Voters struct{ mb *Member }
 
-// Stores returns the data directory of each coordinator in Raft's newest configuration. It is empty until
-// this coordinator has a configuration.
+// Stores returns the data directory of each member.
 func (v *Voters) Stores() map[string]partition.StoreID {
-	voters := map[string]partition.StoreID{}
-	if g := v.running.Load(); g != nil {
-		for _, s := range g.raft.GetConfiguration().Configuration().Servers { // GetConfiguration neither blocks nor fails
-			id, store := splitStore(s.ID)
-			voters[id] = store
-		}
+	stores := map[string]partition.StoreID{}
+	for _, m := range v.mb.Members() {
+		stores[m.ID] = m.Store
 	}
-	return voters
+	return stores
 }
 
-// IsVacant reports whether a coordinator was removed, and no data directory has its vote.
-func (v *Voters) IsVacant(id string) bool {
-	voters := v.Stores()
-	return len(voters) > 0 && voters[id] == partition.NoStore
-}
-
-// IsReachable reports whether a member is this coordinator, or is connected.
-func (v *Voters) IsReachable(id string) bool {
-	p, isPeer := v.peers[id]
-	return !isPeer || p.link.Connected()
-}
-
-// RunningStore returns the data directory with which another member runs now. It returns false if the
-// member is not connected.
-func (v *Voters) RunningStore(id string) (partition.StoreID, bool) {
-	link := v.peers[id].link
-	handshake, connected := link.Identity().(protocol.Handshake)
-	return handshake.Store, connected && link.Connected() && handshake.Store != partition.NoStore
-}
-
-// Add gives a data directory the vote of another member, as the leader. Its error wraps ErrNotApplied or
-// ErrOutcomeUnknown.
-func (v *Voters) Add(ctx context.Context, id string, store partition.StoreID) error {
-	g := v.running.Load()
-	return g.ask(ctx, func() raft.Future {
-		return g.raft.AddVoter(serverID(id, store), raft.ServerAddress(v.peers[id].addr), 0, lifecycle.TimeLeft(ctx, enqueueTimeout))
+// Put adds a member, or changes its address, or gives a joining one its vote.
+func (v *Voters) Put(ctx context.Context, m GroupMember) error {
+	return v.change(ctx, func(r *raft.Raft, timeout time.Duration) raft.Future {
+		if m.Joining {
+			return r.AddNonvoter(serverID(m.ID, m.Store), raft.ServerAddress(m.Addr), 0, timeout)
+		}
+		return r.AddVoter(serverID(m.ID, m.Store), raft.ServerAddress(m.Addr), 0, timeout)
 	})
 }
 
-// Remove takes the vote from a member's data directory, as the leader. Its errors are those of Add.
-func (v *Voters) Remove(ctx context.Context, id string, store partition.StoreID) error {
-	g := v.running.Load()
-	return g.ask(ctx, func() raft.Future {
-		return g.raft.RemoveServer(serverID(id, store), 0, lifecycle.TimeLeft(ctx, enqueueTimeout))
+// Remove removes another member.
+func (v *Voters) Remove(ctx context.Context, m GroupMember) error {
+	return v.change(ctx, func(r *raft.Raft, timeout time.Duration) raft.Future {
+		return r.RemoveServer(serverID(m.ID, m.Store), 0, timeout)
+	})
+}
+
+func (v *Voters) change(ctx context.Context, request func(*raft.Raft, time.Duration) raft.Future) error {
+	g := v.mb.running.Load()
+	defer v.mb.updatePeers()
+	return g.ask(ctx, func() raft.Future { return request(g.raft, lifecycle.TimeLeft(ctx, enqueueTimeout)) })
+}
+
+// Probe returns the handshake of the coordinator id that runs at an address. It tries until ctx ends, or until
+// one side refuses the other.
+func (v *Voters) Probe(ctx context.Context, id, addr string) (protocol.Handshake, error) {
+	link := v.mb.dialPeer(id, addr).link
+	defer link.Close() //nolint:errcheck // the link has carried nothing
+	for {
+		h, connected := link.Identity().(protocol.Handshake)
+		switch err := link.Err(); {
+		case connected && (h.Role != protocol.RoleCoordinator || h.Name != id):
+			return h, fmt.Errorf("%s %q runs there", h.Role, h.Name)
+		case connected:
+			return h, nil
+		case errors.Is(err, transport.ErrRefused), ctx.Err() != nil && err != nil:
+			return h, err
+		case ctx.Err() != nil:
+			return h, errors.New("nothing answers there")
+		}
+		v.mb.scope.Sleep(RetryInterval)
+	}
+}
+
+// RunsElsewhere reports whether another process than that of the handshake runs as the same member.
+func (v *Voters) RunsElsewhere(h protocol.Handshake) bool {
+	if h.Name == v.mb.config.ID {
+		return h.Incarnation != v.mb.discovery.incarnation
+	}
+	known, connected := v.mb.handshakeOf(h.Name)
+	return connected && known.Store == h.Store && known.Incarnation != h.Incarnation
+}
+
+// Answers are the latest answers of the members in a survey, by ID.
+type Answers map[string]protocol.DiscoveryResponse
+
+// IsReady reports whether a member is ready, and has applied the survey's entry. A member that is connected, but
+// paused or without a working disk, is not.
+func (a Answers) IsReady(id string) bool { return a[id].Applied != 0 }
+
+// Survey commits an entry, and then asks the other members again and again. It passes check their answers, with
+// one for the leader.
+//
+// Survey ends when check returns nil, or after the timeout: unmet is the last result of check. err means that
+// the entry was not committed.
+func (v *Voters) Survey(ctx context.Context, timeout time.Duration, check func(Answers) error) (unmet, err error) {
+	mb, g := v.mb, v.mb.running.Load()
+	if err := mb.barrier(ctx, g); err != nil {
+		return nil, err
+	}
+	index := g.raft.CommitIndex()
+	mb.announceCommit()
+	ctx, cancel := context.WithTimeout(ctx, lifecycle.ShareOf(ctx, timeout))
+	defer cancel()
+	answers := Answers{}
+	for {
+		members, latest := mb.Members(), mb.discovery.askPeers()
+		latest[mb.config.ID] = mb.describe()
+		for id, a := range latest {
+			if a.Applied < index {
+				a.Applied = 0
+			}
+			if a.Self.ID == id && members.has(a.Self) {
+				answers[id] = a
+			}
+		}
+		if unmet = check(answers); unmet == nil || ctx.Err() != nil {
+			return unmet, nil
+		}
+		mb.scope.Sleep(RetryInterval)
+	}
+}
+
+// describe returns what this coordinator tells others about itself and its group.
+func (mb *Member) describe() protocol.DiscoveryResponse {
+	own := mb.dir.record()
+	a := protocol.DiscoveryResponse{
+		Self: own.identity(), Founders: own.Founders.encode(), Members: mb.Members().encode(),
+		ClusterID: own.ClusterID, ExistingClusterID: mb.config.ClusterID, ForeignNodes: mb.discovery.ForeignCallers(),
+	}
+	if mb.Ready() == nil && own.ClusterID != "" && mb.dir.checkSettings(own) == nil { // wrong settings are about to stop it
+		a.Applied = mb.appliedIndex()
+	}
+	a.LiveNodes = len(mb.detector.LiveNodes())
+	for id, p := range mb.peers.all() {
+		if p.link.Connected() {
+			a.Connected = append(a.Connected, id)
+		}
+	}
+	slices.Sort(a.Connected)
+	return a
+}
+
+// AnswerDiscovery answers another coordinator's request. It does not block, and may call reply later.
+func (mb *Member) AnswerDiscovery(request protocol.DiscoveryRequest, reply func(protocol.DiscoveryResponse)) {
+	if _, isNamed := mb.config.InitialCluster[request.Self.ID]; isNamed && !request.HasGroup && len(mb.dir.record().Founders) == 0 {
+		mb.discovery.requests.record(request)
+	}
+	a := mb.describe()
+	if !request.HasGroup || !mb.Leading() || mb.Members().has(request.Self) {
+		reply(a)
+		return
+	}
+	mb.scope.Go(func() { // the barrier proves that the configuration is committed, and that no newer leader exists
+		a.Removed = mb.barrier(mb.scope.Context(), mb.running.Load()) == nil && !mb.Members().has(request.Self)
+		reply(a)
 	})
 }

@@ -253,7 +253,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: Coordinator {{ $labels.member }} of {{ $labels.job }} is unreachable, lags, or was removed.
+          summary: Coordinator {{ $labels.member }} of {{ $labels.job }} is unreachable, lags, or a change of the group is unfinished.
           description: If another coordinator fails, the partition map cannot change.
           runbook_url: https://github.com/holdfast-io/holdfast/blob/main/docs/runbooks.md#one-coordinator-lags-or-fails
 

@@ -177,13 +177,13 @@ func (c *Cluster) arguments(m *Member) []string {
 	o := &c.Options
 	var addresses, named []string
 	for _, one := range c.Coordinators {
-		addresses = append(addresses, c.advertisedPeer(one))
-		named = append(named, one.Name+"="+c.advertisedPeer(one))
+		addresses = append(addresses, c.AdvertisedPeer(one))
+		named = append(named, one.Name+"="+c.AdvertisedPeer(one))
 	}
 	common := []string{"--id", m.Name, "--data-dir", m.Data, "--http-addr", m.HTTP, "--peer-addr", m.Peer}
 	common = append(common, m.security...)
 	if o.Domain != "" {
-		common = append(common, "--advertise-peer-addr", c.advertisedPeer(m))
+		common = append(common, "--advertise-peer-addr", c.AdvertisedPeer(m))
 	}
 	if m.Node && o.Server != nil {
 		return o.Server(m, addresses)
@@ -203,8 +203,8 @@ func (c *Cluster) arguments(m *Member) []string {
 	return slices.Concat([]string{o.Binary, "coordinator"}, common, o.CoordinatorFlags)
 }
 
-// advertisedPeer returns the peer address at which the other members reach m.
-func (c *Cluster) advertisedPeer(m *Member) string {
+// AdvertisedPeer returns the peer address at which the other members reach m.
+func (c *Cluster) AdvertisedPeer(m *Member) string {
 	if c.Options.Domain == "" {
 		return m.Peer
 	}
@@ -278,9 +278,31 @@ func (c *Cluster) Join() (*Member, error) {
 	return m, err
 }
 
-// Remove takes a node off the list. Its process must have ended.
+// JoinCoordinator starts another coordinator, which --initial-cluster does not name. It waits to be added.
+func (c *Cluster) JoinCoordinator(name string) (*Member, error) {
+	m, err := c.newMember(name, false)
+	if err != nil {
+		return nil, err
+	}
+	m.Args = append(m.Args, c.arguments(m)...)
+	c.Coordinators = append(c.Coordinators, m)
+	err = m.Start()
+	return m, err
+}
+
+// Readdress gives a coordinator another peer port for its next start. Its other flags stay.
+func (c *Cluster) Readdress(m *Member) error {
+	port, err := freePort()
+	host, _, _ := net.SplitHostPort(m.Peer)
+	m.Peer = net.JoinHostPort(host, strconv.Itoa(port))
+	m.Args[slices.Index(m.Args, "--peer-addr")+1] = m.Peer
+	return err
+}
+
+// Remove takes a node or a coordinator off the list. Its process must have ended.
 func (c *Cluster) Remove(m *Member) {
 	c.Nodes = slices.DeleteFunc(slices.Clone(c.Nodes), func(o *Member) bool { return o == m })
+	c.Coordinators = slices.DeleteFunc(slices.Clone(c.Coordinators), func(o *Member) bool { return o == m })
 }
 
 // Kill sends SIGKILL to all processes. wait returns when they have ended. A process

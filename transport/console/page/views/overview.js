@@ -72,7 +72,7 @@ function Identity({ status: { cluster, nodes } }) {
 
 // Served counts what works, in every state of the cluster. What is missing has a colour, and a link that lists it.
 function Served({ status: { served, nodes, cluster } }) {
-  const coordinators = cluster.coordinators.filter((c) => c.state !== 'vacant');
+  const coordinators = cluster.coordinators.filter((c) => c.state !== 'joining');
   const row = (name, n, of, unit, to, level = 'warn') => [
     name, html`<a href=${to}><b>${count(n)}</b> of ${count(of)} ${unit}</a>`, n < of ? level : '',
   ];

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"net/http/httptest"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -13,13 +12,20 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
 )
 
+// bodyOf returns the body of the command "add", "move" or "remove" for a coordinator that runs on a host.
+func bodyOf(action, host string) string {
+	if action == "remove" {
+		return ""
+	}
+	return fmt.Sprintf(`{"peer_addr":%q}`, coordinatortest.PeerAddr(host))
+}
+
 // changeVoter sends the command "add" or "remove" to a leader other than the coordinator itself.
 func changeVoter(t *testing.T, g *coordinatortest.Group, id, action string) (status int, body string) {
 	t.Helper()
 	coordinatortest.Eventually(t, "an answer to "+action+" "+id, func() bool {
-		w := httptest.NewRecorder()
-		g.Leader(id).Handler().ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodPost, "/v1/coordinators/"+id+"/"+action, nil))
-		status, body = w.Code, w.Body.String()
+		o := sendCommand(t, g.Leader(id), "", "/v1/coordinators/"+id+"/"+action, bodyOf(action, id))
+		status, body = o.status, o.Detail
 		return status != http.StatusServiceUnavailable
 	})
 	return status, body
@@ -46,8 +52,8 @@ func TestEmptiedCoordinatorIsReplaced(t *testing.T) {
 		g.Start()
 		followers := others(g, g.Leader().ID())
 		lost, other := followers[0], followers[1]
-		if status, body := changeVoter(t, g, lost, "add"); status != http.StatusConflict || !strings.Contains(body, "not a vacant coordinator") {
-			t.Errorf("add a voter: got %d %s, want 409 because it is not vacant", status, body)
+		if status, body := changeVoter(t, g, lost, "add"); status != http.StatusConflict || !strings.Contains(body, "a member already") {
+			t.Errorf("add a voter: got %d %s, want 409 because it is a member", status, body)
 		}
 		g.Stop(lost)
 		g.RemoveDataDir(lost)
@@ -55,9 +61,6 @@ func TestEmptiedCoordinatorIsReplaced(t *testing.T) {
 			t.Fatalf("start with an empty directory: got error %v, want ErrDataDirEmptied", err)
 		}
 		mustChangeVoter(t, g, lost, "remove")
-		if status, body := changeVoter(t, g, other, "remove"); status != http.StatusConflict || !strings.Contains(body, "another coordinator is removed") && !strings.Contains(body, "it leads") {
-			t.Errorf("remove a second coordinator: got %d %s, want 409", status, body)
-		}
 		if status, body := changeVoter(t, g, lost, "add"); status != http.StatusConflict || !strings.Contains(body, "start it there") {
 			t.Errorf("add a coordinator that does not run: got %d %s, want 409", status, body)
 		}
@@ -128,7 +131,7 @@ func TestStartRightAfterRemoval(t *testing.T) {
 			}
 			g.Network.HealAll()
 			coordinatortest.Eventually(t, lost+" to be added", func() bool {
-				return sendCommand(t, leader, fmt.Sprint("add-", round), "/v1/coordinators/"+lost+"/add", "").status == http.StatusOK
+				return sendCommand(t, leader, fmt.Sprint("add-", round), "/v1/coordinators/"+lost+"/add", bodyOf("add", lost)).status == http.StatusOK
 			})
 		}
 	})
@@ -152,7 +155,7 @@ func TestRepeatedRemovalIsNotAppliedAgain(t *testing.T) {
 		if _, err := g.TryStart(lost); err != nil {
 			t.Fatal(err)
 		}
-		added := sendCommand(t, leader, "add-1", path+"/add", "")
+		added := sendCommand(t, leader, "add-1", path+"/add", bodyOf("add", lost))
 		if added.status != http.StatusOK {
 			t.Fatalf("add: got %+v, want 200", added)
 		}
@@ -160,15 +163,13 @@ func TestRepeatedRemovalIsNotAppliedAgain(t *testing.T) {
 			coordinatortest.Eventually(t, id+" to know the leader", func() bool { return g.Coordinator(id).Leader() == leader.ID() })
 			for operation, want := range map[string]commandResult{"remove-1": removed, "add-1": added} {
 				action, _, _ := strings.Cut(operation, "-")
-				if got := sendCommand(t, g.Coordinator(id), operation, path+"/"+action, ""); got.status != http.StatusOK || got.AdminResult != want.AdminResult {
+				if got := sendCommand(t, g.Coordinator(id), operation, path+"/"+action, bodyOf(action, lost)); got.status != http.StatusOK || got.AdminResult != want.AdminResult {
 					t.Errorf("%s repeated at %s: got %+v, want %+v", operation, id, got, want)
 				}
 			}
 		}
-		for _, id := range g.IDs {
-			if stateOf(t, leader, id) == "vacant" {
-				t.Errorf("%s was removed again", id)
-			}
+		if got := stateOf(t, leader, lost); got != "follower" {
+			t.Errorf("%s is %q, want that it was not removed again", lost, got)
 		}
 	})
 }
@@ -197,15 +198,15 @@ func TestInterruptedRemovalIsCompleted(t *testing.T) {
 		if got := sendCommand(t, leader, "remove-1", path, ""); got.AdminResult != first.AdminResult {
 			t.Errorf("repeated: got %+v, want %+v", got, first)
 		}
-		if o := sendCommand(t, leader, "remove-2", path, ""); o.status != http.StatusConflict || !strings.Contains(o.Detail, "already removed") {
+		if o := sendCommand(t, leader, "remove-2", path, ""); o.status != http.StatusConflict || !strings.Contains(o.Detail, "no member") {
 			t.Errorf("another removal: got %+v, want 409 because it was already removed", o)
 		}
 	})
 }
 
-// A removal is interrupted at its first step, and another coordinator is removed meanwhile. The
-// repeated command must not remove a second one: the group would depend on a single disk.
-func TestInterruptedRemovalRemovesNoSecondCoordinator(t *testing.T) {
+// A removal is interrupted at its first step, and another coordinator fails meanwhile. The repeated command
+// must check the majority again.
+func TestInterruptedRemovalIsCheckedAgain(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		g := coordinatortest.New(t, 3)
@@ -218,15 +219,10 @@ func TestInterruptedRemovalRemovesNoSecondCoordinator(t *testing.T) {
 		if o := sendCommand(t, leader, "remove-1", path+"?timeout=200ms", ""); o.status != http.StatusGatewayTimeout {
 			t.Errorf("got %+v, want 504", o)
 		}
+		g.Disk(followers[1]).Stall() // it stays connected
 		g.Heal()
-		coordinatortest.Eventually(t, "another removal", func() bool {
-			return sendCommand(t, leader, "remove-2", "/v1/coordinators/"+followers[1]+"/remove", "").status == http.StatusOK
-		})
-		if o := sendCommand(t, leader, "remove-1", path, ""); o.status != http.StatusConflict || !strings.Contains(o.Detail, "another coordinator is removed") {
-			t.Errorf("the interrupted removal: got %+v, want 409 because another coordinator is removed", o)
-		}
-		if got := stateOf(t, leader, followers[0]); got == "vacant" {
-			t.Errorf("%s was removed too", followers[0])
+		if o := sendCommand(t, leader, "remove-1", path+"?timeout=20s", ""); o.status != http.StatusConflict || !strings.Contains(o.Detail, "want a majority") {
+			t.Errorf("the interrupted removal: got %+v, want 409 because too few would remain", o)
 		}
 	})
 }

@@ -1,0 +1,295 @@
+package coordinator_test
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator"
+	"github.com/holdfast-io/holdfast/coordinator/cluster"
+	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
+)
+
+// growingGroup is a group in which coordinators keep the InitialCluster of the founders, and may run on other hosts.
+type growingGroup struct {
+	*coordinatortest.Group
+	t       *testing.T
+	initial map[string]string
+	hosts   map[string]string // the host of a coordinator, if it is not its ID
+}
+
+func startGrowingGroup(t *testing.T, founders int) *growingGroup {
+	g := &growingGroup{Group: coordinatortest.New(t, founders), t: t, hosts: map[string]string{}}
+	g.Settings.ReplicationFactor, g.initial = 1, g.Config("c1").InitialCluster
+	g.Configure = func(c *coordinator.Config) {
+		c.InitialCluster = maps.Clone(g.initial)
+		if host := g.hosts[c.ID]; host != "" {
+			c.PeerAddr, c.Network = coordinatortest.PeerAddr(host), g.Host(host)
+		}
+	}
+	g.Start()
+	waitSameCluster(t, g.Group)
+	return g
+}
+
+// change sends a command to the leader, and checks its status and a part of its error.
+func (g *growingGroup) change(action, id, host string, status int, detail string) {
+	g.t.Helper()
+	if o := sendCommand(g.t, g.Leader(), "", "/v1/coordinators/"+id+"/"+action+"?timeout=20s", bodyOf(action, host)); o.status != status || !strings.Contains(o.Detail, detail) {
+		g.t.Fatalf("%s %s: got %+v, want %d with %q", action, id, o, status, detail)
+	}
+}
+
+func (g *growingGroup) startNew(id string) {
+	g.IDs = append(g.IDs, id)
+	g.Start(id)
+}
+
+func (g *growingGroup) add(ids ...string) {
+	g.t.Helper()
+	for _, id := range ids {
+		g.startNew(id)
+		g.change("add", id, id, http.StatusOK, "")
+	}
+}
+
+// remove removes coordinators that run, and waits for their end.
+func (g *growingGroup) remove(ids ...string) {
+	g.t.Helper()
+	for _, id := range ids {
+		g.change("remove", id, "", http.StatusOK, "")
+		coordinatortest.Eventually(g.t, id+" to end", func() bool { return errors.Is(g.Coordinator(id).Err(), coordinator.ErrRemoved) })
+		g.Stop(id)
+		g.IDs = others(g.Group, id)
+	}
+}
+
+// mustCommit checks that the group can change the map.
+func (g *growingGroup) mustCommit() {
+	g.t.Helper()
+	coordinatortest.Eventually(g.t, "a change of the map", func() bool {
+		return sendCommand(g.t, g.Leader(), "", "/v1/rebalance", `{"paused":true}`).status == http.StatusOK
+	})
+}
+
+// join starts a node whose only configured coordinator is c1.
+func (g *growingGroup) join(file string) *cluster.Client {
+	g.t.Helper()
+	config := g.ClusterConfig("n1")
+	config.Coordinators, config.CoordinatorsFile = []string{coordinatortest.PeerAddr("c1")}, file
+	ctx, cancel := context.WithTimeout(g.t.Context(), coordinatortest.Timeout)
+	defer cancel()
+	node, err := cluster.Join(ctx, config)
+	if err != nil {
+		g.t.Fatal(err)
+	}
+	g.t.Cleanup(func() { _ = node.Close(context.Background()) })
+	return node
+}
+
+// waitFollows waits until a node is connected to the coordinators at these hosts, and counts no others.
+func (g *growingGroup) waitFollows(node *cluster.Client, hosts ...string) {
+	g.t.Helper()
+	coordinatortest.Eventually(g.t, "the node to follow "+strings.Join(hosts, ", "), func() bool {
+		listed := slices.DeleteFunc(node.Status().Coordinators, func(c cluster.CoordinatorStatus) bool { return c.Unlisted })
+		return len(listed) == len(hosts) && !slices.ContainsFunc(listed, func(c cluster.CoordinatorStatus) bool {
+			return !c.Connected || !slices.Contains(hosts, strings.TrimSuffix(c.PeerAddr, ":7081"))
+		})
+	})
+}
+
+// One coordinator grows to five, and shrinks to another one. All processes keep their first flags.
+func TestGroupGrowsAndShrinks(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g, file := startGrowingGroup(t, 1), filepath.Join(t.TempDir(), "coordinators.json")
+		node := g.join(file)
+		g.change("remove", "c1", "", http.StatusConflict, "last coordinator")
+		g.add("c2", "c3", "c4", "c5")
+		g.waitFollows(node, g.IDs...)
+		g.Stop("c1", "c2")
+		g.mustCommit()
+		g.change("remove", "c3", "", http.StatusConflict, "want a majority")
+		g.Stop(g.IDs...)
+		g.Start()
+		g.remove("c1", "c2", "c3")
+		g.remove(g.Leader().ID())
+		g.waitFollows(node, g.IDs...)
+		synctest.Wait() // the file is written
+
+		_ = node.Close(t.Context())
+		g.Stop(g.IDs...)
+		g.Start()
+		restarted := g.join(file)
+		g.waitFollows(restarted, g.IDs...)
+
+		// With other flags, or in another cluster, the program may be a copy.
+		for _, other := range []cluster.Config{{Coordinators: []string{"copy:7081"}}, {Coordinators: []string{coordinatortest.PeerAddr("c1")}, ClusterID: "fork"}} {
+			config := g.ClusterConfig("n2")
+			config.Coordinators, config.ClusterID, config.CoordinatorsFile = other.Coordinators, other.ClusterID, file
+			ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
+			if _, err := cluster.Join(ctx, config); err == nil || strings.Contains(err.Error(), coordinatortest.PeerAddr(g.IDs[0])) {
+				t.Errorf("%+v: got error %v, want one without the stored address", other.Coordinators, err)
+			}
+			cancel()
+		}
+	})
+}
+
+// A sole coordinator would lose its majority with a second one that votes, but cannot work.
+func TestFaultyCoordinatorGetsNoVote(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		spoil func(g *growingGroup)
+		want  string
+	}{
+		"another application": {func(g *growingGroup) { g.Application = "other" }, "not caught up"},
+		"a failing disk":      {func(g *growingGroup) { g.Disk("c2").Fail() }, "not caught up"},
+		"a firewall":          {func(g *growingGroup) { g.Network.CutBoth("n1", "c2") }, "0 of 1 live nodes"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				g := startGrowingGroup(t, 1)
+				coordinatortest.WaitPlaced(t, g.join(""))
+				test.spoil(g)
+				g.startNew("c2")
+				g.change("add", "c2", "c2", http.StatusConflict, test.want)
+				if got := stateOf(t, g.Leader(), "c2"); got != "joining" {
+					t.Errorf("c2 is %q, want joining", got)
+				}
+				g.Stop("c2")
+				g.mustCommit()
+				g.change("remove", "c2", "", http.StatusOK, "")
+			})
+		})
+	}
+}
+
+// A coordinator was away while all others were exchanged. It follows a leader that it has never known.
+func TestCoordinatorReturnsToExchangedGroup(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := startGrowingGroup(t, 3)
+		g.Stop("c3")
+		g.add("c4", "c5")
+		g.remove("c1", "c2")
+		g.Start("c3")
+		coordinatortest.Eventually(t, "c3 to know c5", func() bool { return stateOf(t, g.Coordinator("c3"), "c5") != "" })
+		g.Stop("c4")
+		g.mustCommit()
+		g.add("c6") // its flags name only c3 of the members
+	})
+}
+
+// The founder of a group that has grown loses its directory. Its flags would found another group.
+func TestEmptiedFounderFoundsNoSecondGroup(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := startGrowingGroup(t, 1)
+		g.add("c2", "c3")
+		g.Stop("c1")
+		g.RemoveDataDir("c1")
+		config := g.Config("c1")
+		config.Timings.FoundingDelay = 0 // the default
+		c, err := coordinator.Start(t.Context(), config)
+		if err == nil {
+			defer c.Close(context.Background())
+			coordinatortest.Eventually(t, "c1 to end", func() bool { return c.Err() != nil })
+			err = c.Err()
+		}
+		if !errors.Is(err, coordinator.ErrDataDirEmptied) {
+			t.Errorf("got error %v, want ErrDataDirEmptied", err)
+		}
+	})
+}
+
+func TestCoordinatorsMove(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := startGrowingGroup(t, 3)
+		node := g.join("")
+		g.change("move", "c1", "nowhere", http.StatusConflict, "start it there")
+		g.change("move", "c1", "c2", http.StatusConflict, "has c2 at that address")
+		for _, id := range g.IDs {
+			g.Stop(id)
+			g.hosts[id] = "new-" + id
+			g.Start(id)
+			g.change("move", id, g.hosts[id], http.StatusOK, "")
+		}
+		g.waitFollows(node, "new-c1", "new-c2", "new-c3")
+		g.Stop(g.IDs...)
+		g.Start()
+		g.mustCommit()
+
+		follower := others(g.Group, g.Leader().ID())[0]
+		clone := g.Config(follower)
+		clone.DataDir, clone.PeerAddr, clone.Network = t.TempDir(), coordinatortest.PeerAddr("clone"), g.Host("clone")
+		synctest.Wait()
+		if err := os.CopyFS(clone.DataDir, os.DirFS(g.DataDir(follower))); err != nil {
+			t.Fatal(err)
+		}
+		c, err := coordinator.Start(t.Context(), clone)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer c.Close(context.Background())
+		g.change("move", follower, "clone", http.StatusConflict, "stop one of them")
+	})
+}
+
+// All coordinators get other addresses while none runs, as after a restore. Changed flags name them.
+func TestChangedFlagsMoveWholeGroup(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := startGrowingGroup(t, 1)
+		g.add("c2", "c3")
+		<-time.After(time.Second) // member.json follows the group at each tick
+		g.Stop(g.IDs...)
+		for _, id := range g.IDs {
+			g.hosts[id], g.initial[id] = "new-"+id, coordinatortest.PeerAddr("new-"+id)
+			if id != "c1" {
+				continue
+			}
+			if _, err := g.TryStart(id); err == nil || !strings.Contains(err.Error(), "lacks c2, c3") {
+				t.Fatalf("got error %v, want one that names the members without an address", err)
+			}
+		}
+		g.Start()
+		g.mustCommit()
+		g.startNew("c4")
+		g.change("add", "c4", "c4", http.StatusConflict, "coordinators move c1 new-c1:7081")
+		for id, host := range g.hosts {
+			g.change("move", id, host, http.StatusOK, "")
+		}
+		g.change("add", "c4", "c4", http.StatusOK, "")
+	})
+}
+
+func TestEvenGroupIsNotFounded(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 2)
+		g.Start("c1")
+		if _, err := g.TryStart("c2"); err == nil || !strings.Contains(err.Error(), "odd number") {
+			t.Errorf("got error %v, want one about the number of members", err)
+		}
+	})
+}
+
+func TestMembersAreLimited(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := startGrowingGroup(t, 7)
+		g.add("c8")
+		g.change("add", "c9", "c9", http.StatusConflict, "may have no more")
+	})
+}

@@ -1,0 +1,205 @@
+package raftgroup
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"maps"
+	"net"
+	"slices"
+	"strings"
+
+	"github.com/hashicorp/raft"
+
+	"github.com/holdfast-io/holdfast/coordinator/protocol"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// ErrRemoved means that the group has no member with this coordinator's data directory any more.
+var ErrRemoved = errors.New("the coordinator was removed from its group")
+
+// GroupMember is a coordinator in Raft's configuration.
+type GroupMember struct {
+	ID    string            `json:"id"`
+	Store partition.StoreID `json:"store_id"`
+	Addr  string            `json:"peer_addr"`
+	// FlagAddr is another address that the operator has since written into this coordinator's initial-cluster,
+	// or "". It ends when Addr changes.
+	FlagAddr string `json:"flag_addr,omitempty"`
+	Joining  bool   `json:"joining,omitempty"` // the member gets the log, and has no vote yet
+}
+
+// DialAddr returns the address at which this coordinator calls the member.
+func (m GroupMember) DialAddr() string { return cmp.Or(m.FlagAddr, m.Addr) }
+
+// CheckAddr returns an error if addr cannot be the peer address of a member.
+func CheckAddr(addr string) error {
+	host, port, err := net.SplitHostPort(addr)
+	if ip := net.ParseIP(host); err == nil && (host == "" || ip != nil && ip.IsUnspecified()) {
+		return errors.New("other coordinators cannot reach this address; want a host")
+	} else if err == nil && (port == "" || strings.Contains(addr, "/")) {
+		return errors.New("want HOST:PORT")
+	}
+	return err
+}
+
+// Group is an immutable list of members, sorted by ID.
+type Group []GroupMember
+
+func sortGroup(g Group) Group {
+	slices.SortFunc(g, func(a, b GroupMember) int { return cmp.Compare(a.ID, b.ID) })
+	return g
+}
+
+// Find returns the member with an ID.
+func (g Group) Find(id string) (GroupMember, bool) {
+	if i := slices.IndexFunc(g, func(m GroupMember) bool { return m.ID == id }); i >= 0 {
+		return g[i], true
+	}
+	return GroupMember{}, false
+}
+
+// has reports whether a coordinator is a member with that data directory.
+func (g Group) has(c protocol.CoordinatorIdentity) bool {
+	m, found := g.Find(c.ID)
+	return found && m.Store == c.Store
+}
+
+// IDs returns the IDs of all members.
+func (g Group) IDs() (ids []string) {
+	for _, m := range g {
+		ids = append(ids, m.ID)
+	}
+	return ids
+}
+
+// Voting returns the members that have a vote.
+func (g Group) Voting() Group {
+	return slices.DeleteFunc(slices.Clone(g), func(m GroupMember) bool { return m.Joining })
+}
+
+func (g Group) encode() (out []protocol.GroupMember) {
+	for _, m := range g {
+		out = append(out, protocol.GroupMember{ID: m.ID, Store: m.Store, PeerAddr: m.DialAddr()})
+	}
+	return out
+}
+
+func decodeGroup(members []protocol.GroupMember) (g Group) {
+	for _, m := range members {
+		g = append(g, GroupMember{ID: m.ID, Store: m.Store, Addr: m.PeerAddr})
+	}
+	return sortGroup(g)
+}
+
+// Members returns the members in Raft's newest configuration. It returns those of member.json while Raft does
+// not run, or its configuration lacks this coordinator: a joining one passes through all earlier
+// configurations. The result is empty until the coordinator has a group.
+func (mb *Member) Members() Group {
+	own, g := mb.dir.record(), mb.running.Load()
+	if g == nil {
+		return own.Members
+	}
+	var members Group
+	for _, s := range g.raft.GetConfiguration().Configuration().Servers { // GetConfiguration neither blocks nor fails
+		m := GroupMember{Addr: string(s.Address), Joining: s.Suffrage != raft.Voter}
+		m.ID, m.Store = splitStore(s.ID)
+		if saved, _ := own.Members.Find(m.ID); saved.Store == m.Store && saved.Addr == m.Addr {
+			m.FlagAddr = saved.FlagAddr
+		}
+		members = append(members, m)
+	}
+	if !members.has(own.identity()) {
+		return own.Members
+	}
+	return sortGroup(members)
+}
+
+// withChangedFlags returns the members with the addresses that differ between two values of initial-cluster.
+// So unchanged flags never undo a move, and a group that was restored or copied to other machines does not call
+// the old ones. For that reason, flags that keep no member at its address must name all members.
+func (g Group) withChangedFlags(before, now map[string]string) (Group, error) {
+	next, kept, changed := slices.Clone(g), 0, 0
+	var unnamed []string
+	for i, m := range g {
+		switch addr, isNamed := now[m.ID]; {
+		case !isNamed:
+			unnamed = append(unnamed, m.ID)
+		case addr == before[m.ID] || addr == m.DialAddr():
+			kept++
+		case addr == m.Addr:
+			next[i].FlagAddr = ""
+			kept++
+		default:
+			next[i].FlagAddr = addr
+			changed++
+		}
+	}
+	if kept == 0 && changed > 0 && len(unnamed) > 0 {
+		return nil, fmt.Errorf("initial-cluster has only new addresses, and lacks %s: name all members of the group with their present addresses", strings.Join(unnamed, ", "))
+	}
+	return next, nil
+}
+
+// applyChangedFlags writes the addresses to member.json that the operator has changed since the last start.
+func (d *directory) applyChangedFlags() error {
+	own := d.record()
+	if len(own.Founders) == 0 || maps.Equal(own.InitialCluster, d.config.InitialCluster) {
+		return nil
+	}
+	members, err := own.Members.withChangedFlags(own.InitialCluster, d.config.InitialCluster)
+	if err != nil {
+		return err
+	}
+	for _, m := range members {
+		if m.FlagAddr != "" {
+			d.log.Warn("initial-cluster overrides the address that the group has for a coordinator; holdfast coordinators move records it", "peer", m.ID, "addr", m.FlagAddr)
+		}
+	}
+	return d.update(func(m *memberRecord) { m.Members, m.InitialCluster = members, d.config.InitialCluster })
+}
+
+// membersLoop follows Raft's configuration with the links and with member.json. Without a leader, it finds out
+// whether the data directory still belongs to the group.
+func (mb *Member) membersLoop() {
+	sawLeader := false
+	for mb.scope.WaitTick(mb.config.TickInterval) {
+		if mb.running.Load() == nil {
+			continue // discover has the links
+		}
+		mb.updatePeers()
+		var err error
+		if members := mb.Members(); !slices.Equal(members, mb.dir.record().Members) {
+			err = mb.dir.update(func(m *memberRecord) { m.Members = members })
+		}
+		if mb.Leader() != "" {
+			sawLeader = true
+		} else if err == nil {
+			err = mb.checkMembership(sawLeader)
+		}
+		if err != nil {
+			mb.scope.Fail(err)
+			return
+		}
+	}
+}
+
+// checkMembership returns an error if the leader says that this data directory is no member. Unless this
+// coordinator has seen a leader, it also returns one if most members say that it belongs to another cluster.
+func (mb *Member) checkMembership(sawLeader bool) error {
+	d, id, dir := mb.discovery, mb.config.ID, mb.config.DataDir
+	if refusing := d.peersOfOtherCluster(); !sawLeader && len(refusing) > len(mb.Members())/2 {
+		return fmt.Errorf("data directory %s belongs to cluster %s, but coordinators %s belong to another one: use the directory of their cluster, or correct initial-cluster",
+			dir, d.ClusterID(), strings.Join(refusing, ", "))
+	}
+	for _, a := range d.askPeers() {
+		if !a.Removed {
+			continue
+		}
+		if _, isReplaced := decodeGroup(a.Members).Find(id); isReplaced {
+			return fmt.Errorf("data directory %s was replaced: the leader says that %s votes with another one. Start it with that one. If that is lost: %s", dir, id, replaceSteps(id))
+		}
+		return fmt.Errorf("%w. To add it again, start it with an empty directory instead of %s, and run %s", ErrRemoved, dir, AddCoordinatorCommand(id, mb.config.AdvertisePeerAddr))
+	}
+	return nil
+}

@@ -1,0 +1,89 @@
+package mapclient
+
+import (
+	"encoding/json"
+	"errors"
+	"io/fs"
+	"os"
+	"slices"
+
+	"github.com/holdfast-io/holdfast/coordinator/datadir"
+	"github.com/holdfast-io/holdfast/coordinator/protocol"
+)
+
+// coordinatorsFile is the content of Config.CoordinatorsFile.
+type coordinatorsFile struct {
+	// ClusterID and Configured are what the program had when it learned the addresses. If one of them has changed,
+	// the program may be a copy, which must not call the coordinators of the original.
+	ClusterID    string             `json:"cluster_id"`
+	Configured   []string           `json:"configured"`
+	Coordinators []knownCoordinator `json:"coordinators"`
+}
+
+// knownCoordinator is a member of the coordinators' group.
+type knownCoordinator struct {
+	ID       string `json:"id"`
+	PeerAddr string `json:"peer_addr"`
+}
+
+// group returns the members that the coordinators have announced last, or nil.
+func (c *Client) group() []knownCoordinator {
+	if members := c.announced.Load(); members != nil {
+		return *members
+	}
+	return nil
+}
+
+// takeGroup takes the members from a keepalive of the followed coordinator. One without a leader may have an
+// old list, or wait to be added, so its list counts only if the client has none.
+func (c *Client) takeGroup(m *protocol.Keepalive) {
+	var members []knownCoordinator
+	for _, one := range m.Coordinators {
+		members = append(members, knownCoordinator{one.ID, one.PeerAddr})
+	}
+	if last := c.group(); len(members) > 0 && (m.Leader != "" || last == nil) && !slices.Equal(last, members) {
+		c.announced.Store(&members)
+		signal(c.stream.check)
+		signal(c.groupChanged)
+	}
+}
+
+// loadGroup reads Config.CoordinatorsFile. Without a usable file, the client begins with Config.Coordinators.
+func (c *Client) loadGroup() {
+	var f coordinatorsFile
+	raw, err := os.ReadFile(c.config.CoordinatorsFile)
+	if err == nil {
+		err = json.Unmarshal(raw, &f)
+	}
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+	case err != nil:
+		c.log.Warn("stored addresses of the coordinators cannot be read; using the configured ones", "err", err)
+	case slices.Equal(f.Configured, slices.Sorted(slices.Values(c.config.Coordinators))) && (c.config.ClusterID == "" || c.config.ClusterID == f.ClusterID):
+		c.announced.Store(&f.Coordinators)
+	}
+}
+
+// storeGroups writes Config.CoordinatorsFile after each change of the group. It has a goroutine of its own,
+// because the disk may be slow.
+func (c *Client) storeGroups() {
+	if c.WaitMap(c.ctx, 0) != nil { // the first map names the cluster
+		return
+	}
+	for {
+		select {
+		case <-c.ctx.Done():
+			return
+		case <-c.groupChanged:
+		}
+		raw, err := json.Marshal(coordinatorsFile{ClusterID: c.ClusterID(), Configured: slices.Sorted(slices.Values(c.config.Coordinators)), Coordinators: c.group()})
+		if err == nil {
+			err = datadir.WriteFileAtomic(c.config.CoordinatorsFile, append(raw, '\n'))
+		}
+		if err != nil {
+			c.log.Warn("addresses of the coordinators not stored; retrying", "err", err)
+			c.pause(warnInterval, nil)
+			signal(c.groupChanged)
+		}
+	}
+}
