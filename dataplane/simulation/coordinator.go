@@ -23,19 +23,21 @@ type coordinator struct {
 	up    bool
 	pid   uint64 // pid counts the coordinator's processes
 	raftMember
-	isLeading   bool               // the coordinator is Raft's leader, and has applied all earlier entries
-	isVerifying bool               // the coordinator verifies its leadership, to compare a node's map
-	restoreMark state.RaftPosition // the last entry of a restored and marked directory, or notMarked
-	clock       clock
-	detector    *liveness.Detector
-	rebalancer  *rebalance.Rebalancer
+	program      partition.Level    // the highest level of the installed program
+	highestLevel partition.Level    // that of the running one
+	isLeading    bool               // the coordinator is Raft's leader, and has applied all earlier entries
+	isVerifying  bool               // the coordinator verifies its leadership, to compare a node's map
+	restoreMark  state.RaftPosition // the last entry of a restored and marked directory, or notMarked
+	clock        clock
+	detector     *liveness.Detector
+	rebalancer   *rebalance.Rebalancer
 	// snapshotInterval is the number of entries between two snapshots of the state machine.
 	snapshotInterval int
 }
 
 func (w *world) newCoordinator(i int) *coordinator {
 	c := &coordinator{w: w, index: len(w.nodes) + i, clock: w.newClock(), snapshotInterval: 20 + w.pick(300)}
-	c.voter = true
+	c.voter, c.program = true, w.drawProgram()
 	c.start()
 	return c
 }
@@ -48,7 +50,7 @@ func (c *coordinator) start() {
 	if c.isDiskLost {
 		return
 	}
-	c.up = true
+	c.up, c.highestLevel = true, c.program
 	c.detector = liveness.New(leaderTickInterval)
 	c.rebalancer = rebalance.New(c.w.profile.replaceAfter)
 	c.committed, c.applyPausedUntil, c.writesDoneAt, c.isVerifying = 0, 0, 0, false
@@ -79,11 +81,14 @@ func (c *coordinator) runLeader(term uint64) {
 	m := c.machine.Map()
 	switch {
 	case m.ClusterID == "":
-		propose(state.CreateCluster{ClusterID: "simulated", Application: "holdfast", Settings: w.settings})
+		propose(state.CreateCluster{ClusterID: "simulated", Application: "holdfast", Settings: w.settings, Level: oldProgram})
 	case !m.Placed():
 		w.proposePlacement(m)
 	case c.machine.FrozenMap().Since != 0: // a frozen map must not change
 	default:
+		if w.profile.upgrades {
+			c.recordLevels()
+		}
 		for _, command := range c.detector.Tick(c.now(), m) {
 			w.coverage[nodesSuspected]++
 			propose(command)

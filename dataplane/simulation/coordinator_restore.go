@@ -260,7 +260,7 @@ func (r *raftGroup) advanceBeyond(b *backup, version uint64) {
 	id := m.Map().Nodes[r.w.pick(len(m.Map().Nodes))].ID
 	for m.Map().Version < version {
 		n, _ := m.Map().Node(id)
-		raw, err := state.Encode(state.SetWeight{Node: id, Weight: n.Weight%2 + 1})
+		raw, err := state.EncodeAt(m.Map().Level, state.SetWeight{Node: id, Weight: n.Weight%2 + 1})
 		if err != nil {
 			r.w.fail("encode a weight for %s: %v", id, err)
 			return

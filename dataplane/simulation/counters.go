@@ -26,6 +26,7 @@ const (
 	faultMovedDirectory
 	faultClonedDirectory
 	faultDuplicateNode
+	faultUpgrade
 
 	// Faults of the network.
 	faultCutOneWay
@@ -115,6 +116,10 @@ const (
 	processesReplacedByClone
 	incarnationsApproved
 	lateRegistrations
+	levelsRaised
+	levelsRecovered
+	oldProgramsRefused
+	entriesBeforeMap
 	processesFenced
 	requestsAbandoned
 

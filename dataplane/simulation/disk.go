@@ -14,6 +14,7 @@ type disk struct {
 	w            *world
 	store        partition.StoreID
 	incarnations incarnations
+	level        partition.Level    // a program needs this level to read the disk
 	heldPromise  time.Duration      // the longest promise given by a process on this disk, as store.json records it
 	settings     partition.Settings // the cluster's settings, as store.json records them
 	copies       []diskCopy         // the index is the partition
@@ -63,6 +64,10 @@ func (d *disk) append(p *process, s *shard, records []entry.Record, ticket uint6
 		d.oldestPending = d.w.now
 	}
 	for i, r := range records {
+		if r.Entry != nil && r.Entry.Level > d.level {
+			d.w.coverage[entriesBeforeMap]++
+			d.raiseLevel(r.Entry.Level)
+		}
 		d.pending = append(d.pending, pendingRecord{Record: d.w.recodeRecord(r), shard: s, ticket: ticket - uint64(len(records)-1-i)})
 	}
 	if crash := p.n.pendingCrash; crash != nil && !d.w.healed {

@@ -23,6 +23,7 @@ func (w *world) drawProfile() {
 	if p.restoredCoordinators = w.chance(0.2) && !p.unsafeRecovery; p.restoredCoordinators {
 		p.faultWeights[kindCoordinatorsRestored] = max(1, p.faultWeights[kindCoordinatorsRestored])
 	}
+	p.upgrades, p.faultWeights[kindUpgrade] = w.chance(0.3), w.oneOf(10, 30) // an upgrade takes many steps
 	p.dropImpossibleFaults()
 	p.historyBytes = int64(w.oneOf(1000, 10_000, 1<<20, 1<<20))
 	w.timings = replica.DefaultTimings()

@@ -1,6 +1,8 @@
 package simulation
 
 import (
+	"reflect"
+
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/state"
 	"github.com/holdfast-io/holdfast/dataplane/entry"
@@ -35,7 +37,7 @@ func (w *world) decodeOperation(body []byte, now replica.Time) replica.Operation
 // operation.
 func (w *world) recodeAnswer(a replica.Answer) replica.Answer {
 	tag := a.Tag
-	a, err := wire.DecodeAnswer(wire.AppendAnswer(nil, &a))
+	a, err := wire.DecodeAnswer(recordMessage(w, "answer", a.Outcome, wire.AppendAnswer(nil, &a)))
 	if err != nil {
 		w.fail("decode an answer: %v", err)
 	}
@@ -63,8 +65,11 @@ func (w *world) recodeRecord(r entry.Record) entry.Record {
 }
 
 // recode encodes a message between a node and a coordinator, and decodes it.
-func recode[M protocol.Message](w *world, m M) M {
-	decoded, err := protocol.Decode(protocol.Encode(m))
+func recode[M protocol.Message](w *world, m M) M { return recodeAt(w, partition.FirstLevel, m) }
+
+// recodeAt is recode in the form of a level.
+func recodeAt[M protocol.Message](w *world, level partition.Level, m M) M {
+	decoded, err := protocol.Decode(recordMessage(w, "protocol", reflect.TypeFor[M](), protocol.EncodeAt(level, m)))
 	if err != nil {
 		w.fail("decode a %T: %v", m, err)
 		return m
@@ -76,11 +81,11 @@ func recode[M protocol.Message](w *world, m M) M {
 // command of it.
 func (w *world) recodeRegistration(r state.RegisterNode) state.RegisterNode {
 	m := protocol.Register{
-		Node: r.Node, Replicas: r.Replicas, AcceptedIncarnation: r.AcceptedIncarnation, AcceptedMapVersion: r.AcceptedMapVersion, LaterIncarnations: r.LaterIncarnations, Stateless: r.Stateless, MapStamp: r.MapStamp, Settings: r.Settings, StartsEmpty: r.StartsEmpty,
+		Node: r.Node, Replicas: r.Replicas, AcceptedIncarnation: r.AcceptedIncarnation, AcceptedMapVersion: r.AcceptedMapVersion, LaterIncarnations: r.LaterIncarnations, Stateless: r.Stateless, MapStamp: r.MapStamp, Settings: r.Settings, StartsEmpty: r.StartsEmpty, Level: r.Level,
 	}
 	m = recode(w, m)
 	return state.RegisterNode{
-		Node: m.Node, Replicas: m.Replicas, AcceptedIncarnation: m.AcceptedIncarnation, AcceptedMapVersion: m.AcceptedMapVersion, LaterIncarnations: m.LaterIncarnations, Stateless: m.Stateless, MapStamp: m.MapStamp, Settings: m.Settings, StartsEmpty: m.StartsEmpty, LiveNodes: r.LiveNodes, SilentIncarnation: r.SilentIncarnation,
+		Node: m.Node, Replicas: m.Replicas, AcceptedIncarnation: m.AcceptedIncarnation, AcceptedMapVersion: m.AcceptedMapVersion, LaterIncarnations: m.LaterIncarnations, Stateless: m.Stateless, MapStamp: m.MapStamp, Settings: m.Settings, StartsEmpty: m.StartsEmpty, Level: m.Level, Trial: true, LiveNodes: r.LiveNodes, SilentIncarnation: r.SilentIncarnation,
 	}
 }
 
@@ -88,9 +93,9 @@ func (w *world) recodeRegistration(r state.RegisterNode) state.RegisterNode {
 // or a delta to the one that the node has.
 func (w *world) recodeMap(have, m *partition.Map, full bool) *partition.Map {
 	if have == nil || full {
-		return recode(w, protocol.MapSnapshot{Map: m}).Map
+		return recodeAt(w, m.Level, protocol.MapSnapshot{Map: m}).Map
 	}
-	d := recode(w, protocol.MapDelta{Delta: partition.NewDelta(have, m)}).Delta
+	d := recodeAt(w, m.Level, protocol.MapDelta{Delta: partition.NewDelta(have, m)}).Delta
 	next, err := have.Apply(d)
 	if err != nil {
 		w.fail("apply the delta from map version %d to %d: %v", have.Version, m.Version, err)

@@ -52,6 +52,7 @@ const (
 	kindSlowLearner
 	kindSlowNode
 	kindSettings
+	kindUpgrade
 	faultKinds
 )
 
@@ -118,6 +119,7 @@ var faultTable = [faultKinds]faultKind{
 	kindDrain:          {name: "drain", atNode: func(w *world, n *node) { w.drain(n, false) }},
 	kindRemove:         {name: "removal", atNode: func(w *world, n *node) { w.drain(n, true) }},
 	kindPauseMoves:     {name: "paused rebalancing", anywhere: (*world).pauseMoves},
+	kindUpgrade:        {name: "step of an upgrade", atNode: (*world).stepUpgrade},
 	kindWeight:         {name: "changed weight", atNode: (*world).changeWeight},
 	kindSettings:       {name: "changed replication factor or min-in-sync", anywhere: (*world).changeSettings},
 }

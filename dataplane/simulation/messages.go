@@ -24,7 +24,7 @@ func (p *process) send(e *replica.Envelope) {
 	w.coverage.countMessage(&m)
 	w.checkMessageRate()
 	index := p.n.index
-	body := wire.AppendMessage(nil, &m)
+	body := recordMessage(w, "message", m.Kind, wire.AppendMessage(nil, &m))
 	p.withBeaconFaults(&m, func() {
 		if d := w.nodes[to].learnerDelay(&m); d > 0 {
 			w.after(d, func() { w.net.send(index, to, p.delivery(body, l, to)) })
@@ -67,6 +67,9 @@ func (p *process) delivery(body []byte, l link, to int) func() {
 			}
 			q.newestPIDs[index] = pid
 			m := w.decodeMessage(body) // a duplicate must be a separate value
+			if !q.checkLevel(m.Level, "a message") {
+				return
+			}
 			q.shardFor(&m).input(func(g *replica.Shard, now replica.Time) { g.Step(now, from, &m) })
 		})
 	}

@@ -16,6 +16,7 @@ type node struct {
 	clock clock
 	disk  *disk
 	nodeDirectories
+	program partition.Level // the highest level of the installed program, which the next start runs
 
 	address   int      // the number of the address that the node runs at
 	process   *process // the latest process
@@ -43,14 +44,16 @@ type nodeDirectories struct {
 func (w *world) newNode(index int) *node {
 	return &node{
 		w: w, index: index, id: partition.NodeID(fmt.Sprintf("n%d", index+1)),
-		clock: w.newClock(), disk: w.newDisk(),
+		clock: w.newClock(), disk: w.newDisk(), program: w.drawProgram(),
 	}
 }
 
 // newSpare makes the machine that clones run on.
 func (w *world) newSpare() *node {
 	n := w.newNode(w.profile.nodes)
-	n.id = ""
+	if n.id = ""; w.profile.upgrades {
+		n.program = newProgram
+	}
 	return n
 }
 
@@ -63,6 +66,7 @@ func (n *node) start() {
 	n.up, n.paused, n.deferred = true, false, nil
 	n.pid++
 	n.startedAt = w.now
+	w.replaceIfTooOld(n.program, &n.program, n.disk.level)
 	n.maybeBackUp()
 	n.disk.incarnations.startNext(w.random.Uint64())
 	p := n.newProcess()

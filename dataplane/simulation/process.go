@@ -10,14 +10,15 @@ import (
 
 // process is one incarnation of a data node. A crash loses all state of the process.
 type process struct {
-	n          *node
-	self       replica.Peer
-	shards     []*shard
-	states     []*replicaState // each partition has a state, which is nil without a copy
-	views      []*replica.View // the published view of each partition
-	leases     []replica.Time  // the end of each view's lease, when it was last checked
-	links      []link          // the link to each machine
-	newestPIDs []uint64        // each machine's latest process that sent a message
+	n            *node
+	self         replica.Peer
+	highestLevel partition.Level
+	shards       []*shard
+	states       []*replicaState // each partition has a state, which is nil without a copy
+	views        []*replica.View // the published view of each partition
+	leases       []replica.Time  // the end of each view's lease, when it was last checked
+	links        []link          // the link to each machine
+	newestPIDs   []uint64        // each machine's latest process that sent a message
 	mapClient
 	registrationState
 
@@ -40,7 +41,7 @@ const tickInterval = 30 * time.Millisecond
 func (n *node) newProcess() *process {
 	w, starts := n.w, &n.disk.incarnations
 	p := &process{
-		n: n, self: replica.Peer{Node: n.id, Store: n.disk.store, Incarnation: starts.latest},
+		n: n, highestLevel: n.program, self: replica.Peer{Node: n.id, Store: n.disk.store, Incarnation: starts.latest},
 		states: make([]*replicaState, w.settings.Partitions), views: make([]*replica.View, w.settings.Partitions),
 		leases: make([]replica.Time, w.settings.Partitions),
 		links:  make([]link, len(w.nodes)), newestPIDs: make([]uint64, len(w.nodes)), mapClient: mapClient{mapCoordinator: noCoordinator},

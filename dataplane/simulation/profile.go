@@ -14,6 +14,7 @@ type profile struct {
 	nodes     int
 	keys      int
 	clockSkew bool // the nodes' clocks run at different rates
+	upgrades  bool // machines have old and new programs
 	networkProfile
 	processProfile
 	replicationProfile

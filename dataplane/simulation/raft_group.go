@@ -96,9 +96,13 @@ func (r *raftGroup) checkLeader(c *coordinator) {
 func (r *raftGroup) applyCommitted(e *logEntry) {
 	w := r.w
 	c := w.decodeCommand(e)
-	before := r.machine.Map()
-	result := r.machine.ApplyAt(uint64(len(r.log)), e.time, c)
+	before, upgrade, frozen := r.machine.Map(), r.machine.Upgrade(), r.machine.FrozenMap()
+	result, err := r.machine.ApplyEntry(e.term, uint64(len(r.log)), e.time, e.command)
+	if err != nil {
+		w.fail("apply %T: %v", c, err)
+	}
 	after := r.machine.Map()
+	w.checkClusterLevel(c, upgrade, frozen, before, after)
 	if w.trace.text {
 		w.logf("coordinators apply %T %s", c, describeResult(result))
 	}

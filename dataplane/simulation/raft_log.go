@@ -25,7 +25,7 @@ func (c *coordinator) propose(command state.Command, reply func(*state.Result)) 
 		reply(nil)
 		return
 	}
-	raw, err := state.Encode(command)
+	raw, err := state.EncodeAt(c.machine.Map().Level, command)
 	if err != nil {
 		w.fail("encode %T: %v", command, err)
 		return

@@ -162,7 +162,7 @@ func (w *world) checkCoordinatorsEqual() {
 			e := w.raft.log[c.applied]
 			c.applied++
 			if e.command != nil {
-				c.machine.ApplyAt(uint64(c.applied), e.time, w.decodeCommand(e))
+				_, _ = c.machine.ApplyEntry(e.term, uint64(c.applied), e.time, e.command) // applyCommitted has checked the entry
 			}
 		}
 		if !w.hasFailed() && snapshotHash(c.machine) != snapshotHash(w.raft.machine) {

@@ -81,10 +81,10 @@ func (p *process) register() {
 func (p *process) registration() state.RegisterNode {
 	r := state.RegisterNode{Node: partition.Node{
 		ID: p.n.id, Store: p.self.Store, IncarnationNumber: p.self.Incarnation.Number, IncarnationID: p.self.Incarnation.ID,
-		HTTPAddr: fmt.Sprintf("%s-%d:7070", p.n.id, p.n.address), PeerAddr: p.n.peerAddr(), Weight: 1,
-	}, AcceptedIncarnation: p.accepted, AcceptedMapVersion: p.acceptedVersion, LaterIncarnations: p.unaccepted}
+		HTTPAddr: fmt.Sprintf("%s-%d:7070", p.n.id, p.n.address), PeerAddr: p.n.peerAddr(), Weight: 1, HighestLevel: p.highestLevel,
+	}, Level: p.n.disk.level, AcceptedIncarnation: p.accepted, AcceptedMapVersion: p.acceptedVersion, LaterIncarnations: p.unaccepted}
 	if p.currentMap != nil {
-		r.MapStamp = p.currentMap.Stamp()
+		r.MapStamp, r.Level = p.currentMap.Stamp(), max(r.Level, p.currentMap.Level)
 	}
 	if !p.accepted.IsZero() {
 		r.Settings = p.n.disk.settings
@@ -141,7 +141,7 @@ func (p *process) closeMapStream(from int) {
 
 // receiveMap handles a map from the stream. It ignores a map that is not newer.
 func (p *process) receiveMap(m *partition.Map, full bool) {
-	if p.currentMap == nil || m.Version > p.currentMap.Version {
+	if (p.currentMap == nil || m.Version > p.currentMap.Version) && !p.refusesMap(m) {
 		p.adoptMap(p.n.w.recodeMap(p.currentMap, m, full))
 	}
 }
@@ -157,6 +157,7 @@ func (p *process) adoptMap(m *partition.Map) {
 		if p.n.originalDisk != nil {
 			p.n.w.fail("%s: incarnation %v is accepted, but its directory was restored from before incarnation %v", p.n.id, p.self.Incarnation, p.n.originalDisk.incarnations.latest)
 		}
+		p.n.disk.raiseLevel(m.Level)
 		p.n.disk.incarnations.acceptLatest(m.Version) // the disk syncs the incarnation before the replicas get the map
 	}
 	p.detectSuperseded(m)

@@ -234,7 +234,7 @@ func hashEntry(hash uint64, e *entry.Entry) uint64 {
 	if e.Refreshed {
 		results |= 2
 	}
-	t.mix(e.Sequence, uint64(e.Epoch), uint64(e.Kind), results, e.LowestOpen, uint64(e.LoggedAt), uint64(e.Expires))
+	t.mix(e.Sequence, uint64(e.Epoch), uint64(e.Kind)|uint64(e.Level)<<8, results, e.LowestOpen, uint64(e.LoggedAt), uint64(e.Expires))
 	t.mixBytes([]byte(e.Format))
 	t.mix(uint64(e.Request.Origin), e.Request.Incarnation, uint64(e.Request.IncarnationID), e.Request.Counter)
 	if i := e.Idempotency; i != nil {

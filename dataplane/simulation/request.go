@@ -169,7 +169,7 @@ func (q *request) send(d routing.Decision) {
 		q.endAttempt(a, func(now replica.Time) { q.routing.Failed(now, false) })
 		return
 	}
-	body := wire.AppendOperation(nil, &op, op.Deadline.Sub(p.now()))
+	body := recordMessage(w, "operation", op.Action, wire.AppendOperation(nil, &op, op.Deadline.Sub(p.now())))
 	other := w.nodes[a.to]
 	w.coverage[callsForwarded]++
 	arrive := func() {

@@ -13,6 +13,7 @@ type requirement struct {
 // requirements lists all conditions.
 var requirements = []requirement{
 	{[]int{kindDrain, kindRemove, kindPauseMoves, kindWeight, kindSettings}, func(p *profile) bool { return p.rebalancing }, "rebalancing"},
+	{[]int{kindUpgrade}, func(p *profile) bool { return p.upgrades }, "upgrades"},
 	{[]int{kindClockRate}, func(p *profile) bool { return p.clockSkew }, "clocks with different rates"},
 	{[]int{kindAllInSyncLost}, func(p *profile) bool { return p.unsafeRecovery }, "unsafe recoveries"},
 	{[]int{kindRestoredDirectory, kindClonedDirectory, kindDuplicateNode}, func(p *profile) bool { return !p.unsafeRecovery }, "no unsafe recoveries"},

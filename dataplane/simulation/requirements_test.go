@@ -41,6 +41,7 @@ func TestEveryFaultKindCanBeInjected(t *testing.T) {
 			w.profile.faultWeights[kind] = 1
 			w.profile.rebalancing, w.profile.clockSkew, w.profile.newLineages = true, true, true
 			w.profile.unsafeRecovery, w.profile.restoredCoordinators = kind == kindAllInSyncLost, kind == kindCoordinatorsRestored
+			w.profile.upgrades = true
 			w.startFaults = func() { w.injectFault(0) }
 		})
 		if r.Failure != "" || len(r.Faults) != 1 {

@@ -25,16 +25,18 @@ type Options struct {
 	Trace bool // Result.Trace gets the last events
 	// OnlyFaults has the numbers of the faults to inject. nil means all, empty means none.
 	OnlyFaults []int
+	Record     bool // Result.Recording gets logs and messages
 }
 
 // Result is the outcome of a schedule.
 type Result struct {
-	Seed     uint64
-	Failure  string   // the first failed check with its virtual time; Failure is empty if none failed
-	Hash     uint64   // the hash of all events, which is equal for two runs of a seed
-	Trace    []string // the last 20,000 events, oldest first, if Options.Trace is set
-	Coverage Coverage
-	Faults   []Fault // the injected faults, in order
+	Seed      uint64
+	Failure   string   // the first failed check with its virtual time; Failure is empty if none failed
+	Hash      uint64   // the hash of all events, which is equal for two runs of a seed
+	Trace     []string // the last 20,000 events, oldest first, if Options.Trace is set
+	Coverage  Coverage
+	Faults    []Fault    // the injected faults, in order
+	Recording *Recording // Recording is nil without Options.Record, and if the level has risen
 
 	onlyFaults []int
 }
@@ -70,7 +72,7 @@ func run(o Options, adjust func(w *world)) Result {
 	}
 	return Result{
 		Seed: o.Seed, Failure: w.failure, Hash: w.trace.hash, Trace: w.trace.recent(), Coverage: w.coverage,
-		Faults: w.injectedFaults, onlyFaults: o.OnlyFaults,
+		Faults: w.injectedFaults, Recording: w.finishRecording(), onlyFaults: o.OnlyFaults,
 	}
 }
 

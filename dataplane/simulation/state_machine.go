@@ -46,6 +46,7 @@ func (c *coordinator) apply() {
 			next.reply(&result)
 		}
 	}
+	c.checkOwnLevel()
 	if c.applied-c.snapshotIndex >= c.snapshotInterval {
 		c.snapshot, c.snapshotIndex = c.machine.Snapshot(), c.applied
 	}

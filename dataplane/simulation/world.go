@@ -41,9 +41,10 @@ type world struct {
 	// node. If interceptForward returns true, the test itself delivers the operation.
 	interceptForward func(q *request, arrive func()) bool
 
-	trace    trace
-	coverage Coverage
-	failure  string // the first failed check; see hasFailed
+	recording *Recording // recording is nil unless Options.Record is set
+	trace     trace
+	coverage  Coverage
+	failure   string // the first failed check; see hasFailed
 }
 
 // clients is the state of all clients.
@@ -80,6 +81,7 @@ type checkState struct {
 	removals      map[removal]int       // how often each replica was removed from an in-sync set
 	// mapNamesMissingProcess: the map names a process that does not exist in the schedule.
 	mapNamesMissingProcess bool
+	highestLevel           partition.Level // the highest level that the cluster has had, in any history
 
 	currentSecond    instant // the second of the latest message between replicas
 	sentBeforeSecond uint64  // messages before that second
@@ -90,6 +92,9 @@ func newWorld(o Options, adjust func(w *world)) *world {
 	w.callsByRequest, w.commands = map[entry.RequestID]*call{}, map[string]*adminCommand{}
 	w.removals, w.lostWrongHash = map[removal]int{}, map[partition.ID]bool{}
 	w.trace.text = o.Trace
+	if o.Record {
+		w.recording = &Recording{Messages: map[string][][]byte{}}
+	}
 	w.drawProfile()
 	w.startFaults = func() {
 		w.scheduleFaults()

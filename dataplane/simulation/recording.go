@@ -1,0 +1,54 @@
+package simulation
+
+import (
+	"fmt"
+
+	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/transport/access"
+)
+
+// Recording is what the processes of a schedule have written. A release keeps some, for later builds to read.
+type Recording struct {
+	Commands []RecordedCommand // the coordinators' committed log, without barriers
+	Logs     [][]*entry.Entry  // the committed log of each partition
+	// Messages has the first encodings of each kind. The key begins with "message", "operation", "answer" or
+	// "protocol".
+	Messages map[string][][]byte
+}
+
+// RecordedCommand is an entry of the coordinators' log.
+type RecordedCommand struct {
+	Term, Index uint64
+	Time        access.Time
+	Entry       []byte
+}
+
+// recordedPerKind limits the messages of one kind in a Recording.
+const recordedPerKind = 5
+
+// recordMessage keeps an encoded message, if the schedule is recorded. It returns the message.
+func recordMessage[K any](w *world, family string, kind K, body []byte) []byte {
+	if r := w.recording; r != nil {
+		if key := fmt.Sprint(family, " ", kind); len(r.Messages[key]) < recordedPerKind {
+			r.Messages[key] = append(r.Messages[key], body)
+		}
+	}
+	return body
+}
+
+// finishRecording adds the logs. It returns nil if the schedule is not recorded, or has had the trial level.
+func (w *world) finishRecording() *Recording {
+	r := w.recording
+	if r == nil || w.highestLevel != oldProgram {
+		return nil
+	}
+	for i, e := range w.raft.log {
+		if e.command != nil {
+			r.Commands = append(r.Commands, RecordedCommand{Term: e.term, Index: uint64(i + 1), Time: e.time, Entry: e.command})
+		}
+	}
+	for _, t := range w.truth {
+		r.Logs = append(r.Logs, t.log)
+	}
+	return r
+}
