@@ -63,6 +63,11 @@ var powerDefects = []defect{
 	{name: "store", lie: matches("store.json*")},
 }
 
+var upgradeDefects = []defect{
+	// A node closes the way back as soon as it runs the new program.
+	{name: "converts-at-start", edits: edit("dataplane/cluster.go", "RaiseLevel(m.Level)", "RaiseLevel(partition.HighestLevel())")},
+}
+
 var exampleDefects = []defect{
 	// No write is on the disk.
 	{name: "store-disk", noticedBy: "store", edits: edit(exampleSources+"store/disk.go",

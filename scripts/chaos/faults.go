@@ -46,16 +46,25 @@ const noLimit time.Duration = 0
 // anyKind stands for a trial that draws its kinds of faults.
 var anyKind = &kind{name: "random faults"}
 
+// probeNetwork replaces the value auto of the flag -network.
+func (c *faultsCommand) probeNetwork() error {
+	if c.Network != "auto" {
+		return nil
+	}
+	probe, err := network.New()
+	if err != nil {
+		c.Network = "none"
+		fmt.Printf("no link is cut or delayed: %v\n", err)
+		return nil
+	}
+	c.Network = "namespaces"
+	return probe.Close()
+}
+
 // Run runs one trial, or one for each kind of fault or defect that the flags name.
 func (c *faultsCommand) Run(ctx context.Context) error {
-	if c.Network == "auto" {
-		c.Network = "namespaces"
-		if probe, err := network.New(); err != nil {
-			c.Network = "none"
-			fmt.Printf("no link is cut or delayed: %v\n", err)
-		} else if err := probe.Close(); err != nil {
-			return err
-		}
+	if err := c.probeNetwork(); err != nil {
+		return err
 	}
 	if c.Sabotage != "" {
 		return c.runDefects(ctx, faultDefects, func(d *defect) trial {
@@ -185,7 +194,12 @@ func (t *faultsTest) injectUnderLoad(ctx context.Context) (err error) {
 			load.Go(func() error { return b.run(loading) })
 			defer func() { printHolds(ctx, t.cluster.Nodes) }()
 		}
-		err := t.repeat(ctx, t.flags.Duration, t.injectNext)
+		var err error
+		if t.only.isScript {
+			err = errors.Join(t.only.inject(t.nemesis, ctx, t.only.name), t.cluster.UnexpectedExit())
+		} else {
+			err = t.repeat(ctx, t.flags.Duration, t.injectNext)
+		}
 		for err == nil && ctx.Err() == nil && !b.hasFailed.Load() && b.made.Load() < int64(t.flags.Backups) {
 			err = t.repeat(ctx, 20*time.Second, t.injectNext)
 		}

@@ -20,6 +20,7 @@ type kind struct {
 	// isLong kinds are injected once, in a cluster of their own. Each checks a promise that the history
 	// does not show.
 	isLong    bool
+	isScript  bool                     // the kind is injected once, and injects other faults itself
 	configure func(o *cluster.Options) // nil: any cluster will do
 	outage    outageLimit
 	inject    injector

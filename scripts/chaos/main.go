@@ -19,6 +19,7 @@ func main() {
 		Faults    faultsCommand    `cmd:"" default:"withargs" help:"Inject random faults while clients read, write, list, transact and watch. The default."`
 		Powerloss powerLossCommand `cmd:"" help:"Cut the power of a cluster under load, and check that no acknowledged write is lost. Needs root."`
 		Examples  examplesCommand  `cmd:"" help:"Inject faults into the example programs of the cluster library, and check what they promise."`
+		Upgrade   upgradeCommand   `cmd:"" help:"Replace the programs of a cluster one after another, go back, and upgrade for good, under the load and checks of the command faults."`
 		Check     checkCommand     `cmd:"" help:"Check the history of an earlier run again."`
 	}{})
 }

@@ -90,6 +90,9 @@ func (w *Workload) newClient(number int, seed uint64) (*Client, error) {
 	return c, err
 }
 
+// KnowsAllNodes reports whether the client of RunClient with that number goes to another node after a failure.
+func KnowsAllNodes(number int) bool { return number%3 < 2 }
+
 // Close closes the client's connections.
 func (c *Client) Close() {
 	if c.clients == nil {

@@ -1,0 +1,289 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+	"github.com/holdfast-io/holdfast/scripts/internal/history"
+	"github.com/holdfast-io/holdfast/scripts/internal/overlay"
+	"github.com/holdfast-io/holdfast/scripts/internal/workload"
+)
+
+type upgradeCommand struct {
+	faultsCommand
+	Old    string `type:"existingfile" help:"The program that the cluster begins with; -binary is then the new one. Default: from -binary to a build with the tag nextlevel."`
+	Rounds int    `default:"1" help:"Rolling upgrades and ways back, before the upgrade that is finished."`
+	Faults bool   `help:"Inject random faults between the restarts, and end some processes with kill -9. Without this flag, no request may fail."`
+}
+
+// Run runs one trial, or one for each defect.
+func (c *upgradeCommand) Run(ctx context.Context) error {
+	if len(c.Only) > 0 || c.Sabotage != "" && c.Old != "" {
+		return errors.New("upgrade takes no -only, and no -sabotage together with -old")
+	}
+	if !c.Faults {
+		c.Network, c.Grey = "none", false
+	}
+	if err := c.probeNetwork(); err != nil {
+		return err
+	}
+	newTrial := func(d *defect) trial {
+		u := &upgrade{flags: c}
+		t := c.newTrial(&kind{name: "upgrade", isScript: true, inject: u.run})
+		prepare := t.prepare
+		t.prepare = func(n *nemesis, o *cluster.Options) (func(context.Context) error, error) {
+			if err := u.findPrograms(ctx, o, d); err != nil {
+				return nil, err
+			}
+			return prepare(n, o)
+		}
+		return t
+	}
+	if c.Sabotage != "" {
+		return c.runDefects(ctx, upgradeDefects, newTrial)
+	}
+	return c.runTrials(ctx, []trial{newTrial(&defect{})})
+}
+
+// program is a build of holdfast.
+type program struct {
+	name, path string
+	level      partition.Level // the highest one that it knows
+}
+
+// upgrade replaces the programs of a cluster under load.
+type upgrade struct {
+	*nemesis
+	flags    *upgradeCommand
+	old, new program
+}
+
+// findPrograms builds the new program if necessary, and makes the cluster begin with the old one.
+func (u *upgrade) findPrograms(ctx context.Context, o *cluster.Options, d *defect) (err error) {
+	if o.Binary == "" {
+		if o.Binary, err = cluster.Binary(); err != nil {
+			return err
+		}
+	}
+	u.old, u.new = program{name: "old", path: cmp.Or(u.flags.Old, o.Binary)}, program{name: "new", path: o.Binary}
+	if u.flags.Old == "" {
+		u.new.path = filepath.Join(o.Dir, "holdfast-next")
+		if err := overlay.Build(ctx, o.Dir, d.edits, "./cmd/holdfast", u.new.path, "-tags=nextlevel", fmt.Sprint("-race=", u.flags.Race)); err != nil {
+			return err
+		}
+	}
+	o.Binary = u.old.path
+	if err := errors.Join(u.old.readLevel(ctx), u.new.readLevel(ctx)); err != nil {
+		return err
+	}
+	if u.old.level > u.new.level {
+		return fmt.Errorf("the old program knows level %d, and the new one only %d: swap -old and -binary", u.old.level, u.new.level)
+	}
+	return nil
+}
+
+func (p *program) readLevel(ctx context.Context) error {
+	var version struct {
+		Level *partition.Level `json:"highest_level,string"`
+	}
+	out, err := exec.CommandContext(ctx, p.path, "version", "--json").Output()
+	if err == nil {
+		err = json.Unmarshal(out, &version)
+	}
+	if err != nil || version.Level == nil {
+		return errors.Join(fmt.Errorf("%s names no level: want holdfast 0.1.0 or later", p.path), err)
+	}
+	p.level = *version.Level
+	return nil
+}
+
+// run upgrades and goes back for each round. Then it upgrades for good, and checks that the way back is closed.
+func (u *upgrade) run(n *nemesis, ctx context.Context, _ string) error {
+	u.nemesis = n
+	for _, p := range append(slices.Repeat([]*program{&u.new, &u.old}, u.flags.Rounds), &u.new) {
+		if err := u.roll(ctx, p, u.old.level); err != nil {
+			return err
+		}
+	}
+	if err := await(ctx, u.cluster, "the upgrade is finished", u.finish); err != nil {
+		return err
+	}
+	u.log("upgrade finished: level %d", u.new.level)
+	if u.old.level < u.new.level {
+		if err := u.roll(ctx, &u.new, u.new.level); err != nil { // each process reads what it has written in the new forms
+			return err
+		}
+		if err := u.checkOldIsRefused(ctx); err != nil {
+			return err
+		}
+	}
+	if u.flags.Faults {
+		return nil
+	}
+	return checkNoRequestFailed(u.history.Operations(), u.flags.Clients)
+}
+
+func (u *upgrade) finish(ctx context.Context) error {
+	return u.cluster.Send(ctx, &cluster.AdminCommand{Path: "/v1/upgrade/finish"})
+}
+
+// roll restarts all members with a program, in random order. The cluster must keep a level.
+func (u *upgrade) roll(ctx context.Context, p *program, level partition.Level) error {
+	members := u.cluster.Members()
+	u.random.Shuffle(len(members), func(i, j int) { members[i], members[j] = members[j], members[i] })
+	for i, m := range members {
+		if u.flags.Faults && u.random.IntN(3) == 0 {
+			if err := (&faultsTest{flags: &u.flags.faultsCommand, nemesis: u.nemesis, only: anyKind}).injectNext(ctx); err != nil {
+				return err
+			}
+		}
+		if err := u.replace(ctx, m, p); err != nil {
+			return err
+		}
+		if p == &u.new && slices.ContainsFunc(members[i+1:], func(o *cluster.Member) bool { return o.Node }) && u.random.IntN(4) == 0 {
+			_ = u.finish(ctx) // a node is behind, so the command must not raise the level
+		}
+	}
+	if err := u.waitForRecovery(); err != nil {
+		return err
+	}
+	return await(ctx, u.cluster, "the coordinators know the levels", func(ctx context.Context) error {
+		var got mapjson.Cluster
+		if err := u.anyOf(u.cluster.Coordinators).Get(ctx, "/v1/cluster", &got); err != nil {
+			return err
+		}
+		switch pending := got.Upgrade; {
+		case got.Level > level:
+			return violation("the level has risen to %d while a node was behind", got.Level)
+		case got.Level < level, (pending != nil) != (p.level > level), pending != nil && (len(pending.Behind) > 0 || time.Until(pending.RisesAt) < 23*time.Hour):
+			return fmt.Errorf("all run the %s program: got level %d and %+v", p.name, got.Level, pending)
+		}
+		return nil
+	})
+}
+
+// replace restarts a member with a program, and waits until the next member may be stopped.
+func (u *upgrade) replace(ctx context.Context, m *cluster.Member, p *program) error {
+	if !u.linger(ctx, 500*time.Millisecond, time.Second) {
+		return ctx.Err()
+	}
+	u.install(m, p)
+	var err error
+	if kind := "restart with the " + p.name + " program"; u.flags.Faults && u.random.IntN(3) == 0 {
+		err = kill(func(*nemesis) []*cluster.Member { return []*cluster.Member{m} }, time.Second)(u.nemesis, ctx, kind)
+	} else {
+		err = u.restart(kind, m, 30*time.Second)
+	}
+	if err != nil {
+		return err
+	}
+	if err := u.awaitMember(ctx, m); err != nil {
+		return violation("%s does not come back with the %s program: %v", m.Name, p.name, err)
+	}
+	return nil
+}
+
+// install sets the program for the next start of a member.
+func (u *upgrade) install(m *cluster.Member, p *program) {
+	m.Args[slices.IndexFunc(m.Args, func(arg string) bool { return arg == u.old.path || arg == u.new.path })] = p.path
+}
+
+// awaitMember waits as holdfast wait-ready does. With faults, it does not wait for the replicas.
+func (u *upgrade) awaitMember(ctx context.Context, m *cluster.Member) error {
+	path := "/readyz"
+	if m.Node && !u.flags.Faults {
+		path = "/syncz"
+	}
+	return await(ctx, u.cluster, m.Name+" is ready", func(ctx context.Context) error { return m.Get(ctx, path, nil) })
+}
+
+// checkOldIsRefused starts the old program on the directories of a node and a coordinator, and as a new node.
+func (u *upgrade) checkOldIsRefused(ctx context.Context) error {
+	for _, m := range []*cluster.Member{u.anyNode(), u.anyOf(u.cluster.Coordinators)} {
+		ended := u.record("old program", m.Name+" is started with the old program")
+		m.End(30 * time.Second)
+		before, errBefore := hashFiles(m.Data)
+		err := u.wantRefusal(ctx, m)
+		after, errAfter := hashFiles(m.Data)
+		if before != after {
+			err = errors.Join(err, violation("the old program has changed the directory of %s", m.Name))
+		}
+		u.install(m, &u.new)
+		if err := errors.Join(errBefore, err, errAfter, m.Start(), u.awaitMember(ctx, m)); err != nil {
+			return err
+		}
+		ended()
+	}
+	newcomer, err := u.cluster.NewNode()
+	if err != nil {
+		return err
+	}
+	return u.wantRefusal(ctx, newcomer)
+}
+
+// wantRefusal starts a member with the old program. It must end, and say which version it needs.
+func (u *upgrade) wantRefusal(ctx context.Context, m *cluster.Member) error {
+	u.install(m, &u.old)
+	if err := m.Start(); err != nil {
+		return err
+	}
+	defer m.End(time.Second)
+	select {
+	case <-m.Exited():
+	case <-time.After(30 * time.Second):
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	if log := m.LogTail(3); m.ExitCode() <= 0 || !strings.Contains(log, fmt.Sprintf("level %d needs holdfast version", u.new.level)) {
+		return violation("the old program of %s is not refused: exit code %d, and the log ends with\n%s", m.Name, m.ExitCode(), log)
+	}
+	u.log("%s", m.LogTail(1))
+	return nil
+}
+
+// hashFiles returns a hash of the names and contents of all files below a directory.
+func hashFiles(dir string) (string, error) {
+	h := sha256.New()
+	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+		if err != nil || d.IsDir() {
+			return err
+		}
+		content, err := os.ReadFile(path)
+		fmt.Fprintf(h, "%s %x\n", path, sha256.Sum256(content))
+		return err
+	})
+	return string(h.Sum(nil)), err
+}
+
+// checkNoRequestFailed checks the requests of the clients that know all nodes. The others also ask nodes that are down.
+func checkNoRequestFailed(operations []history.Operation, clients int) error {
+	count := 0
+	for i := range operations {
+		o := &operations[i]
+		if o.Client > clients || !workload.KnowsAllNodes(o.Client) {
+			continue
+		}
+		if count++; o.Outcome != history.Applied && o.Outcome != history.ConditionFailed {
+			return violation("a request failed at %.1f s: %s: %s", o.Call.Seconds(), o.Key, o.Detail)
+		}
+	}
+	if count == 0 {
+		return inconclusive("no client knew all nodes")
+	}
+	fmt.Printf("none of the %d requests of the clients that know all nodes has failed\n", count)
+	return nil
+}
