@@ -18,7 +18,7 @@ ETCD_VERSION := $(shell sed -n 's|.*go.etcd.io/etcd/server/v3 \(v[^ ]*\).*|\1|p'
 ETCD_SERVER  := bin/tools/etcd-$(ETCD_VERSION)-$(shell go env GOVERSION)
 COMPARE      := go build -C .ci/compare -o ../../bin/tools/compare . && bin/tools/compare
 
-.PHONY: build dist install-test run test ci nightly soak fuzz-test process-test bench etcd growth recovery batches listing watches consoles memory elastic routing largevalues idle failover chaos examples powerloss simulate rules lint vulncheck fmt clean
+.PHONY: build dist release upgrade install-test run test ci nightly soak fuzz-test process-test bench etcd growth recovery batches listing watches consoles memory elastic routing largevalues idle failover chaos examples powerloss simulate rules lint vulncheck fmt clean
 
 build: ## bin/holdfast
 	@mkdir -p bin
@@ -26,6 +26,10 @@ build: ## bin/holdfast
 
 dist: ## bin/dist: archives, deb and rpm, SBOMs and checksums; the same bytes each time
 	@go run -C .ci/dist . -version '$(VERSION)'
+
+CHECKS ?= nightly
+release: ## check, write the golden files, date the changelog, commit, tag and build: make release VERSION=0.1.0
+	@scripts/release.sh '$(if $(filter command,$(origin VERSION)),$(VERSION))' $(CHECKS)
 
 run: build ## show a cluster of ten nodes at work: requests, a killed node, nodes that join; SECURE=1 adds certificates and tokens
 	@go run ./scripts/demo $(if $(SECURE),-secure)
@@ -103,6 +107,9 @@ failover: build ## kill and restart a server of the cluster library's example, a
 
 chaos: build ## inject faults into a cluster under load, and check the history; CHAOS=-grey adds disk faults (root), -race the race detector, -secure certificates
 	@go run ./scripts/chaos $(CHAOS)
+
+upgrade: build ## a rolling upgrade and the way back under load, from OLD=path/to/holdfast or to the next level; UPGRADE="-rounds 10 -faults"
+	@go run ./scripts/chaos upgrade $(if $(OLD),-old '$(OLD)') $(UPGRADE)
 
 examples: build ## inject faults into the example programs of the cluster library: make examples EXAMPLES="-only store"
 	@go run ./scripts/chaos examples $(EXAMPLES)

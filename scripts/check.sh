@@ -190,6 +190,7 @@ ci() {
     in_background source_checks run_stage 6 # real processes leave a third of the processors' time
   fi
   stage "process tests" scripts/test.sh process -skip '^Test(RollingRestartBehindHAProxy|FailuresAreReported)$' # make nightly has these
+  stage "golden files" go run ./scripts/golden check
   stage "examples" go run ./scripts/chaos examples -duration 4s
   if has "power losses" root; then
     stage "power losses" make powerloss LOSSES=2
@@ -223,6 +224,9 @@ nightly() {
   stage "chaos with certificates" chaos "${race_flags[@]}" -secure -duration 3m
   stage "backups" chaos -backups 200 -partitions 64 -large 0 -duration 2m
   stage "long faults" chaos -only long -clients 8 -lists 2 -watches 2
+  stage "golden files" go run ./scripts/golden check
+  stage "upgrade" make upgrade UPGRADE=-small
+  stage "upgrades with faults" make upgrade UPGRADE="-small -faults -rounds 2"
   stage "examples" go run ./scripts/chaos examples -duration 2m -longest 5s
   stage "power losses" make powerloss LOSSES=60
 }

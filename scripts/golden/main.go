@@ -1,0 +1,160 @@
+// Command golden writes the golden files of a release, and checks that this build reads those of all releases.
+// make release calls write, and make ci calls check. Each release has one archive in testdata, which never changes:
+// logs.go describes its logs and messages, and directories.go its data directories.
+package main
+
+import (
+	"archive/zip"
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/scripts/internal/cli"
+	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+	"github.com/holdfast-io/holdfast/scripts/internal/overlay"
+)
+
+// archives has the files of all releases. The path begins at the top of the repository.
+const archives = "scripts/golden/testdata"
+
+func main() {
+	cli.Main("Write and check the files that each release leaves for later builds. Run it at the top of the repository.", &struct {
+		Check checkCommand `cmd:"" default:"1" help:"Read the files of all releases with bin/holdfast. Also write new ones, and read them with a build of the next level."`
+		Write writeCommand `cmd:"" help:"Write the files of a release with bin/holdfast."`
+	}{})
+}
+
+type writeCommand struct {
+	Version string `arg:"" help:"The release, such as 0.1.0."`
+}
+
+// Run writes the archive of a release, and checks it.
+func (c *writeCommand) Run(ctx context.Context) error {
+	path, first := filepath.Join(archives, c.Version+".zip"), partition.LatestLevel.Mark().Release
+	if _, err := os.Stat(filepath.Join(archives, first+".zip")); err != nil && c.Version != first {
+		return fmt.Errorf("level %d says that it begins with version %s, which is not released: release that, or change the name in partition/level.go", partition.LatestLevel, first)
+	}
+	if _, err := os.Stat(path); err == nil {
+		return fmt.Errorf("%s exists, and the files of a release never change", path)
+	}
+	binary, err := cluster.Binary()
+	if err != nil {
+		return err
+	}
+	return cli.InDirectory("", false, func(dir string) error {
+		archive, err := writeArchive(ctx, binary, dir)
+		if err == nil {
+			err = checkArchive(ctx, binary, dir, archive)
+		}
+		if err != nil {
+			return err
+		}
+		fmt.Printf("%s: %d KiB\n", path, len(archive)>>10)
+		return errors.Join(os.MkdirAll(archives, 0o755), os.WriteFile(path, archive, 0o644))
+	})
+}
+
+type checkCommand struct{}
+
+// Run checks the archives of all releases, and one of this build.
+func (checkCommand) Run(ctx context.Context) error {
+	binary, errBinary := cluster.Binary()
+	paths, errPaths := filepath.Glob(filepath.Join(archives, "*.zip"))
+	if err := errors.Join(errBinary, errPaths); err != nil {
+		return err
+	}
+	return cli.InDirectory("", false, func(dir string) error {
+		for _, path := range paths {
+			archive, err := os.ReadFile(path)
+			if err == nil {
+				err = checkArchive(ctx, binary, dir, archive)
+			}
+			if err != nil {
+				return fmt.Errorf("%s: %w\nA change of a form or of an effect needs a new level: see docs/releases.md", path, err)
+			}
+			fmt.Println("this build reads", path)
+		}
+		next := filepath.Join(dir, "holdfast-next")
+		if err := overlay.Build(ctx, dir, nil, "./cmd/holdfast", next, "-tags=nextlevel"); err != nil {
+			return err
+		}
+		archive, err := writeArchive(ctx, binary, dir)
+		if err == nil {
+			err = checkArchive(ctx, next, dir, archive)
+		}
+		if err == nil {
+			fmt.Println("a build of the next level reads the files of this build")
+		}
+		return err
+	})
+}
+
+// The parts of an archive.
+const (
+	logsFile    = "logs.json"
+	answersFile = "answers.json"
+	dataDir     = "data"
+)
+
+// writeArchive returns the files of a program. It works below dir.
+func writeArchive(ctx context.Context, binary, dir string) ([]byte, error) {
+	dir, err := os.MkdirTemp(dir, "write-")
+	if err != nil {
+		return nil, err
+	}
+	content := filepath.Join(dir, "content")
+	answers, err := writeDirectories(ctx, cluster.Options{Binary: binary, Dir: dir, Data: filepath.Join(content, dataDir)})
+	if err != nil {
+		return nil, fmt.Errorf("write data directories: %w", err)
+	}
+	logs, err := recordLogs(schedules, dir)
+	if err != nil {
+		return nil, fmt.Errorf("record logs: %w", err)
+	}
+	if err := errors.Join(writeJSON(filepath.Join(content, answersFile), answers), writeJSON(filepath.Join(content, logsFile), logs)); err != nil {
+		return nil, err
+	}
+	var archive bytes.Buffer
+	w := zip.NewWriter(&archive)
+	err = errors.Join(w.AddFS(os.DirFS(content)), w.Close())
+	return archive.Bytes(), err
+}
+
+// checkArchive checks the logs with this program's packages, and the directories with a binary. It works below dir.
+func checkArchive(ctx context.Context, binary, dir string, archive []byte) error {
+	dir, errDir := os.MkdirTemp(dir, "check-")
+	r, errZip := zip.NewReader(bytes.NewReader(archive), int64(len(archive)))
+	if err := errors.Join(errDir, errZip); err != nil {
+		return err
+	}
+	var logs logs
+	var answers answers
+	if err := errors.Join(os.CopyFS(dir, r), readJSON(filepath.Join(dir, logsFile), &logs), readJSON(filepath.Join(dir, answersFile), &answers)); err != nil {
+		return err
+	}
+	if err := logs.check(dir); err != nil {
+		return err
+	}
+	return checkDirectories(ctx, cluster.Options{Binary: binary, Dir: dir, Data: filepath.Join(dir, dataDir)}, &answers)
+}
+
+func writeJSON(path string, v any) error {
+	b, err := json.Marshal(v)
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(path, b, 0o644)
+}
+
+func readJSON(path string, into any) error {
+	b, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(b, into)
+}

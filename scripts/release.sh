@@ -1,0 +1,50 @@
+#!/usr/bin/env bash
+# Makes a release: checks the commit, writes the golden files, dates the changelog, commits, tags, and builds bin/dist.
+# It pushes and publishes nothing. docs/releases.md has the steps around it.
+#
+#   scripts/release.sh VERSION [TARGET...]    the targets of make are the checks
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+
+fail() {
+  echo "make release: $*" >&2
+  exit 2
+}
+
+version=${1:-}
+version=${version#v}
+shift || true
+unset MAKEFLAGS VERSION # other targets take the version from git
+last=$(git tag --merged HEAD --list 'v*' --sort=-v:refname | sed -n 1p)
+
+[[ $version =~ ^(0|[1-9][0-9]*)(\.(0|[1-9][0-9]*)){2}$ ]] || fail "want a version such as VERSION=0.1.0"
+[[ -z "$(git tag --list "v$version")" ]] || fail "the tag v$version exists"
+[[ "$(printf '%s\n' "$last" "v$version" | sort -V | tail -1)" == "v$version" ]] || fail "$last is released: want a higher version"
+[[ -z "$(git status --porcelain)" ]] || fail "there are changes that are not committed"
+awk '/^## /{ inside = $2 == "[Unreleased]" } inside && /^- /{ found = 1 } END { exit !found }' CHANGELOG.md ||
+  fail "CHANGELOG.md lists nothing under [Unreleased]"
+(($# > 0)) || fail "want at least one check, such as CHECKS=nightly"
+
+work=$(mktemp -d)
+golden=scripts/golden/testdata/$version.zip
+[[ ! -e $golden ]] || fail "$golden exists, so this version was released"
+trap 'rm -rf "$work" "$golden"' EXIT
+
+make "$@"
+make build
+if [[ -n $last ]]; then
+  git archive "$last" | tar -x -C "$work"
+  go build -C "$work" -o holdfast ./cmd/holdfast
+  make upgrade OLD="$work/holdfast"
+fi
+go run ./scripts/golden check
+go run ./scripts/golden write "$version"
+[[ "$(git status --porcelain --untracked-files=all)" == "?? $golden" ]] || fail "files have changed during the checks"
+trap 'rm -rf "$work"' EXIT
+awk -v heading="## [$version] - $(date -u +%F)" '{ print } $0 == "## [Unreleased]" { print ""; print heading }' CHANGELOG.md >"$work/changelog"
+cp "$work/changelog" CHANGELOG.md
+git add CHANGELOG.md "$golden"
+git commit --quiet -m "release: $version"
+git tag -a "v$version" -m "Holdfast $version"
+make dist || fail "v$version is tagged, but not built: repeat make dist"
+echo "Holdfast $version is in bin/dist. To publish it: git push --follow-tags, and upload these files."
