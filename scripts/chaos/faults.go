@@ -200,7 +200,7 @@ func (t *faultsTest) injectUnderLoad(ctx context.Context) (err error) {
 		} else {
 			err = t.repeat(ctx, t.flags.Duration, t.injectNext)
 		}
-		for err == nil && ctx.Err() == nil && !b.hasFailed.Load() && b.made.Load() < int64(t.flags.Backups) {
+		for err == nil && ctx.Err() == nil && !t.only.isScript && !b.hasFailed.Load() && b.made.Load() < int64(t.flags.Backups) {
 			err = t.repeat(ctx, 20*time.Second, t.injectNext)
 		}
 		return err

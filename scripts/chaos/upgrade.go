@@ -143,6 +143,7 @@ func (u *upgrade) finish(ctx context.Context) error {
 
 // roll restarts all members with a program, in random order. The cluster must keep a level.
 func (u *upgrade) roll(ctx context.Context, p *program, level partition.Level) error {
+	u.log("all processes get the %s program", p.name)
 	members := u.cluster.Members()
 	u.random.Shuffle(len(members), func(i, j int) { members[i], members[j] = members[j], members[i] })
 	for i, m := range members {

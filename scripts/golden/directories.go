@@ -79,7 +79,7 @@ func withCluster(ctx context.Context, o cluster.Options, use func(ctx context.Co
 func writeDirectories(ctx context.Context, o cluster.Options) (*answers, error) {
 	var a answers
 	err := withCluster(ctx, o, func(ctx context.Context, c *cluster.Cluster) (err error) {
-		token := fmt.Sprintf(`{"id":%q,"role":"reader","secret_sha256":%q}`, tokenID, strings.Repeat("ab", 32))
+		token := fmt.Sprintf(`{"id":%q,"role":"viewer","secret_sha256":%q}`, tokenID, strings.Repeat("ab", 32))
 		if err := c.Send(ctx, &cluster.AdminCommand{Path: "/v1/tokens", Body: token}); err != nil {
 			return err
 		}

@@ -1,0 +1,85 @@
+package processtest
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/mapclient"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+	"github.com/holdfast-io/holdfast/scripts/internal/overlay"
+)
+
+// make upgrade tests restarts under load. This test has what the operator sees, and what happens after the day, which
+// takes a second here. The test itself is an old program that follows the map.
+func TestLevelRisesAndSurvivesRestore(t *testing.T) {
+	t.Parallel()
+	plainOnly(t)
+	if !isNightly() {
+		t.Skip("it compiles the program again; make nightly runs it")
+	}
+	dir, trial := t.TempDir(), partition.TrialLevel
+	next := filepath.Join(dir, "holdfast")
+	shortDay := []overlay.Edit{{File: "../../coordinator/state/levels.go", Old: "24 * time.Hour", New: "time.Second"}}
+	must(t, overlay.Build(t.Context(), dir, shortDay, "../../cmd/holdfast", next, "-tags=nextlevel"))
+	c := start(t, cluster.Options{Nodes: 1, Partitions: 4})
+	old, c3 := c.Options.Binary, c.Coordinators[2]
+	restart := func(binary string, members ...*cluster.Member) {
+		t.Helper()
+		killAll(t, members...)
+		for _, m := range members {
+			m.Args[0] = binary
+			must(t, m.Start())
+		}
+	}
+	waitForStatus := func(texts ...string) { t.Helper(); waitForExitCode(t, c.Nodes, 0, texts, "status") }
+	mustRun(t, c.Nodes, "put", "k", "v")
+	killAll(t, c.Coordinators...)
+	for _, m := range c.Coordinators {
+		must(t, os.CopyFS(m.Data+".backup", os.DirFS(m.Data)), m.Start())
+	}
+	follower := mapclient.New(t.Context(), mapclient.Config{IsFollower: true, Coordinators: []string{c3.Peer}}, nil)
+	follower.Start()
+	defer follower.Close(context.Background())
+
+	waitForExitCode(t, c.Nodes, 0, []string{"keeps level"}, "upgrade", "hold")
+	restart(next, c.Coordinators...)
+	waitForStatus("n1 is behind", "the way back stays open until `holdfast upgrade finish`")
+	waitForExitCode(t, c.Nodes, 3, []string{"unknown to n1"}, "upgrade", "finish")
+	restart(old, c.Coordinators...)
+	waitForExitCode(t, c.Nodes, 0, []string{"not held"}, "upgrade", "finish")
+	restart(next, c.Members()...)
+	waitForStatus(fmt.Sprintf(", level %d, ", trial))
+	mustRun(t, c.Nodes, "put", "k", "w")
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	must(t, follower.WaitFor(ctx, func(m *partition.Map) bool { return m.Level == trial }))
+
+	restore := func(m *cluster.Member, binary string) {
+		t.Helper()
+		m.End(time.Second)
+		m.Args[0] = binary
+		must(t, m.Wipe(), os.CopyFS(m.Data, os.DirFS(m.Data+".backup")))
+	}
+	restore(c3, old)
+	must(t, c3.Start())
+	waitForExit(t, c3, 1, `needs holdfast version "next"`)
+
+	for _, m := range c.Coordinators {
+		restore(m, next)
+		mustRun(t, nil, "coordinators", "mark-restored", "--data-dir", m.Data)
+	}
+	must(t, c.Start())
+	waitForExitCode(t, c.Coordinators, 0, []string{"recovered"}, "recover-map", "--yes")
+	waitForExitCode(t, c.Coordinators, 0, []string{"rebuilt"}, "events")
+	if events := mustRun(t, c.Coordinators, "events"); strings.Contains(events, "Raised") {
+		t.Errorf("the level has risen again, want it from the node:\n%s", events)
+	}
+	waitForStatus(fmt.Sprintf(", level %d, ", trial))
+	waitForExitCode(t, c.Nodes, 0, []string{"w"}, "get", "k")
+}
