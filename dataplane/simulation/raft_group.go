@@ -119,7 +119,7 @@ func (r *raftGroup) applyCommitted(e *logEntry) {
 	_, recovers := c.(state.RecoverMap)
 	if recovers {
 		w.recordMapRecovered(after)
-		w.checkRecoveredSettings(after)
+		w.checkRecoveredSettings(after, frozen.Reports)
 	}
 	w.trace.mix(uint64(w.now), after.Version)
 	if err := after.Validate(); err != nil {

@@ -86,9 +86,7 @@ func (p *process) registration() state.RegisterNode {
 	if p.currentMap != nil {
 		r.MapStamp, r.Level = p.currentMap.Stamp(), max(r.Level, p.currentMap.Level)
 	}
-	if !p.accepted.IsZero() {
-		r.Settings = p.n.disk.settings
-	}
+	r.Settings = p.n.disk.settings
 	for _, c := range p.reportedCopies {
 		r.Replicas = append(r.Replicas, partition.StoredReplica{Partition: c.partition, Epoch: c.epoch, Lineage: c.lineage, Configuration: c.configuration})
 	}

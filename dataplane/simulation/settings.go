@@ -48,11 +48,11 @@ func (w *world) checkMinInSyncChange(old, now *partition.Configuration, recovers
 	}
 }
 
-// checkRecoveredSettings checks that a recovered map does not undo a change that a node has stored.
-func (w *world) checkRecoveredSettings(m *partition.Map) {
-	for _, n := range w.nodes {
-		if known, ok := m.Node(n.id); ok && known.Store == n.disk.store && n.disk.settings.Revision > m.Settings.Revision {
-			w.fail("the recovered map has the settings %+v, but %s has %+v", m.Settings, n.id, n.disk.settings)
+// checkRecoveredSettings checks that a recovered map does not undo a change that a node has reported.
+func (w *world) checkRecoveredSettings(m *partition.Map, reports []state.RecoveryReport) {
+	for i := range reports {
+		if r := &reports[i]; r.Settings.Revision > m.Settings.Revision {
+			w.fail("the recovered map has the settings %+v, but %s has reported %+v", m.Settings, r.Node.ID, r.Settings)
 		}
 	}
 }
