@@ -49,8 +49,11 @@ func (c *ruleCheck) run() error {
 	var unnoticed []string
 	for _, r := range selected {
 		build, search := []string{"build", "./scripts/simulate"}, c.search
-		if slices.ContainsFunc(ownerRules, func(o rule) bool { return o.name == r.name }) {
-			build, search = []string{"test", "-c", "./coordinator/cluster/simulation"}, c.searchOwners
+		for test, rules := range libraryRules {
+			if slices.ContainsFunc(rules, func(o rule) bool { return o.name == r.name }) {
+				build = []string{"test", "-c", "./coordinator/cluster/simulation"}
+				search = func(program string) (uint64, bool) { return c.searchLibrary(program, test) }
+			}
 		}
 		if err := r.buildWithout(program, build); err != nil {
 			return fmt.Errorf("rule %q: %w", r.name, err)
@@ -112,11 +115,11 @@ func (c *ruleCheck) search(program string) (schedules uint64, isNoticed bool) {
 	return 1, errors.As(err, &exit) && exit.ExitCode() == 2 // a panic names no seed
 }
 
-// searchOwners is search for the simulation of the cluster library, which is a test.
-func (c *ruleCheck) searchOwners(program string) (schedules uint64, isNoticed bool) {
+// searchLibrary is search for the simulation of the cluster library, which is a test.
+func (c *ruleCheck) searchLibrary(program, name string) (schedules uint64, isNoticed bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Minute)
 	defer cancel()
-	test := exec.CommandContext(ctx, program, "-test.run", "^TestLeasesNeverOverlap$/^owners$")
+	test := exec.CommandContext(ctx, program, "-test.run", name)
 	test.Env = append(os.Environ(), fmt.Sprint("HOLDFAST_TEST_SCHEDULES=", c.maxSchedules))
 	out, _ := test.Output() // the test fails if a schedule notices
 	_, found, _ := strings.Cut(string(out), "found by schedule ")

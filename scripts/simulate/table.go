@@ -22,10 +22,13 @@ const (
 	routingDir   = "dataplane/routing/"
 	watchDir     = "dataplane/watch/"
 	stateDir     = "coordinator/state/"
+	libraryDir   = "coordinator/cluster/"
 	ownershipDir = "coordinator/ownership/"
 )
 
-func allRules() []rule { return slices.Concat(nodeRules, coordinatorRules, ownerRules) }
+func allRules() []rule {
+	return slices.Concat(nodeRules, coordinatorRules, ownerRules, libraryWriteRules)
+}
 
 // nodeRules has the rules of data nodes. Without one of them the cluster loses a write, returns an
 // old value, applies a write twice, or blocks a partition. The DESIGN.md beside each file explains them.

@@ -79,3 +79,19 @@ var ownerRules = []rule{
 	{"9 a new leader does not wait for leases that others have renewed", []edit{{ownershipDir + "lessor.go",
 		"at := max(l.leadsAt, l.renewed[o.Session.ID])", "at := l.renewed[o.Session.ID]"}}},
 }
+
+// libraryWriteRules has the rules of the cluster library's Write.
+var libraryWriteRules = []rule{
+	{"C10 a primary of the library uses the min-in-sync of an earlier epoch", []edit{
+		{libraryDir + "leadership.go", "type leadership struct {\n", "type leadership struct {\n	minInSync int\n"},
+		{libraryDir + "leadership.go", "	l.mu.changed = make(chan struct{})\n	l.mu.open", "	l.mu.changed, l.minInSync = make(chan struct{}), p.Configuration.MinInSync\n	l.mu.open"},
+		{libraryDir + "write.go", "case len(p.Configuration.Replicas) < p.Configuration.MinInSync:", "case len(p.Configuration.Replicas) < min(l.minInSync, p.Configuration.MinInSync):"},
+		{libraryDir + "write.go", "if len(p.Configuration.Replicas) < p.Configuration.MinInSync {", "if len(p.Configuration.Replicas) < min(l.minInSync, p.Configuration.MinInSync) {"},
+	}},
+}
+
+// libraryRules has the rules that the simulation of the cluster library checks, by the test that notices them.
+var libraryRules = map[string][]rule{
+	"^TestLeasesNeverOverlap$/^owners$":                ownerRules,
+	"^TestDropsLoseNoAcknowledgedWrite$/^with_stores$": libraryWriteRules,
+}
