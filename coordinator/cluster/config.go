@@ -108,7 +108,8 @@ type Config struct {
 	// ManagesReplication says that the program replicates its partitions itself: it
 	// proposes changes of the in-sync replicas with Propose, and does not call Write.
 	// Otherwise the client of a partition's primary proposes a learner once the learner's
-	// hooks have returned nil.
+	// hooks have returned nil. A program that replicates itself acknowledges no write with
+	// fewer in-sync replicas than the Configuration.MinInSync of the write's epoch.
 	ManagesReplication bool
 	// HookTimeout limits how long a hook, other than that of OnTakeover, runs without
 	// progress. Then its context ends, and the client calls the hook again after the last call has returned. The
