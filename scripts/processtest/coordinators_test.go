@@ -1,7 +1,6 @@
 package processtest
 
 import (
-	"strings"
 	"testing"
 	"time"
 
@@ -24,9 +23,7 @@ func exchangeCoordinators(t *testing.T, c *cluster.Cluster) {
 		waitUntil(t, time.Minute, name+" runs", func() error { return m.Get(t.Context(), "/startupz", nil) })
 		changeCoordinators(t, c, "add", name, m.Peer)
 	}
-	if out := mustRun(t, c.Nodes, "coordinators"); strings.Count(out, "127.0.0.1") != 2*5 || strings.Contains(out, "joining") {
-		t.Errorf("got %s, want five coordinators that vote", out)
-	}
+	waitForExitCode(t, c.Nodes, 0, []string{"c1", "c2", "c3", "c4", "c5"}, "coordinators")
 	moved := c.Member("c5")
 	must(t, moved.Kill(), c.Readdress(moved), moved.Start())
 	waitUntil(t, time.Minute, "c5 runs", func() error { return moved.Get(t.Context(), "/startupz", nil) })
