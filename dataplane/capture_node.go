@@ -2,6 +2,7 @@ package dataplane
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/capture"
@@ -11,8 +12,19 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// captureNode is the part of the node that backups use. The embedded backend has the methods Self and Map.
+// captureNode is the part of the node that backups use. The embedded backend has the method Self.
 type captureNode struct{ backend }
+
+// Map implements capture.Node. A node that needs other nodes and reaches none refuses, so that the caller uses
+// another node.
+func (n captureNode) Map() *partition.Map {
+	m := n.backend.Map()
+	if m == nil || slices.ContainsFunc(m.Nodes, func(other partition.Node) bool { return n.isConnected(other.ID) }) ||
+		!slices.ContainsFunc(m.Partitions, func(c partition.Configuration) bool { return c.Primary != "" && c.Primary != n.Self() }) {
+		return m
+	}
+	return nil
+}
 
 // Ask implements capture.Node. A hold must not wait behind snapshots.
 func (n captureNode) Ask(ctx context.Context, to partition.NodeID, request []byte, isUrgent bool, timeout time.Duration) ([]byte, error) {

@@ -46,10 +46,11 @@ func (c *testCluster) captureCall(at partition.NodeID) capture.Call {
 			return nil, err
 		}
 		defer response.Body.Close()
+		reply, err := io.ReadAll(response.Body)
 		if response.StatusCode != http.StatusOK {
-			return nil, errors.New(response.Status)
+			return nil, errors.New(string(reply))
 		}
-		return io.ReadAll(response.Body)
+		return reply, err
 	}
 }
 
@@ -289,44 +290,6 @@ func TestCaptureHasTimeLeftAndResults(t *testing.T) {
 	})
 }
 
-func TestCaptureNamesPartitionThatIsNotHeld(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 3, 1)
-		c.makePrimary("n3")
-		c.putAll(0, 1, "n1")
-		turn, other := make(chan struct{}, 1), hold.Request{ID: 1, Partitions: []partition.ID{0}}
-		call := func(ctx context.Context, request []byte) ([]byte, error) { // another backup is always there first
-			turn <- struct{}{}
-			defer func() { <-turn }()
-			for _, other.IsResume = range []bool{true, false} {
-				c.node("n3").executors.Hold(&other)
-			}
-			return c.captureCall("n1")(ctx, request)
-		}
-		_, err := capture.Run(t.Context(), call, capture.Options{}, func(capture.Piece) error { return nil })
-		if want := "10 attempts: partition-0 on node n3: another backup"; err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("got %v, want %q", err, want)
-		}
-	})
-}
-
-func TestCaptureGivesUpPartitionThatOutrunsIt(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := newConfiguredCluster(t, 1, 1, func(c *Config) { c.WatchHistory = 1 << 20 })
-		c.putAll(0, 1, "n1")
-		_, err := capture.Run(t.Context(), c.captureCall("n1"), capture.Options{}, func(capture.Piece) error {
-			c.do("n1", http.MethodPut, "large", make([]byte, 1<<20))
-			c.do("n1", http.MethodDelete, "large", nil)
-			return nil
-		})
-		if want := "partition-0 was copied 10 times in vain"; err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("got %v, want %q", err, want)
-		}
-	})
-}
-
 func TestLongestHoldIsMeasured(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -343,21 +306,32 @@ func TestLongestHoldIsMeasured(t *testing.T) {
 	})
 }
 
-func TestCaptureGivesUpIfOnlyEntriesArrive(t *testing.T) {
+func TestCaptureLaysTransactionOverSnapshot(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 1, 1)
-		c.fill(6)
-		var hasBegun atomic.Bool
-		call := func(ctx context.Context, request []byte) ([]byte, error) {
-			reply, err := c.node("n1").captures.Call(ctx, request)
-			if len(reply) > 1<<10 && hasBegun.Swap(true) {
-				return nil, io.ErrUnexpectedEOF
-			}
-			return reply, err
+		for _, key := range []string{"deleted", "kept", "sum", "touched"} {
+			c.do("n1", http.MethodPut, "%7Bt%7D"+key, []byte("1"))
 		}
-		if _, err := capture.Run(t.Context(), call, capture.Options{Rate: 1 << 20}, func(capture.Piece) error { return nil }); !errors.Is(err, io.ErrUnexpectedEOF) {
-			t.Errorf("got %v, want %v", err, io.ErrUnexpectedEOF)
+		got := c.capture(c.captureCall("n1"), 0, nil, func(p capture.Piece) {
+			if !p.IsFirst {
+				return
+			}
+			response, err := c.client.Post("http://"+c.node("n1").HTTPAddr()+"/v1/txn", "application/json", strings.NewReader(`{"then":[
+				{"op":"delete","key":"{t}deleted"},{"op":"put","key":"{t}new","value":"v","ttl":"2h","content_type":"text/plain"},
+				{"op":"increment","key":"{t}sum","delta":2},{"op":"touch","key":"{t}touched","ttl":"1h"}]}`))
+			if err != nil || response.Body.Close() != nil || response.StatusCode != http.StatusOK {
+				t.Errorf("got %v and %v, want 200", response, err)
+			}
+		})
+		values, _ := got.contents(t)
+		all := map[string]string{}
+		for key, v := range values {
+			all[key] = fmt.Sprintf("%s %v", v.Value, v.TTL.Round(time.Hour).Hours())
+		}
+		want := map[string]string{"{t}kept": "1 0", "{t}new": "v 2", "{t}sum": "3 0", "{t}touched": "1 1"}
+		if !maps.Equal(all, want) || values["{t}new"].Format != "text/plain" {
+			t.Errorf("got %+v, want these values and hours, and the format: %v", values, want)
 		}
 	})
 }

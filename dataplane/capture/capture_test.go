@@ -110,10 +110,10 @@ func TestStalledDiskIsFailureOfNode(t *testing.T) {
 	})
 }
 
-func TestRequestOfOtherClusterOrLevelIsRefused(t *testing.T) {
+func TestWrongRequestIsRefused(t *testing.T) {
 	t.Parallel()
 	newer := []byte("\x82\x09\x030.9\x01\x00\x00")
-	for _, q := range [][]byte{nil, newer, (&request{kind: kindLayout, cluster: "two"}).encode()} {
+	for _, q := range [][]byte{nil, newer, (&request{kind: kindLayout, cluster: "two"}).encode(), (&request{kind: kindHold}).encode()} {
 		if _, err := NewServer(&fakeNode{}).Call(t.Context(), q); !errors.Is(err, ErrRefused) {
 			t.Errorf("request %x: got %v, want %v", q, err, ErrRefused)
 		}

@@ -122,5 +122,9 @@ func (r *run) restart(c *partitionCopy, reason error) {
 	c.stage, c.continues, c.entries, c.misses, c.behindSince = unread, false, nil, 0, time.Time{}
 	c.retryAt = time.Now().Add(retryPause << min(c.restarts, 4))
 	r.chooseNext(c)
-	r.waiting, r.points = append(r.waiting, c), nil
+	if r.points = nil; isNodeError(reason) { // the wait behind other partitions would use up the patience
+		r.waiting = slices.Insert(r.waiting, 0, c)
+	} else { // a replica has answered
+		r.waiting, c.failingSince = append(r.waiting, c), time.Time{}
+	}
 }

@@ -35,7 +35,7 @@ type Node interface {
 const maxFollowBytes = 2 << 20
 
 var (
-	errNotReady = errors.New("the node has no partitions yet, or is fenced")
+	errNotReady = errors.New("the node has no partitions yet, is fenced, or reaches no other node")
 	errClosed   = errors.New("the node is closing")
 )
 
@@ -75,8 +75,10 @@ func (s *Server) Call(ctx context.Context, request []byte) ([]byte, error) {
 		return nil, errNotReady
 	case q.cluster != "" && q.cluster != m.ClusterID:
 		return nil, fmt.Errorf("%w: node %s belongs to cluster %s, and the backup began in cluster %s; name the nodes of one cluster", ErrRefused, s.node.Self(), m.ClusterID, q.cluster)
+	case q.kind == kindHold: // a caller could repeat it, or never resume
+		return nil, fmt.Errorf("%w: only nodes may hold primaries", ErrRefused)
 	case q.kind == kindInstant:
-		return s.findInstant(context.WithoutCancel(ctx), m).encode(), nil // the primaries resume also if the caller has left
+		return s.findInstant(context.WithoutCancel(ctx), m) // the primaries resume also if the caller has left
 	}
 	return s.ask(ctx, q, q.kind.timeout()), nil
 }
@@ -179,7 +181,9 @@ func (s *Server) follow(q *request) ([]byte, error) {
 }
 
 // findInstant makes one attempt, and returns the points of all partitions. It asks all nodes at the same time.
-func (s *Server) findInstant(ctx context.Context, m *partition.Map) *reply {
+// A failed attempt is an error of the call, so that another node makes the next one: this node's map may be old, or
+// one of its links broken.
+func (s *Server) findInstant(ctx context.Context, m *partition.Map) ([]byte, error) {
 	attempt, requests := hold.Begin(rand.Uint64(), m)
 	var (
 		mu     sync.Mutex // guards attempt
@@ -204,11 +208,11 @@ func (s *Server) findInstant(ctx context.Context, m *partition.Map) *reply {
 	asking.Wait()
 	points, err := attempt.Result()
 	if err != nil {
-		return failed(err)
+		return nil, err
 	}
 	r := &reply{answers: make([]hold.Answer, len(points))}
 	for i, p := range points {
 		r.answers[i] = hold.Answer{Result: replica.Held, Point: p}
 	}
-	return r
+	return r.encode(), nil
 }

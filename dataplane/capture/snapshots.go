@@ -11,8 +11,11 @@ import (
 )
 
 const (
-	// maxTransfers is how many snapshots Run reads at a time.
+	// maxTransfers is how many snapshots Run reads at a time, at most.
 	maxTransfers = 8
+	// minTransferRate is the share of the rate, in bytes per second, that each snapshot gets if Run reads several.
+	// While a snapshot is open, its file cannot reuse free space.
+	minTransferRate = 4 << 20
 	// burst is the time whose bytes Run may take at once, at its rate.
 	burst = 50 * time.Millisecond
 	// releaseTimeout limits the call that ends an unwanted snapshot. The node ends it later in any case.
@@ -41,15 +44,15 @@ type transfer struct {
 
 // requestPieces begins snapshots, and asks for their next pieces as far as the rate allows.
 func (r *run) requestPieces() {
-	now := time.Now()
-	for len(r.transfers) < maxTransfers && len(r.waiting) > 0 && !now.Before(r.waiting[0].retryAt) {
+	now, transfers, maxBytes := time.Now(), maxTransfers, maxPieceBytes
+	if r.Rate > 0 {
+		transfers = int(min(maxTransfers, max(1, r.Rate/minTransferRate)))
+		maxBytes = int(min(maxPieceBytes, float64(r.Rate)*burst.Seconds()))
+	}
+	for len(r.transfers) < transfers && len(r.waiting) > 0 && !now.Before(r.waiting[0].retryAt) {
 		c := r.waiting[0]
 		r.choose(c) // its node may have failed meanwhile
 		r.waiting, r.transfers = r.waiting[1:], append(r.transfers, &transfer{copy: c, source: c.source, session: rand.Uint64()})
-	}
-	maxBytes := maxPieceBytes
-	if r.Rate > 0 {
-		maxBytes = int(min(maxPieceBytes, float64(r.Rate)*burst.Seconds()))
 	}
 	for _, t := range r.transfers {
 		if t.isAsked || now.Before(t.retryAt) || now.Before(r.paidUntil) {

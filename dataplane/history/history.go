@@ -18,7 +18,7 @@ import (
 // oldest entries are dropped first. It is safe for concurrent use.
 type Log struct {
 	limit   int64       // the most bytes that are kept
-	watched atomic.Bool // the cluster has had a watch, so all of limit is used
+	watched atomic.Bool // the cluster has had a watch or a backup, so all of limit is used
 
 	mu      sync.Mutex
 	bytes   int64
