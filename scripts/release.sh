@@ -35,7 +35,7 @@ make build
 if [[ -n $last ]]; then
   git archive "$last" | tar -x -C "$work"
   go build -C "$work" -o holdfast ./cmd/holdfast
-  make upgrade OLD="$work/holdfast"
+  make upgrade OLD="$work/holdfast" UPGRADE="-small -backups 1 ${UPGRADE:-}"
 fi
 go run ./scripts/golden check
 go run ./scripts/golden write "$version"

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -74,7 +75,7 @@ func withCluster(ctx context.Context, o cluster.Options, use func(ctx context.Co
 	return errors.Join(use(ctx, c), c.UnexpectedExit())
 }
 
-// writeDirectories leaves the directories of a cluster in o.Data. They have rights, and values, expiries and remembered
+// writeDirectories leaves the directories and a backup of a cluster in o.Data. They have rights, and values, expiries and remembered
 // results both in the log and in the files of partitions.
 func writeDirectories(ctx context.Context, o cluster.Options) (*answers, error) {
 	var a answers
@@ -93,6 +94,9 @@ func writeDirectories(ctx context.Context, o cluster.Options) (*answers, error) 
 					return err
 				}
 			}
+		}
+		if err := backUp(ctx, c, "create", "--server", c.Nodes[0].HTTP); err != nil {
+			return err
 		}
 		a.Cursor, err = watch(ctx, c.Nodes[0])
 		return err
@@ -178,8 +182,18 @@ func checkDirectories(ctx context.Context, o cluster.Options, a *answers) error 
 			return errors.Join(fmt.Errorf("the coordinator lacks the token: %+v", r), err)
 		}
 		_, err := (&exchange{Method: http.MethodPut, Path: "/v1/kv/new", Body: "v"}).send(ctx, node)
-		return err
+		return errors.Join(err, backUp(ctx, c, "verify"))
 	})
+}
+
+// backUp runs a command of holdfast backup for the backups beside the data directories.
+func backUp(ctx context.Context, c *cluster.Cluster, command string, flags ...string) error {
+	cmd := exec.CommandContext(ctx, c.Options.Binary, append([]string{"backup", command, filepath.Join(c.Options.Data, "backups")}, flags...)...)
+	cmd.Env = append(os.Environ(), "HOLDFAST_CERTS_DIR="+c.ClientCerts)
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return fmt.Errorf("holdfast backup %s: %w: %s", command, err, out)
+	}
+	return nil
 }
 
 // checkStoredRights decodes the node's access table. A running node would get another one from the coordinator.
