@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -123,7 +124,7 @@ func (b *backups) run(ctx context.Context) (err error) {
 
 // create returns the command that makes a backup. It begins at a random node.
 func (b *backups) create(ctx context.Context, dir, name string) *exec.Cmd {
-	cmd := exec.CommandContext(ctx, b.cluster.Options.Binary, "backup", "create", dir, "--name", name, "--rate", "1GiB")
+	cmd := exec.CommandContext(ctx, cmp.Or(b.newBinary, b.cluster.Options.Binary), "backup", "create", dir, "--name", name, "--rate", "1GiB")
 	for _, i := range b.random.Perm(len(b.nodes)) {
 		cmd.Args = append(cmd.Args, "--server", b.nodes[i].HTTP)
 	}

@@ -41,7 +41,8 @@ type nemesis struct {
 
 	awaitRecovery func(context.Context) error // the function returns when the cluster has recovered from all faults
 	longestPause  time.Duration
-	isEphemeral   bool // the coordinators remove absent nodes, which then end
+	newBinary     string // the program for commands, if the cluster begins with an older one
+	isEphemeral   bool   // the coordinators remove absent nodes, which then end
 	power         powerLosses
 
 	mu          sync.Mutex // two faults may be injected at the same time

@@ -23,6 +23,9 @@ import (
 	"github.com/holdfast-io/holdfast/scripts/internal/workload"
 )
 
+// This program reads the backups that a cluster of the trial level makes.
+func init() { partition.EnableTrialLevel() }
+
 type upgradeCommand struct {
 	faultsCommand
 	Old    string `type:"existingfile" help:"The program that the cluster begins with; -binary is then the new one. Default: from -binary to a build with the tag nextlevel."`
@@ -49,6 +52,7 @@ func (c *upgradeCommand) Run(ctx context.Context) error {
 			if err := u.findPrograms(ctx, o, d); err != nil {
 				return nil, err
 			}
+			n.newBinary = u.new.path
 			return prepare(n, o)
 		}
 		return t
