@@ -36,8 +36,11 @@ var faultDefects = []defect{
 		"return v != nil && now < v.GrantUntil()", "return v != nil && v.GrantUntil() != 0")},
 	{name: "data-race", noticedBy: "kill everything", isRace: true, edits: edit("cmd/holdfast/node.go",
 		"	config := dataplane.Config{\n", "	go func() { c.Zone = \"\" }()\n	config := dataplane.Config{\n")},
-	{name: "no-hold", noticedBy: "restart node", backups: 300, edits: edit("dataplane/replica/commit.go",
-		"case r.isHeld():", "case r.isHeld() && false:")},
+	// The fault shows only if a whole write fits between the answers of two nodes, so one node is slow.
+	{name: "no-hold", noticedBy: "restart node", backups: 50, edits: append(
+		edit("dataplane/replica/commit.go", "case r.isHeld():", "case r.isHeld() && false:"),
+		edit("dataplane/capture_node.go", "return n.executors.Hold(q)",
+			`if n.cfg.NodeID == "n2" { <-time.After(100 * time.Millisecond) }; return n.executors.Hold(q)`)...)},
 	{name: "long-pause", noticedBy: "stale requests", edits: edit("transport/httpguard/pause.go",
 		"maxPause = 10 * time.Second", "maxPause = time.Hour")},
 	{name: "any-directory", noticedBy: "returning directory", edits: edit("coordinator/internal/raftgroup/raft_stream.go",
