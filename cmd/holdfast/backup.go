@@ -91,7 +91,6 @@ func (c *backupCreateCommand) Run(ctx context.Context, t *terminal, server *clie
 // httpSource is a cluster that the command reaches over HTTP.
 type httpSource struct {
 	flags   serverFlags // has only servers that are nodes
-	client  *client.Client
 	servers []string
 	current atomic.Int64 // calls go to this one of the servers, until a call fails
 }
@@ -110,7 +109,7 @@ func newHTTPSource(ctx context.Context, f serverFlags, c *client.Client) (*httpS
 		}
 	}
 	servers, err := f.urls(ctx)
-	return &httpSource{flags: f, client: c, servers: servers}, err
+	return &httpSource{flags: f, servers: servers}, err
 }
 
 // describeAttempts is how often Describe asks the servers. A short outage must not end a long backup.

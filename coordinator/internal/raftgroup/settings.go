@@ -113,7 +113,7 @@ func (d *directory) checkSettings(m memberRecord) error {
 func compareSettings(given, stored partition.Settings, application, storedApplication string) error {
 	var errs []error
 	if given.Partitions != 0 && given.Partitions != stored.Partitions {
-		errs = append(errs, fmt.Errorf("partitions is %d, but the cluster was created with %d", given.Partitions, stored.Partitions))
+		errs = append(errs, fmt.Errorf("partitions is %d, but the cluster was created with %d; for another number, restore a backup into a new cluster", given.Partitions, stored.Partitions))
 	}
 	if given.Ephemeral && !stored.Ephemeral {
 		errs = append(errs, errors.New("ephemeral is set, but the cluster was created without it"))
