@@ -125,6 +125,14 @@ func (s *flushStep) endAfter(f *File, entries []*entry.Entry) (err error) {
 	return nil
 }
 
+// bbolt reads the pages that are not in the page cache one after the other, and each read blocks one of Go's
+// processors. So a step that changes a key for each readWholePerKey bytes of the file has the whole file read
+// ahead. The log's fsyncs would wait too long behind more than maxReadWhole bytes.
+const (
+	readWholePerKey = 32 << 10
+	maxReadWhole    = 32 << 20
+)
+
 // put writes everything in the step, and the meta record.
 func (s *flushStep) put(w *bucketWriter) (err error) {
 	data, err := w.ensureBucket(dataKind)
@@ -135,6 +143,8 @@ func (s *flushStep) put(w *bucketWriter) (err error) {
 	slices.SortFunc(sorted, func(a, b *entry.Entry) int { return bytes.Compare(a.Key, b.Key) })
 	if isMostlyAppended(data, sorted) {
 		data.FillPercent = sortedFillPercent
+	} else if size := w.tx.Size(); size <= min(maxReadWhole, int64(len(sorted))*readWholePerKey) {
+		_ = willNeed(w.tx, 0, size) // the request is only a hint
 	}
 	for _, e := range sorted {
 		if err := putEntry(w, e); err != nil {
