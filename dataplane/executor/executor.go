@@ -270,11 +270,11 @@ func (e *Executor) handleOutput() {
 		e.outbox.add(s.number, s.output.Messages)
 	}
 	e.outbox.flush()
-	t := replica.NoTime // the clock is read once, after the steps that produced the answers (Answer.CheckLease)
+	t := replica.NoTime // the clock is read at most once, after the steps that produced the answers (Answer.CheckLease)
 	for _, s := range e.touched {
 		s.touched = false
 		for i := range s.output.Answers {
-			if t == replica.NoTime {
+			if t == replica.NoTime && s.output.Answers[i].Leased {
 				t = e.Now()
 			}
 			e.answer(t, &s.output.Answers[i])
