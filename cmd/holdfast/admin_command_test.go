@@ -67,8 +67,7 @@ func newFakeCoordinator(t *testing.T, nodes string, responses ...response) *fake
 		s.operations = append(s.operations, operation)
 		s.mu.Unlock()
 		if now.hang {
-			<-r.Context().Done()
-			return
+			memhttp.Hang(w, r)
 		}
 		if !now.notCoordinator {
 			w.Header().Set("Holdfast-Operation-Id", operation)

@@ -30,7 +30,7 @@ func TestStuckProcessesDelayDebugOnce(t *testing.T) {
 				w.Header().Set(nodeHeader, fmt.Sprint("n", i))
 				switch {
 				case i < 40, i == 40 && r.URL.Path != "/v1/cluster":
-					<-r.Context().Done()
+					memhttp.Hang(w, r)
 				case r.URL.Path == "/v1/status":
 					views.Add(1)
 				case r.URL.Path == "/v1/nodes":

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
 
 // The caller's context ends an operation at once, whatever the operation waits for.
@@ -24,10 +25,7 @@ func TestContextErrorIsReported(t *testing.T) {
 			w.Header().Set("Retry-After", "5")
 			problem(429, "overloaded")(w, r)
 		},
-		"no answer": func(_ http.ResponseWriter, r *http.Request) {
-			io.Copy(io.Discard, r.Body) // net/http watches the connection only after the body
-			<-r.Context().Done()
-		},
+		"no answer": memhttp.Hang,
 		"truncated answer": func(w http.ResponseWriter, r *http.Request) {
 			io.Copy(io.Discard, r.Body)
 			w.Header().Set("Content-Length", "1000")

@@ -198,8 +198,8 @@ func TestHangingServerIsAvoided(t *testing.T) {
 			var isBack atomic.Bool
 			node := newFakeNode()
 			hanging, asked := serve(t, func(w http.ResponseWriter, r *http.Request) {
-				if _, _ = io.Copy(io.Discard, r.Body); !isBack.Load() {
-					<-r.Context().Done()
+				if !isBack.Load() {
+					memhttp.Hang(w, r)
 				}
 				succeed(w, r)
 			})

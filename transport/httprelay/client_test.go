@@ -77,7 +77,7 @@ func TestClientWithoutTLS(t *testing.T) {
 		server := memhttp.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Holdfast-Node", "n1")
 			if r.URL.Path == "/stuck" {
-				<-r.Context().Done()
+				memhttp.Hang(w, r)
 			}
 		}))
 		defer server.Close()

@@ -192,11 +192,11 @@ func TestDeadAndStuckServersAreSkipped(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newTestCluster(t)
 		dead, stuck, notReady := Server{certs.Node, "n1", memhttp.FreeAddr()}, c.start(certs.Node, "n2"), c.start(certs.Node, "n3")
-		stuck.handle("/", httpaccess.Public, func(_ http.ResponseWriter, r *http.Request) {
+		stuck.handle("/", httpaccess.Public, func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path != "/readyz" {
 				t.Errorf("the stuck server has got %s, and could apply it later", r.URL)
 			}
-			<-r.Context().Done()
+			memhttp.Hang(w, r)
 		})
 		notReady.handle("/", httpaccess.Public, func(w http.ResponseWriter, _ *http.Request) {
 			http.Error(w, `{"code":"not-ready","detail":"its reason"}`, http.StatusServiceUnavailable)
@@ -231,7 +231,7 @@ func TestLostResponseIsOutcomeUnknown(t *testing.T) {
 	t.Parallel()
 	for name, handler := range map[string]http.HandlerFunc{
 		"dies":     func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) },
-		"is stuck": func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() },
+		"is stuck": memhttp.Hang,
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -341,7 +341,7 @@ func TestRelayIsBounded(t *testing.T) {
 				}
 			}
 			if endless.Load() {
-				<-r.Context().Done()
+				memhttp.Hang(w, r)
 			}
 		})
 		c1, b := c.start(certs.Coordinator, "c1"), c.newBrowser("anna")

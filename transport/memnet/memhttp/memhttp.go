@@ -8,6 +8,7 @@ package memhttp
 import (
 	"context"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"net/http/httptest"
@@ -78,4 +79,12 @@ func NewClient() *http.Client {
 		Transport: &http.Transport{DialContext: Dial, DisableKeepAlives: true}, Timeout: time.Minute,
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
+}
+
+// Hang is the handler of a server that never responds. A handler that only waits for its request's context
+// responds with 200 afterwards, and a client that is just giving up may still read that.
+func Hang(_ http.ResponseWriter, r *http.Request) {
+	_, _ = io.Copy(io.Discard, r.Body) // net/http watches the connection only after the body
+	<-r.Context().Done()
+	panic(http.ErrAbortHandler)
 }
