@@ -27,7 +27,7 @@ var (
 	badParameter        = &problem{400, "bad-parameter", "the query is not valid; use timeout, consistency and ttl", false}
 	badDelimiter        = &problem{400, "bad-delimiter", "the delimiter is not valid; use 1 to 64 bytes", false}
 	badLimit            = &problem{400, "bad-limit", "the limit is not valid; use 1 to 10000", false}
-	badCursor           = &problem{400, "bad-cursor", "the cursor does not belong to a watch of this key or prefix; leave it out to begin again", false}
+	badCursor           = &problem{400, "bad-cursor", "this is not the cursor of a watch; leave it out to begin again", false}
 	badOperation        = &problem{400, "bad-operation", "an operation is not valid. Nothing was applied", false}
 	tooManyOperations   = &problem{400, "too-many-operations", "the request has too many operations; a batch may have 1000, and each list of a transaction 128. Nothing was applied", false}
 	duplicateKey        = &problem{400, "duplicate-key", "two operations have the same key. Nothing was applied", false}

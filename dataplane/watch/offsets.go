@@ -33,10 +33,13 @@ type Cursor struct {
 }
 
 // ErrBadCursor is wrapped by the errors of ParseCursor.
-var ErrBadCursor = errors.New("not a cursor of this kind of watch")
+var ErrBadCursor = errors.New("not a cursor")
 
-// cursorVersion begins each cursor.
-const cursorVersion = 1
+// A cursor begins with cursorVersion. Later levels may use the versions up to maxCursorVersion.
+const (
+	cursorVersion    = 1
+	maxCursorVersion = 15
+)
 
 // Cursor returns the text form: base64 (RFC 4648, URL alphabet, no padding) of a version (1 byte), the hash
 // of the lineages (8 bytes), and the sequences as varints.
@@ -63,22 +66,29 @@ func (p *Offsets) lineages() uint64 {
 	return h.Sum64()
 }
 
-// ParseCursor parses the text form of offsets of that many partitions.
+// ParseCursor parses the text form of offsets of that many partitions. A client may bring a cursor from the
+// cluster of a backup, with another number of partitions or of a later level. Such a cursor leads to a resync.
 func ParseCursor(text string, partitions int) (*Cursor, error) {
 	b, err := base64.RawURLEncoding.Strict().DecodeString(text)
-	if err != nil || len(b) < 9 || b[0] != cursorVersion {
+	if err != nil || len(b) < 9 || b[0] < cursorVersion || b[0] > maxCursorVersion {
 		return nil, ErrBadCursor
+	}
+	if b[0] != cursorVersion {
+		return &Cursor{}, nil
 	}
 	c := &Cursor{lineages: binary.LittleEndian.Uint64(b[1:]), sequences: make([]uint64, 0, min(partitions, len(b)))}
 	for b = b[9:]; len(b) > 0; {
 		sequence, n := binary.Uvarint(b)
-		if n <= 0 || n > 1 && b[n-1] == 0 || len(c.sequences) == partitions {
+		if n <= 0 || n > 1 && b[n-1] == 0 {
 			return nil, ErrBadCursor
+		}
+		if len(c.sequences) == partitions {
+			return &Cursor{}, nil
 		}
 		c.sequences, b = append(c.sequences, sequence), b[n:]
 	}
 	if len(c.sequences) != partitions {
-		return nil, ErrBadCursor
+		return &Cursor{}, nil
 	}
 	return c, nil
 }
@@ -86,7 +96,7 @@ func ParseCursor(text string, partitions int) (*Cursor, error) {
 // resolve returns the offsets of a cursor, or false if a partition has another lineage now: the watch
 // has seen another history of that partition.
 func (c *Cursor) resolve(now *Offsets) (*Offsets, bool) {
-	if c.lineages != now.lineages() {
+	if len(c.sequences) != len(now.List) || c.lineages != now.lineages() {
 		return nil, false
 	}
 	p := &Offsets{First: now.First, List: make([]Offset, len(now.List))}

@@ -96,6 +96,24 @@ func TestMissingChangesMakeWatchBeginAgain(t *testing.T) {
 	})
 }
 
+// After a restore, clients bring cursors of a cluster with other partitions, or with a later level.
+func TestCursorOfAnotherClusterLeadsToResync(t *testing.T) {
+	run(t, func(t *testing.T, w *world) {
+		for _, text := range []string{
+			(&Offsets{List: make([]Offset, partitions/2)}).Cursor(),
+			(&Offsets{List: make([]Offset, partitions*2)}).Cursor(),
+			"Av______________", // version 2
+		} {
+			c, err := ParseCursor(text, partitions)
+			if err != nil {
+				t.Fatalf("%s: %v", text, err)
+			}
+			resumed, _ := w.watch(Request{Cursor: c})
+			w.want(resumed, "resync | synced")
+		}
+	})
+}
+
 // A cursor may be ahead of this node, but not of all replicas.
 func TestCursorAheadOfHub(t *testing.T) {
 	run(t, func(t *testing.T, w *world) {
@@ -279,7 +297,7 @@ func FuzzParseCursor(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string, partitions int) {
 		partitions = min(max(partitions, 0), 1<<14) // as in a map
 		c, err := ParseCursor(text, partitions)
-		if err == nil && len(c.sequences) != partitions {
+		if err == nil && len(c.sequences) > 0 && len(c.sequences) != partitions {
 			t.Fatalf("got %d offsets, want %d", len(c.sequences), partitions)
 		}
 	})
