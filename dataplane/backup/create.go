@@ -156,7 +156,7 @@ func (c *creation) checkNameIsFree(ctx context.Context) (map[string]File, error)
 func (c *creation) continueNewest(ctx context.Context, files map[string]File, clusterID string) (*capture.Result, error) {
 	var base *Manifest
 	for _, name := range backupNames(files) {
-		if m, err := c.open(ctx, files, name); err == nil && m.ClusterID == clusterID {
+		if m, err := c.open(ctx, files, name); err == nil && m.ClusterID == clusterID && m.Check() == nil {
 			base = m
 			break
 		}

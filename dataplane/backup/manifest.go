@@ -33,6 +33,13 @@ type Summary struct {
 	NewBytes            int64     `json:"new_bytes"` // the size of the blocks that no earlier backup had
 }
 
+// outline is the part of a manifest whose form and meaning no level changes. So a cluster that has gone back to
+// an older version still lists the later backups, and deletes its own beside them.
+type outline struct {
+	Summary
+	Objects []Object `json:"objects"`
+}
+
 // Manifest describes a complete backup.
 type Manifest struct {
 	Summary
@@ -94,25 +101,29 @@ func (m *Manifest) encode() ([]byte, error) {
 	return out.Bytes(), err
 }
 
-// decodeManifest reads the level first, because a later level may change all other fields.
+// decodeManifest reads the level first. Of a manifest of a later level, it returns only the outline: the caller
+// must check the level before it uses more.
 func decodeManifest(data []byte) (*Manifest, error) {
 	var text []byte
 	r, err := gzip.NewReader(bytes.NewReader(data))
 	if err == nil {
 		text, err = io.ReadAll(io.LimitReader(r, maxManifestBytes))
 	}
-	var mark partition.LevelMark
+	var o outline
 	if err == nil {
-		err = json.Unmarshal(text, &mark)
+		err = json.Unmarshal(text, &o)
 	}
-	if err != nil {
-		return nil, fmt.Errorf("%w: its manifest: %w", ErrCorrupt, err)
-	}
-	if err := mark.Check(); err != nil {
-		return nil, err
+	if later := o.Check(); later != nil {
+		if err != nil || o.ID == "" {
+			return nil, later
+		}
+		return &Manifest{Summary: o.Summary, Objects: o.Objects}, nil
 	}
 	m := new(Manifest)
-	if err = json.Unmarshal(text, m); err == nil {
+	if err == nil {
+		err = json.Unmarshal(text, m)
+	}
+	if err == nil {
 		err = m.validate()
 	}
 	if err != nil {

@@ -85,9 +85,17 @@ func (r Repository) Open(ctx context.Context, name string) (*Manifest, error) {
 	if err != nil {
 		return nil, err
 	}
-	return r.open(ctx, files, name)
+	m, err := r.open(ctx, files, name)
+	if err != nil {
+		return nil, err
+	}
+	if err := m.Check(); err != nil {
+		return nil, fmt.Errorf("backup %s: %w", name, err)
+	}
+	return m, nil
 }
 
+// open returns a manifest, or only its outline if this program does not know its level.
 func (r Repository) open(ctx context.Context, files map[string]File, name string) (*Manifest, error) {
 	file, exists := files[manifestPath(name)]
 	if !exists {

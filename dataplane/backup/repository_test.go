@@ -363,6 +363,25 @@ func TestBackupOfLaterLevelIsLeftAlone(t *testing.T) {
 	}
 }
 
+// A cluster that has gone back to the old version keeps its URL, where backups of the later level remain.
+func TestPruningContinuesBesideLaterLevel(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T, r Repository, b *memoryBucket, c *fakeCluster) {
+		b.Put(t.Context(), manifestPath("later"), gzipped(`{"level":200,"release":"9.1.0","id":"x","objects":[{"name":"x","more":1}],"partitions":"in another form"}`))
+		b.Put(t.Context(), Object{Name: "x"}.path(), nil)
+		mustCreate(t, r, c, "a", smallSizes)
+		if all, err := r.List(t.Context()); err != nil || len(all) != 2 {
+			t.Errorf("got the list %v and %v, want both backups", all, err)
+		}
+		if _, err := r.Delete(t.Context(), "a"); err != nil || len(b.files) != 2 {
+			t.Errorf("got %v and the files %v, want the two files of the later backup", err, b.files)
+		}
+		if _, err := r.Open(t.Context(), "later"); err == nil || !strings.Contains(err.Error(), "9.1.0") {
+			t.Errorf("got %v, want the version that the backup needs", err)
+		}
+	})
+}
+
 func FuzzManifest(f *testing.F) {
 	f.Add(`{"id":"a","objects":[{"name":"o","size":9}],"partitions":[{"hash":"1","snapshot":[{"offset":1,"size":8}]}]}`)
 	f.Fuzz(func(t *testing.T, text string) {
