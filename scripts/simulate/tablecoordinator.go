@@ -36,17 +36,9 @@ var coordinatorRules = []rule{
 		{stateDir + "moves.go", "move.StartVersion = t.index", "move.StartVersion = uint64(time.Now().UnixNano())"},
 	}},
 
-	// The level rises only when all processes know it, and never falls.
-	{"4 levels: a late proposal raises the level", []edit{{stateDir + "levels.go",
-		"case c.To.Level > max(c.From, u.Common):", "case false:"}}},
+	// Random schedules rarely need the other rules of levels. Package state tests them.
 	{"4 levels: the leader raises a level that is held", []edit{{stateDir + "levels.go",
 		"case !c.ByOperator && (u.Held || u.Since != c.Since):", "case false:"}}},
-	{"4 levels: an old program registers", []edit{{stateDir + "levels.go",
-		"if n.HighestLevel < t.old.Level {", "if false {"}}},
-	{"4 levels: recover-map keeps the level of the backup", []edit{{stateDir + "recover_map.go",
-		"	t.recoverLevel()\n", ""}}},
-	{"4 levels: a primary writes the highest level that it knows", []edit{{"dataplane/replica/adopt.go",
-		"max(s.level, m.Level)", "partition.HighestLevel()"}}},
 
 	// An admin command is applied once, to the state that the operator has read.
 	{"4 admin: a repeated command is applied again", []edit{{stateDir + "operation.go",
