@@ -212,6 +212,51 @@ func TestEmptiedFounderFoundsNoSecondGroup(t *testing.T) {
 	})
 }
 
+// The founder comes back with its directory of the time when it was alone, and leads itself. It does not know
+// the other members, but must not tell them that they were removed.
+func TestOldDirectoryOfFounderEndsNoMember(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g, old := startGrowingGroup(t, 1), t.TempDir()
+		g.Stop("c1")
+		if err := os.CopyFS(old, os.DirFS(g.DataDir("c1"))); err != nil {
+			t.Fatal(err)
+		}
+		g.Start("c1")
+		g.add("c2", "c3")
+		g.Stop(g.IDs...)
+		g.RemoveDataDir("c1")
+		if err := os.CopyFS(g.DataDir("c1"), os.DirFS(old)); err != nil {
+			t.Fatal(err)
+		}
+		g.Start("c1")
+		g.Leader()
+		g.Start("c2")
+		<-time.After(10 * time.Second)
+		if err := g.Coordinator("c2").Err(); err != nil {
+			t.Errorf("c2 has ended: %v", err)
+		}
+	})
+}
+
+// A joining coordinator is ready, and fails while the leader waits for something else. With a vote, it would
+// cost a sole coordinator its majority.
+func TestCoordinatorThatFailsDuringSurveyGetsNoVote(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := startGrowingGroup(t, 1)
+		coordinatortest.WaitPlaced(t, g.join(""))
+		g.Network.CutBoth("n1", "c2")
+		g.startNew("c2")
+		defer time.AfterFunc(3*time.Second, func() {
+			g.Network.CutBoth("c1", "c2")
+			g.Network.CutBoth("c1", "n1") // now as many nodes reach c2 as c1
+		}).Stop()
+		g.change("add", "c2", "c2", http.StatusConflict, "not caught up")
+		g.mustCommit()
+	})
+}
+
 func TestCoordinatorsMove(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

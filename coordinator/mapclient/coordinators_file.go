@@ -35,11 +35,17 @@ func (c *Client) group() []knownCoordinator {
 }
 
 // takeGroup takes the members from a keepalive of the followed coordinator. One without a leader may have an
-// old list, or wait to be added, so its list counts only if the client has none.
+// old list, or wait to be added, so its list counts only if the client has none. One with an old map may belong to
+// restored coordinators, or have come back beside the real group, so its list only adds members.
 func (c *Client) takeGroup(m *protocol.Keepalive) {
 	var members []knownCoordinator
+	if m.FrozenSince != 0 || m.Version < max(c.Map().Version, c.config.AcceptedMapVersion) {
+		members = slices.Clone(c.group())
+	}
 	for _, one := range m.Coordinators {
-		members = append(members, knownCoordinator{one.ID, one.PeerAddr})
+		if known := (knownCoordinator{one.ID, one.PeerAddr}); !slices.Contains(members, known) {
+			members = append(members, known)
+		}
 	}
 	if last := c.group(); len(members) > 0 && (m.Leader != "" || last == nil) && !slices.Equal(last, members) {
 		c.announced.Store(&members)

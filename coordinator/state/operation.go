@@ -48,6 +48,11 @@ func (m *Machine) Operation(id string) (OperationRecord, bool) {
 	return m.bookkeeping.Operations[i], true
 }
 
+// RemembersRemoval reports whether a recorded admin command has begun to remove a coordinator's data directory.
+func (m *Machine) RemembersRemoval(store partition.StoreID) bool {
+	return slices.ContainsFunc(m.bookkeeping.Operations, func(o OperationRecord) bool { return o.RemovedStore == store })
+}
+
 // ValidateOperationID returns an error if the ID cannot be an operation ID.
 func ValidateOperationID(id string) error {
 	printable := func(r rune) bool { return r > ' ' && r <= '~' }

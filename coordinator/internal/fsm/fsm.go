@@ -175,6 +175,13 @@ func (f *FSM) Operation(id string) (state.OperationRecord, bool) {
 	return f.mu.machine.Operation(id)
 }
 
+// RemembersRemoval is state.Machine.RemembersRemoval.
+func (f *FSM) RemembersRemoval(store partition.StoreID) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.mu.machine.RemembersRemoval(store)
+}
+
 // Overrides returns the recoveries by operators.
 func (f *FSM) Overrides() []state.Override {
 	f.mu.Lock()

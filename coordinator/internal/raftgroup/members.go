@@ -119,7 +119,7 @@ func (mb *Member) Members() Group {
 // So unchanged flags never undo a move, and a group that was restored or copied to other machines does not call
 // the old ones. For that reason, flags that keep no member at its address must name all members.
 func (g Group) withChangedFlags(before, now map[string]string) (Group, error) {
-	next, kept, changed := slices.Clone(g), 0, 0
+	next, kept := slices.Clone(g), 0
 	var unnamed []string
 	for i, m := range g {
 		switch addr, isNamed := now[m.ID]; {
@@ -132,10 +132,13 @@ func (g Group) withChangedFlags(before, now map[string]string) (Group, error) {
 			kept++
 		default:
 			next[i].FlagAddr = addr
-			changed++
 		}
 	}
-	if kept == 0 && changed > 0 && len(unnamed) > 0 {
+	hasNewAddr := false // also of a founder that is no member any more
+	for id, addr := range now {
+		hasNewAddr = hasNewAddr || addr != before[id]
+	}
+	if kept == 0 && hasNewAddr && len(unnamed) > 0 {
 		return nil, fmt.Errorf("initial-cluster has only new addresses, and lacks %s: name all members of the group with their present addresses", strings.Join(unnamed, ", "))
 	}
 	return next, nil

@@ -109,9 +109,9 @@ func (a Answers) IsReady(id string) bool { return a[id].Applied != 0 }
 // one for the leader.
 //
 // Survey ends when check returns nil, or after the timeout: unmet is the last result of check. err means that
-// the entry was not committed.
+// the entry was not committed, or that the term has ended.
 func (v *Voters) Survey(ctx context.Context, timeout time.Duration, check func(Answers) error) (unmet, err error) {
-	mb, g := v.mb, v.mb.running.Load()
+	mb, g, term := v.mb, v.mb.running.Load(), v.mb.Term()
 	if err := mb.barrier(ctx, g); err != nil {
 		return nil, err
 	}
@@ -119,8 +119,8 @@ func (v *Voters) Survey(ctx context.Context, timeout time.Duration, check func(A
 	mb.announceCommit()
 	ctx, cancel := context.WithTimeout(ctx, lifecycle.ShareOf(ctx, timeout))
 	defer cancel()
-	answers := Answers{}
 	for {
+		answers := Answers{} // earlier answers do not count: a member may have failed since
 		members, latest := mb.Members(), mb.discovery.askPeers()
 		latest[mb.config.ID] = mb.describe()
 		for id, a := range latest {
@@ -130,6 +130,9 @@ func (v *Voters) Survey(ctx context.Context, timeout time.Duration, check func(A
 			if a.Self.ID == id && members.has(a.Self) {
 				answers[id] = a
 			}
+		}
+		if mb.Term() != term { // another leader may have changed the group
+			return nil, fmt.Errorf("%w: leadership has changed", ErrNotApplied)
 		}
 		if unmet = check(answers); unmet == nil || ctx.Err() != nil {
 			return unmet, nil
@@ -164,7 +167,8 @@ func (mb *Member) AnswerDiscovery(request protocol.DiscoveryRequest, reply func(
 		mb.discovery.requests.record(request)
 	}
 	a := mb.describe()
-	if !request.HasGroup || !mb.Leading() || mb.Members().has(request.Self) {
+	// A leader with an old directory, or of a second group, lacks members that nobody has removed.
+	if !request.HasGroup || !mb.Leading() || mb.Members().has(request.Self) || !mb.fsm.RemembersRemoval(request.Self.Store) {
 		reply(a)
 		return
 	}

@@ -1,0 +1,35 @@
+package mapclient
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/holdfast-io/holdfast/coordinator/protocol"
+)
+
+// A former coordinator that leads a group of its own must not make a node forget the real group.
+func TestOnlyCurrentCoordinatorRemovesAddresses(t *testing.T) {
+	t.Parallel()
+	c1, c2 := knownCoordinator{"c1", "a1"}, knownCoordinator{"c2", "a2"}
+	for name, test := range map[string]struct {
+		keepalive protocol.Keepalive
+		accepted  uint64
+		want      []knownCoordinator
+	}{
+		"current":                 {protocol.Keepalive{Version: 5, Leader: "c1"}, 0, []knownCoordinator{c1}},
+		"no leader":               {protocol.Keepalive{Version: 5}, 0, []knownCoordinator{c2}},
+		"old map":                 {protocol.Keepalive{Version: 4, Leader: "c1"}, 0, []knownCoordinator{c2, c1}},
+		"older than the last run": {protocol.Keepalive{Version: 5, Leader: "c1"}, 6, []knownCoordinator{c2, c1}},
+		"frozen":                  {protocol.Keepalive{Version: 5, Leader: "c1", FrozenSince: 1}, 0, []knownCoordinator{c2, c1}},
+	} {
+		c := newNode(t)
+		c.config.AcceptedMapVersion = test.accepted
+		c.announced.Store(&[]knownCoordinator{c2})
+		test.keepalive.Coordinators = []protocol.CoordinatorAddrs{{ID: c1.ID, PeerAddr: c1.PeerAddr}}
+		for range 2 {
+			if c.takeGroup(&test.keepalive); !slices.Equal(c.group(), test.want) {
+				t.Errorf("%s: got %v, want %v", name, c.group(), test.want)
+			}
+		}
+	}
+}
