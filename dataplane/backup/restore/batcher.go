@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/capture"
@@ -28,6 +29,8 @@ type batcher struct {
 	client *client.Client
 	// check, if set, gets the results of each batch.
 	check func([]client.OpResult) error
+	// keepsValues makes put leave a key alone that has a value.
+	keepsValues bool
 
 	operations []client.Op
 	bytes      int
@@ -53,6 +56,9 @@ func (b *batcher) put(ctx context.Context, key string, v capture.Value) error {
 	if encoding := v.Format.ContentEncoding(); encoding != "" {
 		options = append(options, client.ContentEncoding(encoding))
 	}
+	if b.keepsValues {
+		options = append(options, client.IfAbsent())
+	}
 	if v.TTL > 0 {
 		options = append(options, client.TTL(v.TTL))
 	}
@@ -70,7 +76,7 @@ func (b *batcher) flush(ctx context.Context) error {
 		switch {
 		case err == nil && b.check != nil:
 			return b.check(results)
-		case err == nil:
+		case err == nil, len(results) > 0 && !slices.ContainsFunc(results, hasFailed):
 			return nil
 		case errors.Is(err, client.ErrInvalid), errors.Is(err, client.ErrPermissionDenied):
 			return err
@@ -84,4 +90,9 @@ func (b *batcher) flush(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// hasFailed is false for a key that has kept its value. That may be a client's, or that of an earlier attempt.
+func hasFailed(r client.OpResult) bool {
+	return r.Err != nil && !errors.Is(r.Err, client.ErrPreconditionFailed)
 }

@@ -117,7 +117,7 @@ func (r *Restore) writeAll(ctx context.Context, c *client.Client, first, partiti
 	hasNoResults := make([]bool, len(r.Manifest.Partitions))
 	p := progress{restore: r, complete: first, isDone: make([]bool, len(r.Manifest.Partitions)), recordedAt: time.Now()}
 	err := r.Manifest.EachPartition(ctx, first, func(ctx context.Context, id partition.ID) error {
-		results, err := r.writeKeys(ctx, c, id, nil, "", written)
+		results, err := r.writeKeys(ctx, batcher{client: c}, id, nil, "", written)
 		if hasNoResults[id] = results == 0; err == nil {
 			p.add(ctx, id)
 		}
@@ -142,8 +142,8 @@ func (r *Restore) writeAll(ctx context.Context, c *client.Client, first, partiti
 
 // writeKeys writes the keys of a partition that have a prefix, with another prefix in its place. It returns the
 // number of the partition's results.
-func (r *Restore) writeKeys(ctx context.Context, c *client.Client, id partition.ID, prefix []byte, to string, written *backup.Totals) (results int, err error) {
-	b, own := batcher{client: c}, backup.Totals{}
+func (r *Restore) writeKeys(ctx context.Context, b batcher, id partition.ID, prefix []byte, to string, written *backup.Totals) (results int, err error) {
+	var own backup.Totals
 	err = r.Repository.Read(ctx, r.Manifest, id, capture.Visitor{
 		Value: func(v capture.Value) error {
 			rest, isWanted := bytes.CutPrefix(v.Key, prefix)
@@ -239,7 +239,8 @@ func (p *progress) record(ctx context.Context, complete int) {
 }
 
 // Prefix writes the keys with a prefix into a cluster that serves clients, with the prefix to in its place.
-// Unless overwrite is set, the cluster must have no key with that prefix. Prefix deletes no key.
+// Unless overwrite is set, the cluster must have no key with that prefix, and what clients write meanwhile stays.
+// Prefix deletes no key.
 func (r *Restore) Prefix(ctx context.Context, prefix, to string, overwrite bool) (written backup.Totals, err error) {
 	c, err := client.New(r.Client)
 	if err != nil {
@@ -254,7 +255,7 @@ func (r *Restore) Prefix(ctx context.Context, prefix, to string, overwrite bool)
 	only, isInOne := partition.OfPrefix([]byte(prefix), len(r.Manifest.Partitions))
 	err = r.Manifest.EachPartition(ctx, 0, func(ctx context.Context, id partition.ID) (err error) {
 		if !isInOne || id == only {
-			_, err = r.writeKeys(ctx, c, id, []byte(prefix), to, &written)
+			_, err = r.writeKeys(ctx, batcher{client: c, keepsValues: !overwrite}, id, []byte(prefix), to, &written)
 		}
 		return err
 	})

@@ -1,6 +1,11 @@
 package restore
 
 import (
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -46,5 +51,33 @@ func TestDifferencesAreNoticed(t *testing.T) {
 		if err := compareValue(c.got, capture.Value{Value: []byte("v"), Format: text, TTL: c.ttl}, age); (err != nil) != c.differs {
 			t.Errorf("%s: got %v", name, err)
 		}
+	}
+}
+
+func TestValueOfClientIsKept(t *testing.T) {
+	t.Parallel()
+	var isOverwritten atomic.Bool
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		result := `{"status":412,"code":"precondition_failed"}`
+		if body, _ := io.ReadAll(r.Body); strings.Contains(string(body), `"put"`) && !strings.Contains(string(body), `"if_none_match":"*"`) {
+			result = `{"status":200}`
+			isOverwritten.Store(true)
+		}
+		w.Header().Set("Content-Type", "application/json")
+		w.Header().Set("Holdfast-Node", "n1")
+		io.WriteString(w, `{"results":[`+result+`]}`)
+	}))
+	defer server.Close()
+	c, err := client.New(client.Config{Servers: []string{server.URL}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	b := batcher{client: c, keepsValues: true}
+	if err := b.put(t.Context(), "k", capture.Value{}); err != nil {
+		t.Fatal(err)
+	}
+	if err := b.flush(t.Context()); err != nil || isOverwritten.Load() {
+		t.Errorf("got %v, overwritten: %v; want the value kept, and no error", err, isOverwritten.Load())
 	}
 }
