@@ -8,6 +8,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/klauspost/compress/zstd"
@@ -62,6 +63,7 @@ func (r Repository) create(ctx context.Context, source Source, o Options, s size
 	c := creation{Repository: r, source: source, options: o}
 	c.writer = writer{bucket: r.Bucket, id: o.Name + "-" + rand.Text()[:10], sizes: s, encoder: encoder, blocks: map[list][]Block{}, buffers: map[list][]byte{}}
 	pending := backupsFolder + c.writer.id + pendingSuffix
+	c.renewedAt.Store(time.Now().UnixNano())
 	if err := r.Bucket.Put(ctx, pending, nil); err != nil {
 		return nil, err
 	}
@@ -69,7 +71,9 @@ func (r Repository) create(ctx context.Context, source Source, o Options, s size
 	var renewing sync.WaitGroup
 	renewing.Go(func() {
 		for sleep(running, pendingInterval) {
-			_ = r.Bucket.Put(ctx, pending, nil) // if Delete removes objects meanwhile, commit notices it
+			if began := time.Now(); r.Bucket.Put(ctx, pending, nil) == nil && !c.hasLapsed() {
+				c.renewedAt.Store(began.UnixNano())
+			}
 		}
 	})
 	m, err = c.run(running)
@@ -96,6 +100,13 @@ type creation struct {
 	writer        writer
 	firstNew      int  // the objects before this index belong to the earlier backup
 	mayBeComplete bool // the manifest may be stored, so the objects must stay
+
+	renewedAt atomic.Int64 // when the pending file was last stored in time; by the wall clock, which counts a suspension
+}
+
+// hasLapsed reports whether the pending file has ever been so old that a deletion may ignore it.
+func (c *creation) hasLapsed() bool {
+	return time.Since(time.Unix(0, c.renewedAt.Load())) >= pendingTimeout
 }
 
 func (c *creation) run(ctx context.Context) (*Manifest, error) {
@@ -216,6 +227,9 @@ func (c *creation) commit(ctx context.Context, m *Manifest) error {
 	data, err := m.encode()
 	if _, errName := c.checkNameIsFree(ctx); err != nil || errName != nil {
 		return errors.Join(err, errName)
+	}
+	if c.hasLapsed() {
+		return fmt.Errorf("the backup was paused or cut off from its URL for %v, so a deletion may be removing its objects", pendingTimeout)
 	}
 	c.mayBeComplete = true
 	return c.Bucket.Put(ctx, manifestPath(m.Name), data)

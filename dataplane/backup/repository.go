@@ -174,6 +174,10 @@ func (r Repository) removeUnused(ctx context.Context) (d Deletion, err error) {
 				return Deletion{IsPostponed: true}, nil
 			}
 			unused[path] = file
+		} else if strings.HasSuffix(path, manifestSuffix+PartialSuffix) || strings.HasSuffix(path, pendingSuffix+PartialSuffix) {
+			if time.Since(file.Modified) >= pendingTimeout {
+				unused[path] = file
+			}
 		}
 	}
 	for _, name := range backupNames(before) {
@@ -192,7 +196,7 @@ func (r Repository) removeUnused(ctx context.Context) (d Deletion, err error) {
 		return Deletion{IsPostponed: true}, err
 	}
 	for path, file := range unused {
-		if !strings.HasSuffix(strings.TrimSuffix(path, PartialSuffix), objectSuffix) && !strings.HasSuffix(path, pendingSuffix) {
+		if !strings.HasSuffix(strings.TrimSuffix(path, PartialSuffix), objectSuffix) && !strings.HasPrefix(path, backupsFolder) {
 			continue
 		}
 		if err := r.Bucket.Delete(ctx, path); err != nil {

@@ -283,6 +283,16 @@ func TestFailedBackupLeavesNothing(t *testing.T) {
 		"restore begins": func(_ *memoryBucket, c *fakeCluster) {
 			c.during = func() error { c.cluster.Restore.Backup = "b"; return nil }
 		},
+		"pending file lapses": func(b *memoryBucket, c *fakeCluster) {
+			began := time.Now()
+			b.before = func(verb, name string) error {
+				if age := time.Since(began); verb == "put" && strings.HasSuffix(name, pendingSuffix) && age > 0 && age <= pendingTimeout {
+					return io.EOF
+				}
+				return nil
+			}
+			c.during = func() error { sleep(context.Background(), 2*pendingTimeout); return nil }
+		},
 		"unknown level": func(_ *memoryBucket, c *fakeCluster) { c.cluster.Level = 200 },
 		"lost objects": func(b *memoryBucket, c *fakeCluster) {
 			c.during = func() error {
@@ -315,6 +325,7 @@ func TestObjectsOfKilledBackupAreRemovedLater(t *testing.T) {
 		}
 		r.create(t.Context(), c, Options{Name: "a"}, smallSizes)
 		b.before = nil
+		b.Put(t.Context(), manifestPath("a")+PartialSuffix, nil)
 		time.Sleep(pendingTimeout) //nolint:forbidigo // in virtual time
 		if d, err := r.Delete(t.Context()); err != nil || d.FreedBytes == 0 || len(b.files) > 0 {
 			t.Errorf("got %+v, %v, and the files %v", d, err, b.files)

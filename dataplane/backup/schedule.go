@@ -55,13 +55,14 @@ type Scheduler struct {
 	node     Node
 	log      *slog.Logger
 	failures interface{ Inc() }
+	began    time.Time              // when the node started
 	newest   atomic.Int64           // the instant of the last backup that this node made or found, in seconds since 1970
 	failure  atomic.Pointer[string] // why the last attempt has failed; nil after a success
 }
 
 // NewScheduler returns a scheduler, and registers its metrics.
 func NewScheduler(schedule Schedule, node Node, log *slog.Logger, r *metrics.Registry) *Scheduler {
-	s := &Scheduler{Schedule: schedule, node: node, log: log}
+	s := &Scheduler{Schedule: schedule, node: node, log: log, began: time.Now()}
 	s.failures = r.Counter("backup_failures_total", "Attempts at a scheduled backup that have failed on this node.")
 	r.GaugeFunc("backup_last_timestamp_seconds", "Instant of the last scheduled backup that this node has made or found; 0 before the first.",
 		func() float64 { return float64(s.newest.Load()) })
@@ -135,20 +136,24 @@ func (s *Scheduler) makeAndPrune(ctx context.Context, name string) error {
 		return err
 	}
 	if m.ClusterID != cluster.ID {
-		s.log.Warn("scheduled backup skipped: another cluster has made one of this name; each running cluster needs a URL of its own",
+		if m.Time.After(s.began) { // an earlier one may be of the lost cluster that this one replaces
+			return fmt.Errorf("cluster %s has made backup %s, so this cluster has none; give each running cluster a URL of its own", m.ClusterID, name)
+		}
+		s.log.Warn("scheduled backup skipped: an earlier cluster has made one of this name",
 			slog.String("backup", name), slog.String("cluster", m.ClusterID))
 		return nil
 	}
 	s.newest.Store(m.Time.Unix())
-	if err := s.prune(ctx, r, cluster.ID); err != nil {
+	if err := s.prune(ctx, r, cluster.ID, name); err != nil {
 		return fmt.Errorf("backup %s is complete, but old ones were not deleted: %w", name, err)
 	}
 	return nil
 }
 
 // prune deletes the oldest scheduled backups of a cluster. The backups of other clusters stay: a new, empty
-// cluster with the same flags must not delete what is to be restored into it.
-func (s *Scheduler) prune(ctx context.Context, r Repository, clusterID string) error {
+// cluster with the same flags must not delete what is to be restored into it. The newest stays too, even if a wrong
+// clock has given later times to others.
+func (s *Scheduler) prune(ctx context.Context, r Repository, clusterID, newest string) error {
 	all, err := r.List(ctx)
 	if err != nil {
 		return err
@@ -156,7 +161,9 @@ func (s *Scheduler) prune(ctx context.Context, r Repository, clusterID string) e
 	all = slices.DeleteFunc(all, func(b Summary) bool { return !b.IsScheduled || b.ClusterID != clusterID })
 	var old []string
 	for i := 0; s.Keep > 0 && i < len(all)-s.Keep; i++ {
-		old = append(old, all[i].Name)
+		if all[i].Name != newest {
+			old = append(old, all[i].Name)
+		}
 	}
 	_, err = r.Delete(ctx, old...)
 	return err

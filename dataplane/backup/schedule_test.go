@@ -85,3 +85,23 @@ func TestScheduleMakesEachBackupOnce(t *testing.T) {
 		}
 	})
 }
+
+func TestScheduleLosesNoBackupInSilence(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T, r Repository, b *memoryBucket, c *fakeCluster) {
+		mustCreate(t, r, newFakeCluster("lost"), "before", defaultSizes)
+		s := NewScheduler(Schedule{Bucket: b, Every: time.Hour, Keep: 1}, &fakeNode{fakeCluster: c}, slog.New(slog.DiscardHandler), metrics.NewRegistry(nil))
+		mustCreate(t, r, newFakeCluster("running"), "after", defaultSizes)
+		if before, after := s.makeAndPrune(t.Context(), "before"), s.makeAndPrune(t.Context(), "after"); before != nil || after == nil {
+			t.Errorf("a name is taken by a lost cluster: %v; by a running one: %v; want only the second to fail", before, after)
+		}
+
+		m := mustCreate(t, r, c, "future", defaultSizes)
+		m.IsScheduled, m.Time = true, m.Time.AddDate(1, 0, 0)
+		data, _ := m.encode()
+		b.Put(t.Context(), manifestPath(m.Name), data)
+		if err := s.makeAndPrune(t.Context(), "now"); err != nil || check(t, r, "now") != nil {
+			t.Errorf("after a backup with a wrong clock: %v, %v", err, check(t, r, "now"))
+		}
+	})
+}

@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 
 	"github.com/johannesboyne/gofakes3"
@@ -62,4 +63,23 @@ func TestWrongURLsAreRefused(t *testing.T) {
 			t.Errorf("%q: got %v, want an error without the secret", url, err)
 		}
 	}
+}
+
+func TestWritersOfOneNameDoNotMix(t *testing.T) {
+	t.Parallel()
+	const size = 1 << 16
+	d := directory(t.TempDir())
+	var writers sync.WaitGroup
+	for _, letter := range []string{"a", "b", "c", "d"} {
+		writers.Go(func() {
+			for range 10 {
+				errPut := d.Put(t.Context(), "backups/a", []byte(strings.Repeat(letter, size)))
+				data, err := d.Get(t.Context(), "backups/a", 0, size)
+				if err = errors.Join(errPut, err); err != nil || strings.Count(string(data), string(data[:1])) != size {
+					t.Errorf("the file is not one writer's: %v", err)
+				}
+			}
+		})
+	}
+	writers.Wait()
 }

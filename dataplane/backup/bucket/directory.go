@@ -40,11 +40,11 @@ func (d directory) Put(ctx context.Context, name string, data []byte) error {
 	if err := errors.Join(ctx.Err(), makeDirectory(filepath.Dir(path))); err != nil {
 		return err
 	}
-	partial := path + backup.PartialSuffix
-	f, err := os.OpenFile(partial, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	f, err := os.CreateTemp(filepath.Dir(path), "*-"+filepath.Base(path)+backup.PartialSuffix) // two processes may store the same name
 	if err != nil {
 		return err
 	}
+	partial := f.Name()
 	if _, err = f.Write(data); err == nil {
 		err = f.Sync()
 	}
