@@ -108,6 +108,9 @@ func printMapRecovery(w io.Writer, p *coordinator.MapRecovery) {
 	if losses == 0 {
 		fmt.Fprintln(w, "No acknowledged write is lost, if all nodes except those named lost have reported.")
 	}
+	if len(p.Lost) > 0 && p.Settings.MinInSync > 1 {
+		fmt.Fprintln(w, "This assumes that min-in-sync was not lowered after the remaining nodes got their last map. If it was, any partition of a lost node may lose writes.")
+	}
 }
 
 type newLineageCommand struct{ adminFlags }

@@ -109,6 +109,7 @@ func (t *txn) planRecovery(lostNodes []partition.NodeID) (RecoveryPlan, error) {
 		}
 	}
 	v.newSettings = v.planSettings()
+	v.lowestSetting = v.lowestMinInSync()
 	p.nodes, p.Settings = v.planNodes(), v.newSettings
 	sources, err := v.findSources()
 	if err != nil {
@@ -240,7 +241,7 @@ func (v *recoveryPlanner) describeLoss(s *partitionSource, next *partition.Confi
 // configuration of the lost history descends from a replica that the source has in sync or
 // eligible. So nothing is lost while all of those are there, or while fewer disks are lost than
 // acknowledge a write. All lost nodes count: a configuration that no node has reported may have
-// included them. Such a configuration may also have had the lower min-in-sync of the settings.
+// included them. Such a configuration may also have had any min-in-sync that the settings have had since.
 func (v *recoveryPlanner) mayHaveLostWrites(s *partitionSource) bool {
 	lost := map[partition.NodeID]bool{}
 	for _, m := range slices.Concat(s.configuration.Replicas, s.configuration.Eligible) {
@@ -263,7 +264,7 @@ func (v *recoveryPlanner) mayHaveLostWrites(s *partitionSource) bool {
 			v.addLostDisks(replica.Configuration, lost)
 		}
 	}
-	return len(lost) >= min(s.configuration.MinInSync, v.newSettings.MinInSync)
+	return len(lost) >= min(s.configuration.MinInSync, v.lowestSetting)
 }
 
 // addLostDisks adds the nodes of a configuration whose store was replaced, or whose replica is

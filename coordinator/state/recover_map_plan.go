@@ -19,8 +19,9 @@ type recoveryPlanner struct {
 	reportOf map[partition.NodeID]*RecoveryReport
 	// unapproved are the nodes that have the only replicas of a partition, and have moved to
 	// another address.
-	unapproved  map[partition.NodeID]bool
-	newSettings partition.Settings // the result of planSettings
+	unapproved    map[partition.NodeID]bool
+	newSettings   partition.Settings // the result of planSettings
+	lowestSetting int                // the result of lowestMinInSync
 }
 
 // counts reports whether a node's report counts. If its certificates are revoked, the report may be that of a thief.

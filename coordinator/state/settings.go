@@ -62,7 +62,7 @@ func (t *txn) adjustMinInSync(c AdjustMinInSync) {
 // the backup, the rebalancer would undo the changes since, and delete replicas. The flags of recreated
 // coordinators count only if no node knows the settings.
 func (v *recoveryPlanner) planSettings() partition.Settings {
-	newest, areFlags := v.old.Settings, v.bookkeeping.Recreated && !v.old.Placed()
+	newest, areFlags := v.old.Settings, v.areSettingsFlags()
 	for _, r := range v.reports {
 		s := r.Settings
 		s.Partitions, s.Ephemeral = newest.Partitions, newest.Ephemeral
@@ -71,6 +71,30 @@ func (v *recoveryPlanner) planSettings() partition.Settings {
 		}
 	}
 	return newest
+}
+
+// areSettingsFlags reports whether the map's settings are only the flags of recreated coordinators.
+func (v *recoveryPlanner) areSettingsFlags() bool { return v.bookkeeping.Recreated && !v.old.Placed() }
+
+// lowestMinInSync returns the lowest min-in-sync that the settings may have had since the backup. A partition
+// keeps a low number after the setting has risen again, while it has too few replicas in sync. A revision that
+// neither the map nor a node has may have had any number.
+func (v *recoveryPlanner) lowestMinInSync() int {
+	lowest, revisions := v.newSettings.MinInSync, map[uint64]bool{}
+	if !v.areSettingsFlags() {
+		lowest, revisions[v.old.Settings.Revision] = min(lowest, v.old.Settings.MinInSync), true
+	}
+	for _, r := range v.reports {
+		if s := r.Settings; s.MinInSync > 0 && s.Revision >= v.old.Settings.Revision {
+			lowest, revisions[s.Revision] = min(lowest, s.MinInSync), true
+		}
+	}
+	for revision := range revisions {
+		if revision < v.newSettings.Revision && !revisions[revision+1] {
+			return 1
+		}
+	}
+	return lowest
 }
 
 // describeSettings names the settings that differ.

@@ -88,18 +88,39 @@ func TestRecoverMapTakesNewestSettings(t *testing.T) {
 	h.wantMinInSync(3)
 }
 
-// Only the lost primary has adopted the lower min-in-sync, but another node knows the setting.
-func TestRecoverMapCountsWithLowerMinInSync(t *testing.T) {
+// Only the lost primary has adopted the lower min-in-sync. The setting may have risen again, but not the number of
+// a partition with one replica in sync.
+func TestRecoverMapCountsWithLowestMinInSync(t *testing.T) {
 	t.Parallel()
-	h := newBackupCluster(threeReplicas(t, 4))
-	old := h.m.Map()
-	h.mustApply(h.changePartition("n1", 1))
-	h.setMinInSync(1)
-	later := h.restoreBackup()
-	h.apply(reportOf(later, 4, false))
-	h.apply(reportOf(old, 2, true))
-	h.apply(reportOf(old, 3, true))
-	if p := h.recoverMap("n1"); !strings.Contains(p.Partitions[0].MayLose, "acknowledged") {
-		t.Errorf("got possible loss %q, want acknowledged writes", p.Partitions[0].MayLose)
+	for name, tc := range map[string]struct {
+		beforeBackup, afterBackup []int
+		mayLose                   bool
+	}{
+		"lowered":                   {afterBackup: []int{1}, mayLose: true},
+		"lowered and raised":        {afterBackup: []int{1, 2}, mayLose: true},
+		"lowered before the backup": {beforeBackup: []int{1}, afterBackup: []int{2}, mayLose: true},
+		"raised":                    {afterBackup: []int{3}},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := threeReplicas(t, 4)
+			for _, n := range tc.beforeBackup {
+				c.mustApply(ChangeSettings{Change: partition.SettingsChange{MinInSync: &n}})
+			}
+			h := newBackupCluster(c)
+			old := h.m.Map()
+			h.mustApply(h.changePartition("n1", 1))
+			h.mustApply(AdjustMinInSync{Partitions: []partition.ID{0}})
+			for _, n := range tc.afterBackup {
+				h.setMinInSync(n)
+			}
+			later := h.restoreBackup()
+			h.apply(reportOf(later, 4, false))
+			h.apply(reportOf(old, 2, true))
+			h.apply(reportOf(old, 3, true))
+			if got := h.recoverMap("n1").Partitions[0].MayLose; strings.Contains(got, "acknowledged") != tc.mayLose {
+				t.Errorf("got possible loss %q, want one of acknowledged writes: %t", got, tc.mayLose)
+			}
+		})
 	}
 }
