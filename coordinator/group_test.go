@@ -2,11 +2,14 @@ package coordinator_test
 
 import (
 	"errors"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
@@ -214,6 +217,41 @@ func TestChangedSettingsAreRefused(t *testing.T) {
 		}
 		g.Settings.Partitions, g.Application = 0, ""
 		g.Start("c3")
+	})
+}
+
+// warnings counts the log lines about ignored flags.
+type warnings struct{ atomic.Int32 }
+
+func (w *warnings) Write(line []byte) (int, error) {
+	if strings.Contains(string(line), "min-in-sync ignored") {
+		w.Add(1)
+	}
+	return len(line), nil
+}
+
+func TestIgnoredFlagsAreLogged(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 1)
+		g.Settings.ReplicationFactor, g.Settings.MinInSync = 3, 2
+		g.Start()
+		waitSameCluster(t, g)
+		g.Stop("c1")
+		for _, tc := range []struct{ factor, minInSync, want int }{{0, 0, 0}, {3, 2, 0}, {2, 0, 1}, {3, 1, 1}} {
+			var got warnings
+			config := g.Config("c1")
+			config.Settings.ReplicationFactor, config.Settings.MinInSync = tc.factor, tc.minInSync
+			config.Logger = slog.New(slog.NewTextHandler(&got, nil))
+			c, err := coordinator.Start(t.Context(), config)
+			if err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(20 * time.Second) // virtual time
+			if err := c.Close(t.Context()); err != nil || int(got.Load()) != tc.want {
+				t.Errorf("%+v: got %d warnings and error %v", tc, got.Load(), err)
+			}
+		}
 	})
 }
 
