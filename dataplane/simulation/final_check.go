@@ -60,7 +60,7 @@ func (w *world) dataLossExpected(id partition.ID) bool {
 		w.coverage[partitionsLeftToUnsafeRecover]++
 		return true
 	}
-	return w.lowestMinInSync == 1 || w.profile.unsafeRecovery
+	return w.truth[id].lastMinInSync == 1 || w.profile.unsafeRecovery
 }
 
 // removal is a replica that was removed from a partition's in-sync set.

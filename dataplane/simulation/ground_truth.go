@@ -35,6 +35,8 @@ type groundTruth struct {
 	before              beforeRecovery
 
 	lastCopyStartedAt instant // the instant at which a node last started with the only running copy
+	// lastMinInSync, of a partition without in-sync or eligible replicas, is the number with which it lost the last one.
+	lastMinInSync int
 }
 
 // keyHistory is the committed history of one key.

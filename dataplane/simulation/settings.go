@@ -35,6 +35,9 @@ func (w *world) replicationFactor() int { return w.raft.machine.Map().Settings.R
 // of the lost history may come back.
 func (w *world) checkMinInSyncChange(old, now *partition.Configuration, recovers bool) {
 	w.lowestMinInSync = min(w.lowestMinInSync, now.MinInSync)
+	if len(old.Replicas)+len(old.Eligible) > 0 {
+		w.truth[now.ID].lastMinInSync = old.MinInSync
+	}
 	switch want := w.raft.machine.Map().Settings.MinInSync; {
 	case now.MinInSync == old.MinInSync || recovers:
 	case now.MinInSync != want:
