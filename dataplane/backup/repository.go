@@ -85,9 +85,17 @@ func (r Repository) Open(ctx context.Context, name string) (*Manifest, error) {
 	if err != nil {
 		return nil, err
 	}
-	return r.open(ctx, files, name)
+	m, err := r.open(ctx, files, name)
+	if err != nil {
+		return nil, err
+	}
+	if err := m.Check(); err != nil {
+		return nil, fmt.Errorf("backup %s: %w", name, err)
+	}
+	return m, nil
 }
 
+// open returns a manifest, or only its outline if this program does not know its level.
 func (r Repository) open(ctx context.Context, files map[string]File, name string) (*Manifest, error) {
 	file, exists := files[manifestPath(name)]
 	if !exists {
@@ -166,6 +174,10 @@ func (r Repository) removeUnused(ctx context.Context) (d Deletion, err error) {
 				return Deletion{IsPostponed: true}, nil
 			}
 			unused[path] = file
+		} else if strings.HasSuffix(path, manifestSuffix+PartialSuffix) || strings.HasSuffix(path, pendingSuffix+PartialSuffix) {
+			if time.Since(file.Modified) >= pendingTimeout {
+				unused[path] = file
+			}
 		}
 	}
 	for _, name := range backupNames(before) {
@@ -184,7 +196,7 @@ func (r Repository) removeUnused(ctx context.Context) (d Deletion, err error) {
 		return Deletion{IsPostponed: true}, err
 	}
 	for path, file := range unused {
-		if !strings.HasSuffix(strings.TrimSuffix(path, PartialSuffix), objectSuffix) && !strings.HasSuffix(path, pendingSuffix) {
+		if !strings.HasSuffix(strings.TrimSuffix(path, PartialSuffix), objectSuffix) && !strings.HasPrefix(path, backupsFolder) {
 			continue
 		}
 		if err := r.Bucket.Delete(ctx, path); err != nil {

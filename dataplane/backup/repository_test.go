@@ -283,6 +283,16 @@ func TestFailedBackupLeavesNothing(t *testing.T) {
 		"restore begins": func(_ *memoryBucket, c *fakeCluster) {
 			c.during = func() error { c.cluster.Restore.Backup = "b"; return nil }
 		},
+		"pending file lapses": func(b *memoryBucket, c *fakeCluster) {
+			began := time.Now()
+			b.before = func(verb, name string) error {
+				if age := time.Since(began); verb == "put" && strings.HasSuffix(name, pendingSuffix) && age > 0 && age <= pendingTimeout {
+					return io.EOF
+				}
+				return nil
+			}
+			c.during = func() error { sleep(context.Background(), 2*pendingTimeout); return nil }
+		},
 		"unknown level": func(_ *memoryBucket, c *fakeCluster) { c.cluster.Level = 200 },
 		"lost objects": func(b *memoryBucket, c *fakeCluster) {
 			c.during = func() error {
@@ -315,6 +325,7 @@ func TestObjectsOfKilledBackupAreRemovedLater(t *testing.T) {
 		}
 		r.create(t.Context(), c, Options{Name: "a"}, smallSizes)
 		b.before = nil
+		b.Put(t.Context(), manifestPath("a")+PartialSuffix, nil)
 		time.Sleep(pendingTimeout) //nolint:forbidigo // in virtual time
 		if d, err := r.Delete(t.Context()); err != nil || d.FreedBytes == 0 || len(b.files) > 0 {
 			t.Errorf("got %+v, %v, and the files %v", d, err, b.files)
@@ -361,6 +372,25 @@ func TestBackupOfLaterLevelIsLeftAlone(t *testing.T) {
 	if _, err := r.Delete(t.Context()); err == nil || len(b.files) != 2 {
 		t.Errorf("got %v and the files %v, want an error and both files", err, b.files)
 	}
+}
+
+// A cluster that has gone back to the old version keeps its URL, where backups of the later level remain.
+func TestPruningContinuesBesideLaterLevel(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T, r Repository, b *memoryBucket, c *fakeCluster) {
+		b.Put(t.Context(), manifestPath("later"), gzipped(`{"level":200,"release":"9.1.0","id":"x","objects":[{"name":"x","more":1}],"partitions":"in another form"}`))
+		b.Put(t.Context(), Object{Name: "x"}.path(), nil)
+		mustCreate(t, r, c, "a", smallSizes)
+		if all, err := r.List(t.Context()); err != nil || len(all) != 2 {
+			t.Errorf("got the list %v and %v, want both backups", all, err)
+		}
+		if _, err := r.Delete(t.Context(), "a"); err != nil || len(b.files) != 2 {
+			t.Errorf("got %v and the files %v, want the two files of the later backup", err, b.files)
+		}
+		if _, err := r.Open(t.Context(), "later"); err == nil || !strings.Contains(err.Error(), "9.1.0") {
+			t.Errorf("got %v, want the version that the backup needs", err)
+		}
+	})
 }
 
 func FuzzManifest(f *testing.F) {
