@@ -509,10 +509,10 @@ linters:
               desc: only tests and scripts poll for conditions
         simulation-users:
           list-mode: lax
-          files: ["!**/dataplane/simulation/*.go", "!**/scripts/simulate/*.go", "!$test"]
+          files: ["!**/dataplane/simulation/*.go", "!**/scripts/simulate/*.go", "!**/scripts/golden/*.go", "!$test"]
           deny:
             - pkg: github.com/holdfast-io/holdfast/dataplane/simulation
-              desc: only tests and scripts/simulate run the simulator
+              desc: only tests, scripts/simulate and scripts/golden run the simulator
         faultfiles-users:
           list-mode: lax
           files: ["!$test"]
@@ -656,6 +656,7 @@ linters:
           deny: *project
           allow:
             - github.com/holdfast-io/holdfast/partition$
+            - github.com/holdfast-io/holdfast/transport/access$
             - github.com/holdfast-io/holdfast/coordinator/state$
             - github.com/holdfast-io/holdfast/coordinator/protocol$
             - github.com/holdfast-io/holdfast/coordinator/liveness$

@@ -31,7 +31,7 @@ type Settings struct {
 // Majority returns the smallest number of replicas that is more than half of them.
 func Majority(replicas int) int { return replicas/2 + 1 }
 
-// FollowMajority, as SettingsChange.MinInSync, makes min-in-sync follow the replication factor again.
+// FollowMajority is the SettingsChange.MinInSync that makes min-in-sync follow the replication factor again.
 const FollowMajority = 0
 
 // SettingsChange changes some settings. A nil field keeps its setting, so that concurrent changes of

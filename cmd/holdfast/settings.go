@@ -92,9 +92,10 @@ func (c *settingsSetCommand) Run(ctx context.Context, t *terminal) error {
 		return err
 	}
 	text := fmt.Sprintf("Each partition has %s. A write needs %d in sync.", plural(s.ReplicationFactor, "replica", "replicas"), s.MinInSync)
-	if s.MinInSync == s.ReplicationFactor {
+	switch s.MinInSync {
+	case s.ReplicationFactor:
 		text += " Writes stop when a node fails."
-	} else if s.MinInSync == 1 {
+	case 1:
 		text += " The loss of one disk may lose acknowledged writes."
 	}
 	return c.printResult(t, done, text)

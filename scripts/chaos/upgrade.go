@@ -46,7 +46,7 @@ func (c *upgradeCommand) Run(ctx context.Context) error {
 	}
 	newTrial := func(d *defect) trial {
 		u := &upgrade{flags: c}
-		t := c.newTrial(&kind{name: "upgrade", isScript: true, inject: u.run})
+		t := c.newTrial(&kind{name: "upgrade", isScript: true, inject: func(n *nemesis, ctx context.Context, _ string) error { return u.run(ctx, n) }})
 		prepare := t.prepare
 		t.prepare = func(n *nemesis, o *cluster.Options) (func(context.Context) error, error) {
 			if err := u.findPrograms(ctx, o, d); err != nil {
@@ -116,7 +116,7 @@ func (p *program) readLevel(ctx context.Context) error {
 }
 
 // run upgrades and goes back for each round. Then it upgrades for good, and checks that the way back is closed.
-func (u *upgrade) run(n *nemesis, ctx context.Context, _ string) error {
+func (u *upgrade) run(ctx context.Context, n *nemesis) error {
 	u.nemesis = n
 	for _, p := range append(slices.Repeat([]*program{&u.new, &u.old}, u.flags.Rounds), &u.new) {
 		if err := u.roll(ctx, p, u.old.level); err != nil {

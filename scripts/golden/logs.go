@@ -220,7 +220,7 @@ func (l *partitionLog) replay(dir string) (hashes []uint64, chunks [][]byte, err
 		if err != nil {
 			return err
 		}
-		defer s.Close()
+		defer s.Close() //nolint:errcheck // the snapshot was only read
 		for {
 			chunk, err := s.Next()
 			if errors.Is(err, io.EOF) {
@@ -244,7 +244,7 @@ func hashState(p *storage.Partition, e *entry.Entry) (uint64, error) {
 	for i := range e.WriteCount() {
 		value, v, found, errGet := p.Get(e.Write(i).Key)
 		if err = errors.Join(err, errGet); found {
-			fmt.Fprintln(h, value, v.Sequence, uint64(v.Expires), string(v.Format))
+			fmt.Fprintln(h, string(value), v.Sequence, uint64(v.Expires), string(v.Format))
 		}
 	}
 	result, applied, forgotten := p.Request(e.Request)
@@ -252,7 +252,7 @@ func hashState(p *storage.Partition, e *entry.Entry) (uint64, error) {
 	if e.Idempotency != nil {
 		r, found, errResult := p.IdempotencyResult(e.Idempotency.ID)
 		err = errors.Join(err, errResult)
-		fmt.Fprintln(h, found, r.Fingerprint[:], uint64(r.LoggedAt), r.Result.Sequence, r.Result.Existed, r.Result.Details)
+		fmt.Fprintln(h, found, string(r.Fingerprint[:]), uint64(r.LoggedAt), r.Result.Sequence, r.Result.Existed, r.Result.Details)
 	}
 	return h.Sum64(), err
 }
