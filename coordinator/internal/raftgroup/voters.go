@@ -167,7 +167,7 @@ func (mb *Member) AnswerDiscovery(request protocol.DiscoveryRequest, reply func(
 		mb.discovery.requests.record(request)
 	}
 	a := mb.describe()
-	// A leader with an old directory, or of a second group, lacks members that nobody has removed.
+	// A leader with an old directory, or of a second group, lacks members that no command has removed.
 	if !request.HasGroup || !mb.Leading() || mb.Members().has(request.Self) || !mb.fsm.RemembersRemoval(request.Self.Store) {
 		reply(a)
 		return
