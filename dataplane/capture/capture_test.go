@@ -6,6 +6,7 @@ import (
 	"errors"
 	"io"
 	"reflect"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -21,14 +22,15 @@ import (
 // fakeNode has one partition, whose snapshots have three chunks that are not valid.
 type fakeNode struct {
 	Node
+	level partition.Level
 	open  int
 	stall chan struct{} // if this is set, a snapshot begins when the channel is closed
 }
 
 func (*fakeNode) Self() partition.NodeID { return "n1" }
 
-func (*fakeNode) Map() *partition.Map {
-	return &partition.Map{ClusterID: "one", Nodes: []partition.Node{{ID: "n1"}}, Partitions: []partition.Configuration{{Primary: "n1"}}}
+func (n *fakeNode) Map() *partition.Map {
+	return &partition.Map{ClusterID: "one", Level: n.level, Nodes: []partition.Node{{ID: "n1"}}, Partitions: []partition.Configuration{{Primary: "n1"}}}
 }
 
 func (n *fakeNode) Snapshot(partition.ID) (Snapshot, error) {
@@ -69,6 +71,26 @@ func TestSnapshotRepeatsLastPieceAndEndsWithIt(t *testing.T) {
 	if got := s.answer(&request{kind: kindPiece, index: 3}); got.failure == "" || n.open != 0 {
 		t.Errorf("after the end: got %+v and %d open snapshots, want a failure and none", got, n.open)
 	}
+}
+
+func TestRunEndsWhenLevelRisesAboveItsOwn(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := NewServer(&fakeNode{})
+		defer s.Close()
+		later := NewServer(&fakeNode{level: partition.HighestLevel() + 1})
+		defer later.Close()
+		var hasBegun atomic.Bool
+		_, err := Run(t.Context(), func(ctx context.Context, request []byte) ([]byte, error) {
+			if hasBegun.Swap(true) {
+				return later.Call(ctx, request)
+			}
+			return s.Call(ctx, request)
+		}, Options{}, func(Piece) error { return nil })
+		if _, ok := errors.AsType[*partition.LevelError](err); !ok {
+			t.Errorf("got %v, want an error that names the level", err)
+		}
+	})
 }
 
 func TestOpenSnapshotsAreLimited(t *testing.T) {

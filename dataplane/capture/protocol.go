@@ -41,6 +41,7 @@ type request struct {
 	kind    kind
 	cluster string           // the caller has met this cluster before; "" in its first request
 	to      partition.NodeID // this node is to answer; "": the node that gets the request
+	highest partition.Level  // the caller knows no higher level
 
 	session   uint64 // kindPiece, kindRelease: the caller's random number for the snapshot
 	partition partition.ID
@@ -80,6 +81,7 @@ func (q *request) walk(w *codec.Walker) {
 	codec.Uint(w, &q.kind, "kind")
 	codec.String(w, &q.cluster, "cluster")
 	codec.String(w, &q.to, "node")
+	codec.Uint(w, &q.highest, "highest level")
 	switch q.kind {
 	case kindLayout, kindInstant:
 	case kindPiece, kindRelease:

@@ -148,7 +148,7 @@ func (r *run) setLayout(l layout) {
 func (r *run) ask(ctx context.Context, q *request) (*reply, error) {
 	ctx, cancel := context.WithTimeout(ctx, q.kind.timeout()+callGrace)
 	defer cancel()
-	q.cluster = r.cluster
+	q.cluster, q.highest = r.cluster, partition.HighestLevel()
 	b, err := r.call(ctx, q.encode())
 	if err != nil {
 		return nil, err

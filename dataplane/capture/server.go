@@ -75,6 +75,8 @@ func (s *Server) Call(ctx context.Context, request []byte) ([]byte, error) {
 		return nil, errNotReady
 	case q.cluster != "" && q.cluster != m.ClusterID:
 		return nil, fmt.Errorf("%w: node %s belongs to cluster %s, and the backup began in cluster %s; name the nodes of one cluster", ErrRefused, s.node.Self(), m.ClusterID, q.cluster)
+	case q.highest < m.Level: // the caller would take the new entries for damage, and try other replicas for minutes
+		return nil, fmt.Errorf("%w: %w", ErrRefused, &partition.LevelError{Needed: m.Level.Mark(), Highest: q.highest})
 	case q.kind == kindHold: // a caller could repeat it, or never resume
 		return nil, fmt.Errorf("%w: only nodes may hold primaries", ErrRefused)
 	case q.kind == kindInstant:
