@@ -216,8 +216,9 @@ nightly() {
   stage "fuzz tests" scripts/test.sh fuzz # by day only their seeds run: the instrumented build alone takes minutes
   stage "simulation" go run ./scripts/simulate -minutes 8
   stage "simulation of the library" env HOLDFAST_TEST_SCHEDULES=100 go test -count=1 -run 'Drops|Leases' ./coordinator/cluster/simulation
-  stage "process tests" scripts/test.sh process
-  stage "process tests with certificates" env HOLDFAST_TEST_SECURE=1 SKIPPED= scripts/test.sh process # some have run without them
+  local alone='^TestPrimariesOfManyPartitionsReturn$' # it needs both processors
+  stage "process tests" scripts/test.sh process -skip "$alone"
+  stage "process tests with certificates" env HOLDFAST_TEST_SECURE=1 SKIPPED= scripts/test.sh process -skip "$alone" # some have run without them
   stage "installation" make install-test
   stage "chaos" chaos -duration 6m
   stage "chaos with the race detector" full_chaos -duration 6m
@@ -229,6 +230,7 @@ nightly() {
   stage "upgrades with faults" make upgrade UPGRADE="-small -faults -rounds 2"
   stage "examples" go run ./scripts/chaos examples -duration 2m -longest 5s
   stage "power losses" make powerloss LOSSES=60
+  stage "many partitions" scripts/test.sh process -run "$alone"
 }
 
 soak() {
