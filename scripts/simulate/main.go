@@ -35,7 +35,9 @@ func run(args []string) error {
 	if err != nil {
 		return err
 	}
-	debug.SetGCPercent(400) // the memory of a schedule is needed for milliseconds only
+	// A schedule keeps little memory. With the collector's usual pace, it would take a third more time.
+	debug.SetGCPercent(-1)
+	debug.SetMemoryLimit(int64(max(o.workers, 1)) * 200 << 20)
 	if o.cpuProfile != "" {
 		f, err := os.Create(o.cpuProfile)
 		if err != nil {
