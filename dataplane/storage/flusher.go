@@ -25,6 +25,8 @@ const (
 	rewriteInterval = 100 * time.Millisecond
 	// flushRetryDelay is the time before a flush or a log repair that failed for lack of space is retried.
 	flushRetryDelay = time.Second
+	// measureInterval is how long a result of usefulMemory counts. With 4,096 replicas it costs more than a flush.
+	measureInterval = 250 * time.Millisecond
 	// noRepair is flusher.repairBefore while no log repair runs. No batch has this index.
 	noRepair = 0
 )
@@ -45,6 +47,7 @@ type flusher struct {
 	retryAt      map[partition.ID]time.Time // the flusher does not flush a partition before its time
 	logCorrupt   chan struct{}              // logCorrupt has a token if a log repair was requested
 	memoryLimit  int64                      // the last result of usefulMemory
+	measuredAt   time.Time                  // the time of that result
 	repairBefore uint64                     // a log repair removes the batches before this one; or noRepair
 
 	mu          sync.Mutex
@@ -161,8 +164,8 @@ func (f *flusher) flushUntilIdle() error {
 // flushNext flushes one partition if the pressure is high enough, and sets the rest after the flush.
 func (f *flusher) flushNext() (flushed bool, err error) {
 	memory, log := f.pressure()
-	if memory >= minFlushPressure { // an idle node does not visit its replicas
-		f.memoryLimit = f.engine.usefulMemory()
+	if memory >= minFlushPressure && time.Since(f.measuredAt) >= measureInterval { // an idle node does not visit its replicas
+		f.memoryLimit, f.measuredAt = f.engine.usefulMemory(), time.Now()
 		memory, log = f.pressure()
 	}
 	pressure := max(memory, log)
