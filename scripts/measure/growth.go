@@ -26,6 +26,7 @@ type growthCommand struct {
 	Partitions  []int         `default:"256,4096" help:"Numbers of partitions."`
 	Connections int           `default:"256" help:"Connections, spread over all nodes. There are fewer if their values exceed 32 MiB."`
 	Duration    time.Duration `default:"3s" help:"Duration of the GETs, and least duration of the PUTs."`
+	Cycle       time.Duration `default:"10m" help:"Longest duration of a cycle. A shorter cycle makes flushes count too little or too much."`
 	Memtables   int           `default:"192" help:"MiB of --memtable-size and of --log-retention, of all nodes together. Less makes the run shorter, and flushes more costly. 0: the nodes' defaults."`
 	bench.ClusterFlags
 }
@@ -104,7 +105,10 @@ func (g *growthCommand) measure(ctx context.Context, c *cluster.Cluster, w workS
 		return fmt.Errorf("fill: %w", err)
 	}
 	connections := min(g.Connections, max(1, 32<<20/w.valueSize))
-	if _, err := w.writeCycle(ctx, c, min(connections, 32)); err != nil {
+	if _, err := w.writeCycle(ctx, c, min(connections, 32), g.Cycle); err != nil {
+		return err
+	}
+	if err := c.WaitFullyReplicated(ctx); err != nil { // batches over many partitions can make replicas fall behind
 		return err
 	}
 	requests := w.requests(c, connections)
@@ -160,7 +164,7 @@ func (g *growthCommand) measurePuts(ctx context.Context, c *cluster.Cluster, w w
 	}
 	into.puts.CPU, err = bench.CPUDuring(c.Processes, func() error {
 		for start := time.Now(); time.Since(start) < g.Duration; {
-			if err := w.repeatForCycle(ctx, c, func() error { return into.puts.Add(c.Processes(), round) }); err != nil {
+			if err := w.repeatForCycle(ctx, c, g.Cycle, func() error { return into.puts.Add(c.Processes(), round) }); err != nil {
 				return err
 			}
 		}

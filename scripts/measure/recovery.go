@@ -65,7 +65,7 @@ func (r *recoveryCommand) inCluster(ctx context.Context, data string, use func(c
 	o := r.Options(recoverySize.nodes)
 	o.Data, o.Partitions = data, recoverySize.partitions
 	return cluster.Run(ctx, o, func(c *cluster.Cluster) error {
-		capacity, err := recoverySize.writeCycle(ctx, c, r.Connections)
+		capacity, err := recoverySize.writeCycle(ctx, c, r.Connections, 10*time.Minute)
 		if err != nil {
 			return err
 		}

@@ -64,11 +64,12 @@ func (w workSize) fill(ctx context.Context, c *cluster.Cluster) error {
 	return nil
 }
 
-// repeatForCycle calls write until the nodes have flushed as often as there are replicas with keys.
-func (w workSize) repeatForCycle(ctx context.Context, c *cluster.Cluster, write func() error) error {
+// repeatForCycle calls write until the nodes have flushed as often as there are replicas with keys, or for
+// the longest time.
+func (w workSize) repeatForCycle(ctx context.Context, c *cluster.Cluster, longest time.Duration, write func() error) error {
 	const flushes = "holdfast_storage_flushes_total"
 	before, err := bench.SumMetric(ctx, c, flushes)
-	for now := before; err == nil && int(now-before) < min(3, w.nodes)*min(w.partitions, w.keys); {
+	for now, start := before, time.Now(); err == nil && time.Since(start) < longest && int(now-before) < min(3, w.nodes)*min(w.partitions, w.keys); {
 		if err = write(); err == nil {
 			now, err = bench.SumMetric(ctx, c, flushes)
 		}
@@ -77,12 +78,12 @@ func (w workSize) repeatForCycle(ctx context.Context, c *cluster.Cluster, write 
 }
 
 // writeCycle writes batches of random keys for a cycle, and returns the batches a second.
-func (w workSize) writeCycle(ctx context.Context, c *cluster.Cluster, connections int) (rate float64, err error) {
+func (w workSize) writeCycle(ctx context.Context, c *cluster.Cluster, connections int, longest time.Duration) (rate float64, err error) {
 	calls, closeAll := bench.Calls(c.HTTPAddresses(), bench.NewHoldfastStore, connections, func(s bench.Store) load.Call { return patient(w.randomBatch(s)) })
 	defer closeAll()
 	var batches int64
 	start := time.Now()
-	err = w.repeatForCycle(ctx, c, func() error {
+	err = w.repeatForCycle(ctx, c, longest, func() error {
 		round, err := load.Repeat(ctx, load.Pace{Duration: time.Second}, calls)
 		batches += round.Operations()
 		return err
