@@ -117,20 +117,22 @@ func (r *replica) compareHashes() {
 		}
 	}
 	finding := Finding{Partition: r.id, Sequence: c.sequence, HashCount: len(c.hashes)}
-	switch {
-	case len(c.hashes) < 2:
+	if len(c.hashes) < 2 {
 		return
-	case len(counts) == 1:
-		for _, pr := range r.progress {
-			_, isEqual := c.hashes[pr.node]
-			pr.suspect = pr.suspect && !isEqual
+	}
+	areEqual, hasMajority := len(counts) == 1, 2*counts[majority] > len(r.conf.Replicas)
+	for _, pr := range r.progress {
+		if hash, ok := c.hashes[pr.node]; ok && hash == majority && (areEqual || hasMajority) {
+			pr.suspect = false // a primary whose own copy differs needs such a replica as its successor
 		}
+	}
+	if areEqual {
 		finding.Kind = HashesEqual
 		r.report(finding)
 		return
 	}
 	finding.Kind = HashesDiffer
-	if 2*counts[majority] > len(r.conf.Replicas) && r.mayLoseReplica() {
+	if hasMajority && r.mayLoseReplica() {
 		finding.CorruptNode = r.firstOutlier(c.hashes, majority)
 	}
 	r.report(finding)

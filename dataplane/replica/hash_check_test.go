@@ -151,3 +151,22 @@ func TestHashOfReplacedCopyDoesNotCount(t *testing.T) {
 		}
 	}
 }
+
+// Both secondaries differed once, and have new copies. Then the primary's copy differs, so no check finds all
+// hashes equal (simulator seed 1200200023).
+func TestSuspectThatAgreesWithMajorityTakesOver(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.waitUntilServing("n1")
+	c.do("n1", c.operation("put", Put, "k", "v"))
+	r := c.nodes["n1"].shard.replicas[0]
+	r.wake()
+	for _, pr := range r.progress {
+		pr.suspect = true
+	}
+	c.nodes["n1"].state.hash = 1
+	c.advance(5 * time.Second)
+	if c.m.Partitions[0].Primary == "n1" {
+		t.Error("the primary with the corrupt copy has not handed over")
+	}
+}
