@@ -98,6 +98,9 @@ func (s *replicaState) readFile(key []byte) error {
 	if !p.n.disk.copies[s.id].unreadable || isInIntactPart(key) {
 		return nil
 	}
+	if slices.ContainsFunc(p.n.disk.pending, func(r pendingRecord) bool { return r.dropped && r.Partition == s.id }) {
+		return nil // the damage is in the file of an earlier replica
+	}
 	p.later(0, func() {
 		if p.states[s.id] == s {
 			p.shard(s.id).input(func(g *replica.Shard, now replica.Time) { g.MarkDamaged(now, s.id, errDamagedFile.Error()) })
