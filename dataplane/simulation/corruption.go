@@ -26,7 +26,7 @@ func (c *diskCopy) isCorrupt() bool {
 // corrupt, and only while another disk has everything.
 func (w *world) pickIntactCopy(n *node, fault string) *diskCopy {
 	id := partition.ID(w.pick(w.settings.Partitions))
-	if !n.up || !n.disk.copies[id].exists || !w.canWipe(n) {
+	if !n.up || !n.disk.copies[id].exists || n.disk.isDropping(id) || !w.canWipe(n) {
 		return nil
 	}
 	for id := range w.settings.Partitions {
@@ -67,7 +67,7 @@ func (p *process) hearCopy(m *partition.Map) {
 	for _, c := range m.Partitions {
 		_, eligible := partition.FindReplica(c.Eligible, n.id)
 		d := &n.disk.copies[c.ID]
-		if !n.hearsCopy || !c.IsLearner(n.id) || eligible || c.Primary == "" || !d.exists || d.adopted >= c.Epoch {
+		if !n.hearsCopy || !c.IsLearner(n.id) || eligible || c.Primary == "" || !d.exists || n.disk.isDropping(c.ID) || d.adopted >= c.Epoch {
 			continue
 		}
 		foreign := c.Clone()
@@ -98,7 +98,7 @@ func (s *replicaState) readFile(key []byte) error {
 	if !p.n.disk.copies[s.id].unreadable || isInIntactPart(key) {
 		return nil
 	}
-	if slices.ContainsFunc(p.n.disk.pending, func(r pendingRecord) bool { return r.dropped && r.Partition == s.id }) {
+	if p.n.disk.isDropping(s.id) {
 		return nil // the damage is in the file of an earlier replica
 	}
 	p.later(0, func() {

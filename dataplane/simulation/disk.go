@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
@@ -86,6 +87,12 @@ func (d *disk) dropCopy(p *process, id partition.ID) {
 	}
 	d.pending = append(d.pending, pendingRecord{Record: entry.Record{Partition: id}, dropped: true})
 	d.sync(p)
+}
+
+// isDropping reports whether the deletion of a copy is not synced yet. Until then, copies has the deleted copy, and
+// the process may have a new replica.
+func (d *disk) isDropping(id partition.ID) bool {
+	return slices.ContainsFunc(d.pending, func(r pendingRecord) bool { return r.dropped && r.Partition == id })
 }
 
 // neutralizeRecords changes the pending records of a copy so that they have no effect, because a
