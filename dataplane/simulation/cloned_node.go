@@ -113,7 +113,7 @@ func (w *world) resolveClone() {
 		base.adoptDisk(s.disk)
 	} else {
 		w.coverage[clonesStopped]++
-		base.stoppedClone, base.cloneStoppedAt = s.disk, w.now
+		base.stoppedClones, base.cloneStoppedAt = append(base.stoppedClones, s.disk), w.now
 	}
 	s.id, s.disk = "", w.newDisk()
 	base.start()
@@ -126,7 +126,7 @@ func (n *node) adoptDisk(d *disk) {
 	w.logf("%s uses its cloned directory from now on", n.id)
 	n.crash(false)
 	w.lostDisks = append(w.lostDisks, n.disk)
-	n.disk, n.backup, n.originalDisk, n.stoppedClone, n.address = d, nil, nil, nil, w.newAddress()
+	n.disk, n.backup, n.originalDisk, n.stoppedClones, n.address = d, nil, nil, nil, w.newAddress()
 	n.start()
 }
 
@@ -154,19 +154,23 @@ const maxRegistrationDelay = 5 * time.Second
 // clone's registration is on its way. The node's copies would no longer count.
 func (w *world) cloneMayRegister() bool {
 	return slices.ContainsFunc(w.regularNodes(), func(n *node) bool {
-		return n.stoppedClone != nil && (w.now < n.cloneStoppedAt.add(maxRegistrationDelay) || w.raft.isRegistrationPending(n.id))
+		return len(n.stoppedClones) > 0 && (w.now < n.cloneStoppedAt.add(maxRegistrationDelay) || w.raft.isRegistrationPending(n.id))
 	})
 }
 
 // adoptLateClones handles clones that were stopped, but whose registration arrived later and
-// replaced their node. It gives the node the clone's directory.
+// replaced their node. It gives the node the directory that has the map's incarnation. That may be an earlier
+// clone than the last one.
 func (w *world) adoptLateClones() {
 	m := w.raft.machine.Map()
 	for _, n := range w.regularNodes() {
 		mapped, known := m.Node(n.id)
-		if d := n.stoppedClone; d != nil && known && n.originalDisk == nil && w.spare().isIdle() && mapped.Store == d.store && n.disk.store == d.store && d.incarnations.contains(mapped.Incarnation()) && !n.disk.incarnations.contains(mapped.Incarnation()) {
+		if !known || n.originalDisk != nil || !w.spare().isIdle() || mapped.Store != n.disk.store || n.disk.incarnations.contains(mapped.Incarnation()) {
+			continue
+		}
+		if i := slices.IndexFunc(n.stoppedClones, func(d *disk) bool { return d.store == mapped.Store && d.incarnations.contains(mapped.Incarnation()) }); i >= 0 {
 			w.coverage[clonesAcceptedLate]++
-			n.adoptDisk(d)
+			n.adoptDisk(n.stoppedClones[i])
 		}
 	}
 }

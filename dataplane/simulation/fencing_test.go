@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/replica"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 // A second process replaces a node while the first one runs, is paused or is cut off. Once
@@ -81,5 +82,37 @@ func TestNoDiskIsLostBeforeSecondProcessRegisters(t *testing.T) {
 	})
 	if checked == 0 {
 		t.Error("no registration was pending after a restart")
+	}
+}
+
+// The registration of a stopped clone is committed after a second clone has started. The coordinators then refuse both
+// the node's directory and the second clone. The node returns only with the directory of the first clone.
+func TestEarlierCloneRegistersLate(t *testing.T) {
+	t.Parallel()
+	adopted := 0
+	runScript(t, 2, func(w *world) {
+		primary, secondaries, _, ready := w.roles()
+		if !ready || w.coverage[faultClonedDirectory] > 0 {
+			return
+		}
+		n, s := secondaries[0], w.spare()
+		if w.startClone(n); s.isIdle() {
+			return
+		}
+		s.start()
+		first, late := s.disk, s.process.registration()
+		w.resolveClone()
+		w.startClone(n)
+		s.start()
+		late.SilentIncarnation, late.LiveNodes = n.process.self.Incarnation, []partition.NodeID{primary.id}
+		w.raft.propose(late)
+		w.after(faultsEnd, func() {
+			if n.disk == first && w.coverage[clonesStopped] == 2 {
+				adopted++
+			}
+		})
+	})
+	if adopted != 2 {
+		t.Errorf("the node runs on its first clone in %d schedules, want 2", adopted)
 	}
 }

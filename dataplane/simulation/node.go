@@ -35,10 +35,10 @@ type node struct {
 
 // nodeDirectories are other versions of a node's data directory. Each may be nil.
 type nodeDirectories struct {
-	backup         *disk // an earlier copy of the disk
-	originalDisk   *disk // the latest version of the disk, while a restored copy is in use
-	stoppedClone   *disk // the disk of the last clone that was stopped before it replaced the node
-	cloneStoppedAt instant
+	backup         *disk   // an earlier copy of the disk
+	originalDisk   *disk   // the latest version of the disk, while a restored copy is in use
+	stoppedClones  []*disk // the disks of clones that were stopped before they replaced the node
+	cloneStoppedAt instant // the instant at which the last of them was stopped
 }
 
 func (w *world) newNode(index int) *node {
