@@ -49,17 +49,16 @@ func (c *ruleCheck) run() error {
 	var unnoticed []string
 	for _, r := range selected {
 		build, search := []string{"build", "./scripts/simulate"}, c.search
-		for test, rules := range libraryRules {
+		for test, rules := range testedRules {
 			if slices.ContainsFunc(rules, func(o rule) bool { return o.name == r.name }) {
-				build = []string{"test", "-c", "./coordinator/cluster/simulation"}
-				search = func(program string) (uint64, bool) { return c.searchLibrary(program, test) }
+				build = []string{"test", "-c", "./" + test.dir}
+				search = func(program string) (string, bool) { return c.runTest(program, test) }
 			}
 		}
 		if err := r.buildWithout(program, build); err != nil {
 			return fmt.Errorf("rule %q: %w", r.name, err)
 		}
-		schedules, isNoticed := search(program)
-		result := strconv.FormatUint(schedules, 10)
+		result, isNoticed := search(program)
 		if !isNoticed {
 			result = "NOT NOTICED"
 			unnoticed = append(unnoticed, r.name)
@@ -99,7 +98,7 @@ func (r *rule) buildWithout(program string, build []string) error {
 }
 
 // search runs the simulator with fresh seeds, and returns the number of schedules until one failed.
-func (c *ruleCheck) search(program string) (schedules uint64, isNoticed bool) {
+func (c *ruleCheck) search(program string) (schedules string, isNoticed bool) {
 	from := uint64(time.Now().UnixNano())
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Minute)
 	defer cancel()
@@ -108,21 +107,22 @@ func (c *ruleCheck) search(program string) (schedules uint64, isNoticed bool) {
 	for line := range strings.Lines(string(out)) {
 		var seed uint64
 		if n, _ := fmt.Sscanf(line, "seed %d:", &seed); n == 1 {
-			return seed - from + 1, true
+			return strconv.FormatUint(seed-from+1, 10), true
 		}
 	}
 	var exit *exec.ExitError
-	return 1, errors.As(err, &exit) && exit.ExitCode() == 2 // a panic names no seed
+	return "1", errors.As(err, &exit) && exit.ExitCode() == 2 // a panic names no seed
 }
 
-// searchLibrary is search for the simulation of the cluster library, which is a test.
-func (c *ruleCheck) searchLibrary(program, name string) (schedules uint64, isNoticed bool) {
+// runTest is search for a test. It returns the number of schedules, or the name of the test that has failed.
+func (c *ruleCheck) runTest(program string, t test) (result string, isNoticed bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Minute)
 	defer cancel()
-	test := exec.CommandContext(ctx, program, "-test.run", name)
-	test.Env = append(os.Environ(), fmt.Sprint("HOLDFAST_TEST_SCHEDULES=", c.maxSchedules))
-	out, _ := test.Output() // the test fails if a schedule notices
-	_, found, _ := strings.Cut(string(out), "found by schedule ")
-	n, _ := fmt.Sscanf(found, "%d", &schedules)
-	return schedules, n == 1
+	cmd := exec.CommandContext(ctx, program, "-test.run", t.pattern)
+	cmd.Dir, cmd.Env = t.dir, append(os.Environ(), fmt.Sprint("HOLDFAST_TEST_SCHEDULES=", c.maxSchedules))
+	out, _ := cmd.Output() // the test fails if it notices
+	if found := t.result.FindSubmatch(out); found != nil {
+		return string(found[1]), true
+	}
+	return "", false
 }

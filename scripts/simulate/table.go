@@ -5,7 +5,7 @@ import (
 )
 
 // rule is a rule of the protocol, and the edits that leave it out. The tables have only rules whose
-// absence random schedules notice. Every other rule has a test of its own.
+// absence random schedules notice, and testedRules. Every other rule has a test of its own.
 type rule struct {
 	// name is the rule's number, and what the product does without the rule.
 	name  string
@@ -27,7 +27,7 @@ const (
 )
 
 func allRules() []rule {
-	return slices.Concat(nodeRules, coordinatorRules, ownerRules, libraryWriteRules)
+	return slices.Concat(nodeRules, coordinatorRules, levelRules, ownerRules, libraryWriteRules)
 }
 
 // nodeRules has the rules of data nodes. Without one of them the cluster loses a write, returns an

@@ -1,5 +1,7 @@
 package main
 
+import "regexp"
+
 // coordinatorRules has the rules of the coordinators.
 var coordinatorRules = []rule{
 	// The state machine and its map.
@@ -36,9 +38,9 @@ var coordinatorRules = []rule{
 		{stateDir + "moves.go", "move.StartVersion = t.index", "move.StartVersion = uint64(time.Now().UnixNano())"},
 	}},
 
-	// Random schedules rarely need the other rules of levels. Package state tests them.
-	{"4 levels: the leader raises a level that is held", []edit{{stateDir + "levels.go",
-		"case !c.ByOperator && (u.Held || u.Since != c.Since):", "case false:"}}},
+	// Random schedules rarely need the other rules of levels: see levelRules.
+	{"4 levels: a primary writes the highest level that it knows", []edit{{replicaDir + "adopt.go",
+		"max(s.level, m.Level)", "partition.HighestLevel()"}}},
 
 	// An admin command is applied once, to the state that the operator has read.
 	{"4 admin: a repeated command is applied again", []edit{{stateDir + "operation.go",
@@ -63,6 +65,20 @@ var coordinatorRules = []rule{
 		"if c.Version < t.bookkeeping.PlanInputsVersion {", "if false {"}}},
 }
 
+// levelRules has the rules of levels that the tests of package state check.
+var levelRules = []rule{
+	{"4 levels: the leader raises a level that is held", []edit{{stateDir + "levels.go",
+		"case !c.ByOperator && (u.Held || u.Since != c.Since):", "case false:"}}},
+	{"4 levels: a late proposal raises the level", []edit{{stateDir + "levels.go",
+		"case c.To.Level > max(c.From, u.Common):", "case false:"}}},
+	{"4 levels: a repeated proposal is applied", []edit{{stateDir + "levels.go",
+		"case c.From != t.old.Level:", "case false:"}}},
+	{"4 levels: an old program registers", []edit{{stateDir + "levels.go",
+		"if n.HighestLevel < t.old.Level {", "if false {"}}},
+	{"4 levels: recover-map keeps the level of the backup", []edit{{stateDir + "recover_map.go",
+		"	t.recoverLevel()\n", ""}}},
+}
+
 // ownerRules has the rules by which a partition has one owner at a time. The simulation of the cluster
 // library checks them.
 var ownerRules = []rule{
@@ -82,8 +98,20 @@ var libraryWriteRules = []rule{
 	}},
 }
 
-// libraryRules has the rules that the simulation of the cluster library checks, by the test that notices them.
-var libraryRules = map[string][]rule{
-	"^TestLeasesNeverOverlap$/^owners$":                ownerRules,
-	"^TestDropsLoseNoAcknowledgedWrite$/^with_stores$": libraryWriteRules,
+// test is a test that notices rules in place of the simulator.
+type test struct {
+	dir, pattern string
+	result       *regexp.Regexp // it matches the output if the test has noticed; its group is the result
+}
+
+var (
+	failedSchedule = regexp.MustCompile(`found by schedule (\d+)`)
+	failedTest     = regexp.MustCompile(`--- FAIL: (\w+)`)
+)
+
+// testedRules has the rules that a test notices.
+var testedRules = map[test][]rule{
+	{stateDir, "Level", failedTest}: levelRules,
+	{libraryDir + "simulation", "^TestLeasesNeverOverlap$/^owners$", failedSchedule}:                ownerRules,
+	{libraryDir + "simulation", "^TestDropsLoseNoAcknowledgedWrite$/^with_stores$", failedSchedule}: libraryWriteRules,
 }
