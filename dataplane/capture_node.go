@@ -12,6 +12,10 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// historyAfterBackup is how long a node uses its whole history after a request of a backup. A backup asks each node
+// every 5 s, unless it waits for its bucket.
+const historyAfterBackup = 5 * time.Minute
+
 // captureNode is the part of the node that backups use. The embedded backend has the method Self.
 type captureNode struct{ backend }
 
@@ -40,14 +44,14 @@ func (n captureNode) Hold(q *hold.Request) []hold.Answer { return n.executors.Ho
 
 // Changes implements capture.Node. A backup needs as much history as a watch.
 func (n captureNode) Changes(p *watch.Poll, maxBytes int) *watch.PollResult {
-	n.history.MarkWatched()
+	n.history.KeepAllFor(historyAfterBackup)
 	r, _ := n.changesOf(p, maxBytes)
 	return r
 }
 
 // Snapshot implements capture.Node.
 func (n captureNode) Snapshot(id partition.ID) (capture.Snapshot, error) {
-	n.history.MarkWatched()
+	n.history.KeepAllFor(historyAfterBackup)
 	return n.storage.Snapshot(id)
 }
 

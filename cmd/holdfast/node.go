@@ -43,7 +43,7 @@ type memoryFlags struct {
 	RequestMemory   byteSize `placeholder:"SIZE" default:"256MiB" limit:"at least 8MiB" help:"Memory for request bodies. Above it, clients get status 429."`
 	ResponseMemory  byteSize `placeholder:"SIZE" default:"128MiB" limit:"at least 8MiB" help:"Memory for values over 64 KiB while clients read them. Above it, clients get status 429."`
 	InboxMemory     byteSize `placeholder:"SIZE" default:"64MiB" limit:"at least 16MiB" help:"Memory for waiting operations, for each executor. A node has one executor for two processors, at most four. Above the limit, clients get status 429."`
-	WatchHistory    byteSize `placeholder:"SIZE" default:"256MiB" limit:"at least 1MiB" help:"Memory for the newest changes, so that watches can continue after a break. A watch whose next changes are gone begins again, and so does a backup of that partition. Until the first watch or backup, a node uses 1/32 of it, and at least 8MiB."`
+	WatchHistory    byteSize `placeholder:"SIZE" default:"256MiB" limit:"at least 1MiB" help:"Memory for the newest changes, so that watches can continue after a break. A watch whose next changes are gone begins again, and so does a backup of that partition. Until the first watch, and outside backups, a node uses 1/32 of it, and at least 8MiB."`
 	MaxWatches      int      `placeholder:"N" default:"8000" limit:"above 0" help:"Most watches at a time, with GETs that wait for a change. Each takes up to 32 KiB. Above the limit, clients are told to use another node."`
 	MaxInitialReads int      `placeholder:"N" default:"16" limit:"above 0" help:"Most watches that read their initial contents, or many changes that they have missed, at a time. Others wait up to 2 s, and are then told to try again later."`
 }

@@ -10,6 +10,7 @@ import (
 	"sort"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 )
@@ -18,12 +19,13 @@ import (
 // oldest entries are dropped first. It is safe for concurrent use.
 type Log struct {
 	limit   int64       // the most bytes that are kept
-	watched atomic.Bool // the cluster has had a watch or a backup, so all of limit is used
+	watched atomic.Bool // the cluster has had a watch, so all of limit is used
 
 	mu      sync.Mutex
 	bytes   int64
 	chunks  []chunk       // the oldest chunk is first
 	changed chan struct{} // the next entries close this channel; nil if no goroutine waits
+	keeping *time.Timer   // ends the time of KeepAllFor; nil outside that time
 }
 
 // chunk is what one call of Add has added.
@@ -40,15 +42,30 @@ const (
 	minUnwatched   = 8 << 20
 )
 
-// NewLog returns an empty log. It uses only a part of the limit until MarkWatched is called.
+// NewLog returns an empty log. It uses only a part of the limit until MarkWatched or KeepAllFor is called.
 func NewLog(limit int64) *Log { return &Log{limit: limit} }
 
 // MarkWatched makes the log use its whole limit from now on.
 func (l *Log) MarkWatched() { l.watched.Store(true) }
 
-// currentLimit returns the most bytes that are kept now.
+// KeepAllFor makes the log use its whole limit for some time from now on. Then the log drops the excess.
+func (l *Log) KeepAllFor(d time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.keeping != nil {
+		l.keeping.Reset(d)
+		return
+	}
+	l.keeping = time.AfterFunc(d, func() {
+		l.mu.Lock()
+		l.keeping = nil
+		l.trimAndUnlock()
+	})
+}
+
+// currentLimit returns the most bytes that are kept now. The caller holds mu.
 func (l *Log) currentLimit() int64 {
-	if l.watched.Load() {
+	if l.watched.Load() || l.keeping != nil {
 		return l.limit
 	}
 	return min(l.limit, max(l.limit/unwatchedShare, minUnwatched))
@@ -125,16 +142,21 @@ func (l *Log) add(c chunk) {
 	l.mu.Lock()
 	l.chunks = append(l.chunks, c)
 	l.bytes += c.bytes
+	if l.changed != nil {
+		close(l.changed)
+		l.changed = nil
+	}
+	l.trimAndUnlock()
+}
+
+// trimAndUnlock drops the oldest entries beyond the limit. It unlocks mu before the slow part.
+func (l *Log) trimAndUnlock() {
 	dropped := 0
 	for limit := l.currentLimit(); l.bytes > limit && dropped < len(l.chunks); dropped++ {
 		l.bytes -= l.chunks[dropped].bytes
 	}
 	oldest := l.chunks[:dropped]
 	l.chunks = l.chunks[dropped:]
-	if l.changed != nil {
-		close(l.changed)
-		l.changed = nil
-	}
 	l.mu.Unlock()
 	for i := range oldest {
 		oldest[i].history.dropUpTo(oldest[i].last)

@@ -4,6 +4,8 @@ import (
 	"runtime"
 	"sync"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 )
@@ -111,6 +113,31 @@ func TestUnwatchedNodeKeepsLess(t *testing.T) {
 		}
 		l.MarkWatched()
 	}
+}
+
+func TestHistoryShrinksAfterBackup(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		l := NewLog(2 * minUnwatched)
+		h, value := l.Begin(0), make([]byte, largeValue)
+		for _, isWatched := range []bool{false, false, true} {
+			l.KeepAllFor(time.Minute)
+			for range 12 {
+				h.Add([]*entry.Entry{{Kind: entry.Put, Value: value, Position: entry.Position{Sequence: h.Last() + 1}}})
+			}
+			if isWatched {
+				l.MarkWatched()
+			}
+			<-time.After(40 * time.Second)
+			l.KeepAllFor(time.Minute)
+			for _, want := range []bool{true, isWatched} {
+				<-time.After(40 * time.Second)
+				if _, got := h.After(h.Last()-12, 1); got != want || (l.Bytes() > minUnwatched) != want {
+					t.Errorf("got %d bytes, and all entries: %t; want %t", l.Bytes(), got, want)
+				}
+			}
+		}
+	})
 }
 
 func TestChanged(t *testing.T) {
