@@ -129,3 +129,24 @@ func TestSlowCaptureHasOneSnapshotOpenAndSurvivesFailures(t *testing.T) {
 		}
 	})
 }
+
+func TestEntriesContinueAtAnotherReplica(t *testing.T) {
+	t.Parallel()
+	for _, lost := range []partition.NodeID{"n2", "n3"} { // one of them has sent the snapshot
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(t, 3, 1)
+			c.makePrimary("n1")
+			c.putAll(0, 1, "n1")
+			got := c.capture(c.captureCall("n1"), 0, nil, func(p capture.Piece) {
+				if p.IsFirst {
+					c.stop(lost)
+					c.removeFromInSync(lost)
+					c.putAll(1, 5, "n1")
+				}
+			})
+			if values, _ := got.contents(t); len(values) != 5 || got.begun != 1 {
+				t.Errorf("without %s: got %d keys from %d copies, want 5 from one", lost, len(values), got.begun)
+			}
+		})
+	}
+}

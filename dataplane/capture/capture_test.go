@@ -23,7 +23,7 @@ import (
 type fakeNode struct {
 	Node
 	level partition.Level
-	open  int
+	open  atomic.Int32
 	stall chan struct{} // if this is set, a snapshot begins when the channel is closed
 }
 
@@ -37,7 +37,7 @@ func (n *fakeNode) Snapshot(partition.ID) (Snapshot, error) {
 	if n.stall != nil {
 		<-n.stall
 	}
-	n.open++
+	n.open.Add(1)
 	return &fakeSnapshot{node: n}, nil
 }
 
@@ -54,7 +54,7 @@ func (s *fakeSnapshot) Next() ([]byte, error) {
 }
 
 func (s *fakeSnapshot) Close() error {
-	s.node.open--
+	s.node.open.Add(-1)
 	return nil
 }
 
@@ -68,8 +68,8 @@ func TestSnapshotRepeatsLastPieceAndEndsWithIt(t *testing.T) {
 			t.Errorf("piece %d: got %+v", index, got)
 		}
 	}
-	if got := s.answer(&request{kind: kindPiece, index: 3}); got.failure == "" || n.open != 0 {
-		t.Errorf("after the end: got %+v and %d open snapshots, want a failure and none", got, n.open)
+	if got := s.answer(&request{kind: kindPiece, index: 3}); got.failure == "" || n.open.Load() != 0 {
+		t.Errorf("after the end: got %+v and %d open snapshots, want a failure and none", got, n.open.Load())
 	}
 }
 
@@ -126,8 +126,8 @@ func TestStalledDiskIsFailureOfNode(t *testing.T) {
 			t.Errorf("got %v, want an error after which Run asks another replica", err)
 		}
 		close(n.stall)
-		if s.Close(); n.open != 0 {
-			t.Errorf("%d snapshots are open after Close", n.open)
+		if s.Close(); n.open.Load() != 0 {
+			t.Errorf("%d snapshots are open after Close", n.open.Load())
 		}
 	})
 }
