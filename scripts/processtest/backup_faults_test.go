@@ -29,6 +29,7 @@ func (s *faultyS3) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	_, isRepeated := s.seen.LoadOrStore(r.Method+r.URL.String()+r.Header.Get("Range"), true)
 	switch {
 	case r.Method == http.MethodPut && r.ContentLength > 0 && s.isFull.Load():
+		io.Copy(io.Discard, r.Body) // otherwise the client may see only a broken pipe
 		w.WriteHeader(http.StatusInsufficientStorage)
 		io.WriteString(w, "<Error><Code>XMinioStorageFull</Code><Message>The storage is full.</Message></Error>")
 	case isRepeated:

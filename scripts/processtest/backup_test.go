@@ -253,9 +253,12 @@ func TestNodesMakeBackupsWithRights(t *testing.T) {
 	options.Nodes = 1 // the new cluster has the same schedule
 	c := accessCluster{start(t, options), t}
 	c.run("backup", "restore", dir, name, "--access")
-	if status := statusOf(t, c.Nodes[0], token, "app/k"); status != http.StatusOK {
-		t.Errorf("the old token got %d", status)
-	}
+	waitUntil(t, time.Minute, "the old token reads the key", func() error { // the restore ends with a new epoch
+		if status := statusOf(t, c.Nodes[0], token, "app/k"); status != http.StatusOK {
+			return fmt.Errorf("got status %d", status)
+		}
+		return nil
+	})
 	if out := c.run("user", "list") + c.run("cert", "revoked"); !strings.Contains(out, "ci") || !strings.Contains(out, "client/stolen") {
 		t.Errorf("users and revoked certificates:\n%s", out)
 	}
