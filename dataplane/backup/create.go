@@ -43,13 +43,21 @@ type Options struct {
 	Logger      *slog.Logger
 }
 
-// cleanupTimeout limits the removal of what a failed backup has stored.
-const cleanupTimeout = 10 * time.Second
+const (
+	// cleanupTimeout limits the removal of what a failed backup has stored.
+	cleanupTimeout = 10 * time.Second
+	// cleanupGrace limits that removal after the end of the context, because a node's shutdown waits for it.
+	cleanupGrace = 2 * time.Second
+)
 
 // Create makes a backup. The manifest is stored last, so a backup is complete or does not exist. After an error,
 // Create tries to remove what it has stored. The next Delete removes the rest.
 func (r Repository) Create(ctx context.Context, source Source, o Options) (*Manifest, error) {
-	return r.create(ctx, source, o, defaultSizes)
+	s := defaultSizes
+	if o.IsScheduled {
+		s.object = scheduledObjectBytes
+	}
+	return r.create(ctx, source, o, s)
 }
 
 func (r Repository) create(ctx context.Context, source Source, o Options, s sizes) (m *Manifest, err error) {
@@ -81,14 +89,15 @@ func (r Repository) create(ctx context.Context, source Source, o Options, s size
 	renewing.Wait()
 	_ = c.writer.wait() // a Put runs only after an error
 
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+	cleaning, cancel := context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
 	defer cancel()
+	defer context.AfterFunc(ctx, func() { time.AfterFunc(cleanupGrace, cancel) })()
 	if !c.mayBeComplete {
 		for _, o := range c.writer.objects[c.firstNew:] {
-			_ = r.Bucket.Delete(ctx, o.path()) // the next Delete removes what is left
+			_ = r.Bucket.Delete(cleaning, o.path()) // the next Delete removes what is left
 		}
 	}
-	_ = r.Bucket.Delete(ctx, pending) // otherwise the file ends after pendingTimeout
+	_ = r.Bucket.Delete(cleaning, pending) // otherwise the file ends after pendingTimeout
 	return m, err
 }
 
@@ -224,7 +233,7 @@ func (c *creation) commit(ctx context.Context, m *Manifest) error {
 			return fmt.Errorf("%s has %d bytes, want %d: it was deleted or changed while the backup was made", o.path(), size, o.Size)
 		}
 	}
-	data, err := m.encode()
+	data, err := m.encode(c.writer.sizes.manifest)
 	if _, errName := c.checkNameIsFree(ctx); err != nil || errName != nil {
 		return errors.Join(err, errName)
 	}

@@ -18,8 +18,12 @@ import (
 	"github.com/holdfast-io/holdfast/transport/access"
 )
 
-// maxManifestBytes limits the JSON of a manifest. It suffices for some 50 TB of data.
-const maxManifestBytes = 1 << 30
+const (
+	// maxManifestBytes limits the JSON of a manifest, at all levels. Each of 65,536 partitions can have 24 blocks.
+	maxManifestBytes = 128 << 20
+	// elementBytes is the JSON of a usual block. A manifest may have one list element for so many bytes of its limit.
+	elementBytes = 64
+)
 
 // Summary is the part of a manifest that a list shows.
 type Summary struct {
@@ -81,8 +85,10 @@ type Block struct {
 	Checksum uint32 `json:"crc32c"`
 }
 
+const nameLayout = "2006-01-02T150405Z"
+
 // NameOf returns the name of a backup that is made, or planned, at a time.
-func NameOf(t time.Time) string { return t.UTC().Format("2006-01-02T150405Z") }
+func NameOf(t time.Time) string { return t.UTC().Format(nameLayout) }
 
 var validName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,99}$`)
 
@@ -94,20 +100,54 @@ func CheckName(name string) error {
 	return nil
 }
 
-func (m *Manifest) encode() ([]byte, error) {
+// checkSize limits the JSON of a manifest, and the elements of its lists: two bytes can become a whole struct.
+func checkSize(text []byte, limit int) error {
+	elements, isInString := 0, false
+	for i := 0; i < len(text) && len(text) <= limit; i++ {
+		switch c := text[i]; {
+		case c == '"':
+			isInString = !isInString
+		case c == '\\':
+			i++
+		case isInString:
+		case c == '[', c == '{', c == ',':
+			elements++
+		case c == ':': // the last one was a field
+			elements--
+		}
+	}
+	if len(text) > limit || elements > limit/elementBytes {
+		return fmt.Errorf("it has more than %d bytes of JSON, or more than %d list elements", limit, limit/elementBytes)
+	}
+	return nil
+}
+
+// encode refuses a manifest that decodeManifest would refuse with the same limit.
+func (m *Manifest) encode(limit int) ([]byte, error) {
+	text, err := json.Marshal(m)
+	if err != nil {
+		return nil, err
+	}
+	if err := checkSize(text, limit); err != nil {
+		return nil, fmt.Errorf("the manifest is too large: %w; raise the rate, so that clients write less during the backup", err)
+	}
 	var out bytes.Buffer
 	w := gzip.NewWriter(&out)
-	err := errors.Join(json.NewEncoder(w).Encode(m), w.Close())
+	_, err = w.Write(text)
+	err = errors.Join(err, w.Close())
 	return out.Bytes(), err
 }
 
 // decodeManifest reads the level first. Of a manifest of a later level, it returns only the outline: the caller
 // must check the level before it uses more.
-func decodeManifest(data []byte) (*Manifest, error) {
+func decodeManifest(data []byte, limit int) (*Manifest, error) {
 	var text []byte
 	r, err := gzip.NewReader(bytes.NewReader(data))
 	if err == nil {
-		text, err = io.ReadAll(io.LimitReader(r, maxManifestBytes))
+		text, err = io.ReadAll(io.LimitReader(r, int64(limit)+1))
+	}
+	if err == nil {
+		err = checkSize(text, limit)
 	}
 	var o outline
 	if err == nil {

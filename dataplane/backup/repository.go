@@ -18,7 +18,7 @@ import (
 )
 
 // Bucket is a directory or a prefix in S3: see package bucket. A name has one folder, as in "objects/a".
-// The methods are safe for concurrent use. Their errors name the file.
+// The methods are safe for concurrent use. They return soon after the end of ctx. Their errors name the file.
 type Bucket interface {
 	// Put stores a file, durably and as a whole. It replaces a file of that name.
 	Put(ctx context.Context, name string, data []byte) error
@@ -107,8 +107,10 @@ func (r Repository) open(ctx context.Context, files map[string]File, name string
 	} else if err != nil {
 		return nil, err
 	}
-	m, err := decodeManifest(data)
-	if err != nil {
+	m, err := decodeManifest(data, maxManifestBytes)
+	if errors.Is(err, ErrCorrupt) {
+		return nil, fmt.Errorf("backup %s: %w; put back a good copy of %s, or run holdfast backup delete URL %[1]s", name, err, manifestPath(name))
+	} else if err != nil {
 		return nil, fmt.Errorf("backup %s: %w", name, err)
 	}
 	m.Name = name
@@ -139,7 +141,8 @@ type Deletion struct {
 }
 
 // Delete deletes backups, also damaged ones. Then it removes all objects that no manifest names. If one of the
-// names is unknown, Delete changes nothing.
+// names is unknown, Delete changes nothing. If another manifest cannot be read, Delete keeps the objects that it
+// may name, does the rest, and returns an error.
 func (r Repository) Delete(ctx context.Context, names ...string) (Deletion, error) {
 	files, err := r.Bucket.List(ctx, backupsFolder)
 	if err != nil {
@@ -180,12 +183,15 @@ func (r Repository) removeUnused(ctx context.Context) (d Deletion, err error) {
 			}
 		}
 	}
+	var errUnread error
 	for _, name := range backupNames(before) {
 		m, err := r.open(ctx, before, name)
 		if errors.Is(err, ErrNotFound) {
 			return Deletion{IsPostponed: true}, nil
 		} else if err != nil {
-			return d, fmt.Errorf("no object was removed, because another backup may need it: %w", err)
+			errUnread = fmt.Errorf("the deletion has kept the objects that an unreadable backup may need: %w", err)
+			maps.DeleteFunc(unused, func(path string, file File) bool { return !isLater(path, file, before[manifestPath(name)]) })
+			continue
 		}
 		for _, o := range m.Objects {
 			delete(unused, o.path())
@@ -204,5 +210,13 @@ func (r Repository) removeUnused(ctx context.Context) (d Deletion, err error) {
 		}
 		d.FreedBytes += file.Size
 	}
-	return d, nil
+	return d, errUnread
+}
+
+// isLater reports whether an object was made after a manifest, which then cannot name it. The object's name must
+// say so too, because the files of a copied directory have their times in any order.
+func isLater(path string, object, manifest File) bool {
+	name := strings.TrimPrefix(path, objectsFolder)
+	planned, err := time.Parse(nameLayout, name[:min(len(name), len(nameLayout))])
+	return err == nil && planned.After(manifest.Modified) && object.Modified.After(manifest.Modified)
 }

@@ -103,7 +103,7 @@ type fakeCluster struct {
 
 func newFakeCluster(id string) *fakeCluster { return &fakeCluster{cluster: Cluster{ID: id}} }
 
-var smallSizes = sizes{object: 4000, block: 700, buffered: 2000}
+var smallSizes = sizes{object: 4000, block: 700, buffered: 2000, manifest: maxManifestBytes}
 
 func piecesOf(id partition.ID, sequence uint64, isEntries bool) (pieces [][]byte) {
 	random := rand.NewChaCha8([32]byte{byte(id), byte(sequence), map[bool]byte{true: 1}[isEntries]})
@@ -389,15 +389,6 @@ func TestPruningContinuesBesideLaterLevel(t *testing.T) {
 		}
 		if _, err := r.Open(t.Context(), "later"); err == nil || !strings.Contains(err.Error(), "9.1.0") {
 			t.Errorf("got %v, want the version that the backup needs", err)
-		}
-	})
-}
-
-func FuzzManifest(f *testing.F) {
-	f.Add(`{"id":"a","objects":[{"name":"o","size":9}],"partitions":[{"hash":"1","snapshot":[{"offset":1,"size":8}]}]}`)
-	f.Fuzz(func(t *testing.T, text string) {
-		if m, err := decodeManifest(gzipped(text)); err == nil {
-			m.dropUnusedObjects(0)
 		}
 	})
 }

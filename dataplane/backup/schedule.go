@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -145,19 +146,16 @@ func (s *Scheduler) makeAndPrune(ctx context.Context, name string) error {
 	}
 	s.newest.Store(m.Time.Unix())
 	if err := s.prune(ctx, r, cluster.ID, name); err != nil {
-		return fmt.Errorf("backup %s is complete, but old ones were not deleted: %w", name, err)
+		return fmt.Errorf("backup %s is complete, but old data remains: %w", name, err)
 	}
 	return nil
 }
 
 // prune deletes the oldest scheduled backups of a cluster. The backups of other clusters stay: a new, empty
 // cluster with the same flags must not delete what is to be restored into it. The newest stays too, even if a wrong
-// clock has given later times to others.
+// clock has given later times to others. A backup that cannot be read stays, does not count, and causes an error.
 func (s *Scheduler) prune(ctx context.Context, r Repository, clusterID, newest string) error {
-	all, err := r.List(ctx)
-	if err != nil {
-		return err
-	}
+	all, errList := r.List(ctx)
 	all = slices.DeleteFunc(all, func(b Summary) bool { return !b.IsScheduled || b.ClusterID != clusterID })
 	var old []string
 	for i := 0; s.Keep > 0 && i < len(all)-s.Keep; i++ {
@@ -165,6 +163,6 @@ func (s *Scheduler) prune(ctx context.Context, r Repository, clusterID, newest s
 			old = append(old, all[i].Name)
 		}
 	}
-	_, err = r.Delete(ctx, old...)
-	return err
+	_, err := r.Delete(ctx, old...)
+	return cmp.Or(err, errList)
 }

@@ -3,6 +3,7 @@ package backup
 import (
 	"context"
 	"log/slog"
+	"maps"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -98,10 +99,60 @@ func TestScheduleLosesNoBackupInSilence(t *testing.T) {
 
 		m := mustCreate(t, r, c, "future", defaultSizes)
 		m.IsScheduled, m.Time = true, m.Time.AddDate(1, 0, 0)
-		data, _ := m.encode()
+		data, _ := m.encode(maxManifestBytes)
 		b.Put(t.Context(), manifestPath(m.Name), data)
 		if err := s.makeAndPrune(t.Context(), "now"); err != nil || check(t, r, "now") != nil {
 			t.Errorf("after a backup with a wrong clock: %v, %v", err, check(t, r, "now"))
 		}
 	})
+}
+
+func TestPruningContinuesBesideUnreadableBackup(t *testing.T) {
+	t.Parallel()
+	for _, isDamaged := range []bool{true, false} {
+		inBubble(t, func(t *testing.T, r Repository, b *memoryBucket, c *fakeCluster) {
+			s := NewScheduler(Schedule{Bucket: b, Every: time.Hour, Keep: 1}, &fakeNode{fakeCluster: c}, slog.New(slog.DiscardHandler), metrics.NewRegistry(nil))
+			next := func() (name string, err error) {
+				sleep(t.Context(), time.Hour)
+				name = NameOf(time.Now())
+				return name, s.makeAndPrune(t.Context(), name)
+			}
+			next()
+			c.sequences[0]++
+			bad, _ := next() // it also names the object of the first backup
+			toggle := func() {
+				if isDamaged {
+					b.data[manifestPath(bad)][0] ^= 1
+				} else if b.before != nil {
+					b.before = nil
+				} else {
+					b.before = func(verb, name string) error {
+						return map[bool]error{true: syscall.EIO}[verb == "get" && name == manifestPath(bad)]
+					}
+				}
+			}
+			toggle()
+			for path, file := range b.files { // a copy of the directory has given the objects later times
+				if strings.HasPrefix(path, objectsFolder) {
+					b.files[path] = File{file.Size, time.Now().Add(time.Minute)}
+				}
+			}
+			for i := range uint64(3) {
+				c.sequences = [8]uint64(slices.Repeat([]uint64{i + 2}, 8))
+				name, err := next()
+				if err == nil || !strings.Contains(err.Error(), "holdfast backup delete URL "+bad) && isDamaged {
+					t.Errorf("got %v, want an error, which for damage names the way out", err)
+				}
+				if err := check(t, r, name); err != nil || len(b.files) != 3+2 {
+					t.Errorf("got %v and %v, want the files of %s and %s", err, slices.Sorted(maps.Keys(b.files)), bad, name)
+				}
+			}
+			if toggle(); check(t, r, bad) != nil {
+				t.Errorf("when the manifest is back: %v", check(t, r, bad))
+			}
+			if _, err := next(); err != nil || len(b.files) != 2 {
+				t.Errorf("got %v and %v, want one backup", err, b.files)
+			}
+		})
+	}
 }

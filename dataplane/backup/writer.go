@@ -17,9 +17,13 @@ type sizes struct {
 	object   int // an object is stored when it has reached this size
 	block    int // a list's pieces become a block when they have reached this size
 	buffered int // all pieces that are in no block yet have at most this size
+	manifest int // the JSON of the manifest has at most this size
 }
 
-var defaultSizes = sizes{object: 64 << 20, block: 4 << 20, buffered: 32 << 20}
+var defaultSizes = sizes{object: 64 << 20, block: 4 << 20, buffered: 32 << 20, manifest: maxManifestBytes}
+
+// scheduledObjectBytes is the size of the objects that a node makes. The node has two of them in memory.
+const scheduledObjectBytes = 16 << 20
 
 // maxBlockBytes limits a block, before and after its compression. Its last piece may be the largest one.
 const maxBlockBytes = 8<<20 + capture.MaxReplyBytes

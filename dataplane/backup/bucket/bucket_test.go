@@ -1,17 +1,26 @@
 package bucket
 
 import (
+	"context"
 	"errors"
 	"io"
 	"io/fs"
+	"log/slog"
 	"net/http/httptest"
 	"path/filepath"
+	"reflect"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/johannesboyne/gofakes3"
 	"github.com/johannesboyne/gofakes3/backend/s3mem"
+
+	"github.com/holdfast-io/holdfast/dataplane/backup"
+	"github.com/holdfast-io/holdfast/dataplane/metrics"
 )
 
 func TestBucketsKeepFiles(t *testing.T) {
@@ -82,4 +91,52 @@ func TestWritersOfOneNameDoNotMix(t *testing.T) {
 		})
 	}
 	writers.Wait()
+}
+
+// hanging is a directory that stores the pending file of a backup, and then hangs until the channel is closed.
+type hanging struct {
+	backup.Bucket
+	end   chan struct{}
+	calls atomic.Int32
+}
+
+func (h *hanging) call() error {
+	if h.calls.Add(1) > 1 {
+		<-h.end
+	}
+	return nil
+}
+
+func (h *hanging) Put(context.Context, string, []byte) error { return h.call() }
+func (h *hanging) Delete(context.Context, string) error      { return h.call() }
+
+func (h *hanging) List(context.Context, string) (map[string]backup.File, error) { return nil, h.call() }
+
+type idleNode struct{ backup.Node }
+
+func (idleNode) MakesBackups() bool                               { return true }
+func (idleNode) Describe(context.Context) (backup.Cluster, error) { return backup.Cluster{}, nil }
+
+func TestHungDirectoryFailsBackupAndLetsNodeStop(t *testing.T) {
+	t.Parallel()
+	if b, _ := Open("directory"); reflect.TypeOf(b) != reflect.TypeFor[detached]() {
+		t.Errorf("a directory is a %T", b)
+	}
+	for _, stopAfter := range []time.Duration{2 * time.Minute, attemptTimeout + 3*time.Second, 2 * time.Hour} {
+		synctest.Test(t, func(t *testing.T) {
+			h := &hanging{end: make(chan struct{})}
+			defer close(h.end)
+			s := backup.NewScheduler(backup.Schedule{Bucket: detach(h, "/mnt"), Every: time.Hour}, idleNode{}, slog.New(slog.DiscardHandler), metrics.NewRegistry(nil))
+			ctx, cancel := context.WithTimeout(t.Context(), stopAfter)
+			defer cancel()
+			began := time.Now()
+			s.Run(ctx)
+			if late := time.Since(began) - stopAfter; late > 3*time.Second || h.calls.Load() > 1+maxCalls {
+				t.Errorf("the scheduler has stopped %v late, after %d calls", late, h.calls.Load())
+			}
+			if stopAfter > time.Hour && !strings.Contains(s.Failure(), "/mnt: the file system does not answer") {
+				t.Errorf("the failure is %q", s.Failure())
+			}
+		})
+	}
 }

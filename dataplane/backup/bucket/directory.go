@@ -24,7 +24,7 @@ func Open(url string) (backup.Bucket, error) {
 	case hasScheme || url == "" || strings.HasPrefix(url, "s3:"):
 		return nil, fmt.Errorf("%q: want the path of a directory, or s3://BUCKET/PREFIX", url)
 	}
-	return directory(url), nil
+	return detach(directory(url), url), nil
 }
 
 // directory is a bucket in a file system. Only the user may read its files.
@@ -48,7 +48,7 @@ func (d directory) Put(ctx context.Context, name string, data []byte) error {
 	if _, err = f.Write(data); err == nil {
 		err = f.Sync()
 	}
-	if err = errors.Join(err, f.Close()); err == nil {
+	if err = errors.Join(err, f.Close(), ctx.Err()); err == nil { // the caller may have left, and cleaned up
 		err = os.Rename(partial, path)
 	}
 	if err != nil {

@@ -22,7 +22,7 @@ import (
 )
 
 const (
-	// attemptTimeout limits one request. An object of 64 MiB then needs 220 KB/s.
+	// attemptTimeout limits one request, and one call of a directory. An object of 64 MiB then needs 220 KB/s.
 	attemptTimeout = 5 * time.Minute
 	// maxAttempts is how often a request is sent. The pauses between all attempts are about half a minute.
 	maxAttempts = 10

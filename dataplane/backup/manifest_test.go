@@ -1,0 +1,50 @@
+package backup
+
+import (
+	"errors"
+	"math"
+	"slices"
+	"strings"
+	"testing"
+)
+
+func TestManifestIsLimited(t *testing.T) {
+	t.Parallel()
+	const partitions = 16
+	const limit = maxManifestBytes / 65536 * partitions
+	p := Partition{Lineage: math.MaxUint32, Sequence: math.MaxUint64, Epoch: math.MaxInt32, Hash: math.MaxUint64, Now: math.MaxInt64}
+	p.Snapshot = slices.Repeat([]Block{{Offset: 60 << 20, Size: 4 << 20, Checksum: math.MaxUint32}}, 24)
+	m := Manifest{Summary: Summary{ID: "a"}, Objects: []Object{{Name: "a", Size: 64 << 20}}, Partitions: slices.Repeat([]Partition{p}, partitions)}
+	data, err := m.encode(limit)
+	if _, errDecode := decodeManifest(data, limit); err != nil || errDecode != nil {
+		t.Errorf("24 blocks in each partition: %v, %v", err, errDecode)
+	}
+	many := strings.Repeat("{},", limit/elementBytes) + "{}"
+	for name, fields := range map[string]string{
+		"long text":       strings.Repeat(" ", limit) + `"id":"a"`,
+		"long list":       `"access":{"users":[` + many + `]}`,
+		"repeated field":  `"partitions":[` + many + `]`,
+		"colons in texts": `"name":"\"` + strings.Repeat(":", limit/2) + `\\","access":{"users":[` + many + `]}`,
+	} {
+		_, err := decodeManifest(gzipped(`{`+fields+`,"id":"a","partitions":[{}]}`), limit)
+		if !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), "more than") {
+			t.Errorf("%s: got %v, want an error that names the limit", name, err)
+		}
+	}
+	inBubble(t, func(t *testing.T, r Repository, b *memoryBucket, c *fakeCluster) {
+		s := smallSizes
+		s.manifest = 1000
+		if _, err := r.create(t.Context(), c, Options{Name: "a"}, s); err == nil || len(b.files) > 0 {
+			t.Errorf("a backup that no program could read: got %v and the files %v, want an error and no file", err, b.files)
+		}
+	})
+}
+
+func FuzzManifest(f *testing.F) {
+	f.Add(`{"id":"a","objects":[{"name":"o","size":9}],"partitions":[{"hash":"1","snapshot":[{"offset":1,"size":8}]}]}`)
+	f.Fuzz(func(t *testing.T, text string) {
+		if m, err := decodeManifest(gzipped(text), maxManifestBytes); err == nil {
+			m.dropUnusedObjects(0)
+		}
+	})
+}
