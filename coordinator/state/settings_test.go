@@ -70,6 +70,21 @@ func TestLowerMinInSyncEndsEligibility(t *testing.T) { // C5, C10
 	c.mustRefuse(c.recoverPartition("n2"), ErrNotEligible)
 }
 
+// The factor in the settings falls before the partitions' min-in-sync does.
+func TestLowerFactorRemovesNoNeededReplica(t *testing.T) {
+	t.Parallel()
+	c := threeReplicas(t, 3)
+	c.mustApply(c.changePartition("n1", 1, 2))
+	c.mustApply(setFactor(1))
+	c.mustApply(c.beginMove(partition.Move{From: "n2"}))
+	c.mustRefuse(c.endMove(false), ErrMoveNotDone) // n2 is needed for writes
+	c.mustApply(c.changePartition("n1", 1))
+	c.mustRefuse(c.endMove(false), ErrMoveNotDone) // n2 is eligible
+	c.mustApply(AdjustMinInSync{Partitions: []partition.ID{0}})
+	c.wantMinInSync(1)
+	c.mustApply(c.endMove(false))
+}
+
 // With the settings of the backup, the rebalancer would delete the replicas that were added since.
 func TestRecoverMapTakesNewestSettings(t *testing.T) {
 	t.Parallel()
