@@ -212,30 +212,127 @@ func TestEmptiedFounderFoundsNoSecondGroup(t *testing.T) {
 	})
 }
 
-// The founder comes back with its directory of the time when it was alone, and leads itself. It does not know
-// the other members, but must not tell them that they were removed.
+// growFromCopy lets a sole founder with a node grow to three, and stops all coordinators. The founder then has
+// its directory of the time when it was alone, and would lead itself.
+func growFromCopy(t *testing.T, file string) (*growingGroup, *cluster.Client) {
+	g, old := startGrowingGroup(t, 1), t.TempDir()
+	node := g.join(file)
+	coordinatortest.WaitPlaced(t, node)
+	g.Stop("c1")
+	if err := os.CopyFS(old, os.DirFS(g.DataDir("c1"))); err != nil {
+		t.Fatal(err)
+	}
+	g.Start("c1")
+	g.add("c2", "c3")
+	g.waitFollows(node, g.IDs...)
+	g.Stop(g.IDs...)
+	g.RemoveDataDir("c1")
+	if err := os.CopyFS(g.DataDir("c1"), os.DirFS(old)); err != nil {
+		t.Fatal(err)
+	}
+	return g, node
+}
+
+func (g *growingGroup) waitEnds(id, reason string) {
+	g.t.Helper()
+	coordinatortest.Eventually(g.t, id+" to end", func() bool { return g.Coordinator(id).Err() != nil })
+	if err := g.Coordinator(id).Err(); !strings.Contains(err.Error(), reason) {
+		g.t.Errorf("%s: got error %v, want one with %q", id, err, reason)
+	}
+	g.Stop(id)
+}
+
+// The old directory does not know the other members, but must not tell them that they were removed.
 func TestOldDirectoryOfFounderEndsNoMember(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		g, old := startGrowingGroup(t, 1), t.TempDir()
-		g.Stop("c1")
-		if err := os.CopyFS(old, os.DirFS(g.DataDir("c1"))); err != nil {
-			t.Fatal(err)
-		}
-		g.Start("c1")
-		g.add("c2", "c3")
-		g.Stop(g.IDs...)
-		g.RemoveDataDir("c1")
-		if err := os.CopyFS(g.DataDir("c1"), os.DirFS(old)); err != nil {
-			t.Fatal(err)
-		}
+		g, node := growFromCopy(t, "")
+		_ = node.Close(t.Context())
 		g.Start("c1")
 		g.Leader()
 		g.Start("c2")
-		<-time.After(10 * time.Second)
-		if err := g.Coordinator("c2").Err(); err != nil {
-			t.Errorf("c2 has ended: %v", err)
+		g.waitEnds("c1", "second group")
+		g.Start("c3")
+		g.mustCommit()
+	})
+}
+
+// Only a node can tell that the directory is old. The node has restarted, so it has no map to compare.
+func TestNodeRefusesOldDirectoryOfFounder(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		file := filepath.Join(t.TempDir(), "coordinators.json")
+		g, node := growFromCopy(t, file)
+		synctest.Wait() // the file is written
+		_ = node.Close(t.Context())
+		g.Start("c1")
+		config := g.ClusterConfig("n1")
+		config.Coordinators, config.CoordinatorsFile, config.ClusterID = []string{coordinatortest.PeerAddr("c1")}, file, node.Map().ClusterID
+		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+		defer cancel()
+		if _, err := cluster.Join(ctx, config); !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatalf("got error %v, want a node that waits", err)
 		}
+		g.waitEnds("c1", "second group")
+		g.Start("c2", "c3")
+		g.join(file)
+	})
+}
+
+// With a mark, the old directory is the backup of a group that is lost.
+func TestNodeFollowsMarkedDirectoryOfFounder(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g, node := growFromCopy(t, "")
+		if _, err := coordinator.MarkRestored(g.DataDir("c1")); err != nil {
+			t.Fatal(err)
+		}
+		g.Start("c1")
+		coordinatortest.Eventually(t, "the map to be recovered", func() bool {
+			return node.Status().Leader == "c1" && sendCommand(t, g.Leader(), "", "/v1/recover-map", `{"confirm":true}`).status == http.StatusOK
+		})
+		g.waitFollows(node, "c1")
+	})
+}
+
+// A coordinator was removed while it was away. The only member that it still knows does not lead.
+func TestRemovedCoordinatorEndsWithoutLeader(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := startGrowingGroup(t, 3)
+		g.Stop("c3")
+		g.change("remove", "c3", "", http.StatusOK, "")
+		<-time.After(time.Second) // c2 applies the removal
+		g.Stop("c1")
+		g.Start("c3")
+		g.waitEnds("c3", coordinator.ErrRemoved.Error())
+	})
+}
+
+// No other coordinator can tell the nodes the new address of a sole one.
+func TestSoleCoordinatorMoves(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := startGrowingGroup(t, 1)
+		node := g.join("")
+		g.change("move", "c1", "new", http.StatusConflict, "add one with a new ID")
+		g.Stop("c1")
+		g.hosts["c1"] = "new"
+		g.Start("c1")
+		g.change("move", "c1", "new", http.StatusConflict, "with that address in --coordinators")
+
+		_ = node.Close(t.Context())
+		config := g.ClusterConfig("n1")
+		config.Coordinators = []string{coordinatortest.PeerAddr("new")}
+		node, err := cluster.Join(t.Context(), config)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer node.Close(context.Background())
+		g.change("move", "c1", "new", http.StatusOK, "")
+		g.add("c2")
+		g.remove("c1")
+		g.waitFollows(node, "c2")
 	})
 }
 

@@ -40,6 +40,7 @@ type Client struct {
 	acceptance
 	connections  atomic.Pointer[[]*coordinator]
 	announced    atomic.Pointer[[]knownCoordinator] // see group
+	generation   atomic.Uint64                      // the newest known generation of the coordinators
 	groupChanged chan struct{}                      // a signal wakes storeGroups
 	keepalive    atomic.Pointer[protocol.Keepalive] // the followed coordinator sent this one last
 	stream       mapStream

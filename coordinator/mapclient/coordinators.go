@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
@@ -76,7 +77,7 @@ func (c *Client) handshake() []byte {
 	}
 	return protocol.Handshake{
 		Role: role, Name: string(c.config.NodeID), ClusterID: c.ClusterID(), Application: c.config.Application,
-		Store: c.config.Store, Incarnation: c.config.Incarnation, Levels: partition.OwnLevels(c.level()),
+		Store: c.config.Store, Incarnation: c.config.Incarnation, Levels: partition.OwnLevels(c.level()), Generation: c.generation.Load(),
 	}.Encode()
 }
 
@@ -108,16 +109,22 @@ func (c *Client) verify(theirs []byte, peer *certs.Peer) (any, error) {
 	if err := h.Levels.Check(c.level()); err != nil && !c.config.IsFollower {
 		return nil, err
 	}
+	if h.ClusterID != "" && h.Generation < c.generation.Load() {
+		return nil, fmt.Errorf("coordinator %s %s", h.Name, outdatedText)
+	}
 	return &session{theirs: h}, nil
 }
 
+// outdatedText is in the refusal of a coordinator of an earlier generation. It may still catch up.
+const outdatedText = "lacks the last change or restore of the coordinators: it lags, or has an old data directory"
+
 // allRefused returns the reason if every coordinator refused this client's handshake, or
-// the client refused theirs.
+// the client refused theirs for good.
 func (c *Client) allRefused() (string, bool) {
 	reason := ""
 	for _, l := range c.members() {
 		var refusal *transport.RefusedError
-		if err := l.conn.Err(); err == nil || !errors.As(err, &refusal) {
+		if err := l.conn.Err(); err == nil || !errors.As(err, &refusal) || strings.Contains(refusal.Reason, outdatedText) {
 			return "", false
 		}
 		reason = refusal.Reason

@@ -18,6 +18,7 @@ type coordinatorsFile struct {
 	ClusterID    string             `json:"cluster_id"`
 	Configured   []string           `json:"configured"`
 	Coordinators []knownCoordinator `json:"coordinators"`
+	Generation   uint64             `json:"generation"`
 }
 
 // knownCoordinator is a member of the coordinators' group.
@@ -54,6 +55,20 @@ func (c *Client) takeGroup(m *protocol.Keepalive) {
 	}
 }
 
+// takeGeneration takes the generation from a keepalive of any coordinator. It returns false if the sender leads an
+// earlier one: the client has connected before it knew better.
+func (c *Client) takeGeneration(from *coordinator, m *protocol.Keepalive) bool {
+	sender, _ := from.identity()
+	if c.ClusterID() == "" || sender.ClusterID != c.ClusterID() && from != c.stream.coordinator() {
+		return true // the sender may belong to another cluster
+	}
+	for known := c.generation.Load(); m.Generation > known; known = c.generation.Load() {
+		c.generation.CompareAndSwap(known, m.Generation)
+		signal(c.groupChanged)
+	}
+	return m.Leader != sender.Name || m.Generation >= c.generation.Load()
+}
+
 // loadGroup reads Config.CoordinatorsFile. Without a usable file, the client begins with Config.Coordinators.
 func (c *Client) loadGroup() {
 	var f coordinatorsFile
@@ -67,6 +82,7 @@ func (c *Client) loadGroup() {
 		c.log.Warn("stored addresses of the coordinators cannot be read; using the configured ones", "err", err)
 	case slices.Equal(f.Configured, slices.Sorted(slices.Values(c.config.Coordinators))) && (c.config.ClusterID == "" || c.config.ClusterID == f.ClusterID):
 		c.announced.Store(&f.Coordinators)
+		c.generation.Store(f.Generation)
 	}
 }
 
@@ -82,7 +98,9 @@ func (c *Client) storeGroups() {
 			return
 		case <-c.groupChanged:
 		}
-		raw, err := json.Marshal(coordinatorsFile{ClusterID: c.ClusterID(), Configured: slices.Sorted(slices.Values(c.config.Coordinators)), Coordinators: c.group()})
+		raw, err := json.Marshal(coordinatorsFile{
+			ClusterID: c.ClusterID(), Configured: slices.Sorted(slices.Values(c.config.Coordinators)), Coordinators: c.group(), Generation: c.generation.Load(),
+		})
 		if err == nil {
 			err = datadir.WriteFileAtomic(c.config.CoordinatorsFile, append(raw, '\n'))
 		}

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
+	"github.com/holdfast-io/holdfast/transport"
 )
 
 // A former coordinator that leads a group of its own must not make a node forget the real group.
@@ -30,6 +31,32 @@ func TestOnlyCurrentCoordinatorRemovesAddresses(t *testing.T) {
 			if c.takeGroup(&test.keepalive); !slices.Equal(c.group(), test.want) {
 				t.Errorf("%s: got %v, want %v", name, c.group(), test.want)
 			}
+		}
+	}
+}
+
+// identifiedLink is a connection to coordinator c1.
+type identifiedLink struct {
+	transport.Link
+	clusterID string
+}
+
+func (l identifiedLink) Identity() any {
+	return &session{theirs: protocol.Handshake{Name: "c1", ClusterID: l.clusterID}}
+}
+
+// A node without a file may connect to an old directory before it hears from the real group.
+func TestLeaderOfEarlierGenerationIsDropped(t *testing.T) {
+	t.Parallel()
+	c := New(t.Context(), Config{NodeID: "n1", ClusterID: "own"}, nil)
+	for _, step := range []struct {
+		clusterID, leader string
+		generation        uint64
+		isKept            bool
+	}{{"other", "c1", 9, true}, {"own", "c1", 5, true}, {"own", "c2", 6, true}, {"own", "c2", 5, true}, {"own", "c1", 5, false}} {
+		from := &coordinator{conn: identifiedLink{clusterID: step.clusterID}}
+		if got := c.takeGeneration(from, &protocol.Keepalive{Leader: step.leader, Generation: step.generation}); got != step.isKept {
+			t.Errorf("%+v: got %v", step, got)
 		}
 	}
 }

@@ -64,6 +64,10 @@ func (h streamHandler) Message(conn transport.Conn, body []byte) {
 		return
 	}
 	if b, is := m.(protocol.Keepalive); is {
+		if !h.c.takeGeneration(h.from, &b) {
+			_ = conn.Close() // the next handshake says why
+			return
+		}
 		h.c.stream.recordNewerMap(h.from, &b, h.c.Map().Version)
 	}
 	if h.c.recordActivity(conn, m) { // otherwise the client follows another stream now

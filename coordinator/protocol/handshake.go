@@ -42,6 +42,7 @@ type Handshake struct {
 	HTTPAddr    string                // only a coordinator advertises this address
 	PeerAddr    string                // only a coordinator advertises this address
 	Levels      partition.LevelRange
+	Generation  uint64 // the newest generation of the coordinators that the sender knows
 }
 
 // NodeIncarnation returns the incarnation of the node that sent the handshake.
@@ -104,7 +105,7 @@ type DiscoveryResponse struct {
 	// ExistingClusterID is the cluster that the sender's operator wants continued,
 	// although the sender's data directory is empty; "" for none.
 	ExistingClusterID string
-	// Removed comes from a leader: the requester has a group, and the committed configuration lacks it.
+	// Removed means that the requester has a group, and that its removal is committed.
 	Removed bool
 	// Applied is the index of the last Raft entry that the sender has applied. It is zero unless the sender
 	// is ready.

@@ -39,6 +39,7 @@ type Keepalive struct {
 	// FrozenSince is not zero while the map is frozen, because the coordinators went back to
 	// an old map. Each node registers again for each new value, to report its replicas.
 	FrozenSince uint64
+	Generation  uint64 // the generation of the sender's group
 }
 
 // CoordinatorAddrs is the ID and the addresses of one coordinator.

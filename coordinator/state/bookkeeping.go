@@ -49,7 +49,16 @@ type bookkeeping struct {
 	SigningKey        access.SigningKey // the key signs Access, and is zero before the first change
 	Events            eventLog
 	Upgrade           Upgrade
+	Generation        uint64 // see Machine.Generation
 }
+
+// Generation orders the groups of coordinators that a cluster has had. It rises when the cluster is created, with
+// each step of a change of the group, and when marked coordinators are restored.
+func (m *Machine) Generation() uint64 { return m.bookkeeping.Generation }
+
+// raiseGeneration takes at least the entry's time, because restored and recreated coordinators must overtake
+// generations that they do not know.
+func (m *bookkeeping) raiseGeneration() { m.Generation = max(m.Generation+1, uint64(m.Events.Now)) }
 
 // retiredStore is a store that another one has replaced under the same node ID.
 type retiredStore struct {

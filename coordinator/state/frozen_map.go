@@ -86,6 +86,7 @@ func (t *txn) reportRestore(c ReportRestore) {
 		return
 	}
 	t.bookkeeping.LastRestore = RaftPosition{Term: c.Term, Index: t.index}
+	t.bookkeeping.raiseGeneration()
 	highest := t.bookkeeping.Frozen.HighestVersion
 	t.bookkeeping.Frozen = FrozenMap{}
 	t.freeze()

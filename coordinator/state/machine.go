@@ -57,7 +57,7 @@ func (m *Machine) RemovedStores() []partition.Replica { return m.bookkeeping.Rem
 func (m *Machine) UnsettledIncarnations() []UnsettledIncarnation { return m.bookkeeping.Unsettled }
 
 // ApplyEntry applies one entry of the Raft log, with its term and index, and the time at which
-// the leader appended it. Only events depend on that time. ApplyEntry returns an error, and
+// the leader appended it. No map depends on that time. ApplyEntry returns an error, and
 // changes nothing, if the entry cannot be decoded: the coordinator must then stop. If the
 // command is refused, the Result has the reason. ApplyEntry also returns an error if the command has raised the
 // level beyond this program's. The machine must not be used then.
@@ -241,6 +241,7 @@ func (t *txn) createCluster(c CreateCluster) error {
 		return fmt.Errorf("create cluster %q: %w: data nodes store their data, so their cluster cannot be ephemeral", c.ClusterID, ErrInvalid)
 	}
 	t.created, t.level = &c, c.Level
+	t.bookkeeping.raiseGeneration()
 	if c.Recreated {
 		t.bookkeeping.Recreated = true
 		t.freeze()

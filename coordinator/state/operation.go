@@ -48,9 +48,15 @@ func (m *Machine) Operation(id string) (OperationRecord, bool) {
 	return m.bookkeeping.Operations[i], true
 }
 
-// RemembersRemoval reports whether a recorded admin command has begun to remove a coordinator's data directory.
-func (m *Machine) RemembersRemoval(store partition.StoreID) bool {
-	return slices.ContainsFunc(m.bookkeeping.Operations, func(o OperationRecord) bool { return o.RemovedStore == store })
+// Removal reports whether an admin command has begun to remove a coordinator's data directory, and whether one
+// has finished that.
+func (m *Machine) Removal(store partition.StoreID) (begun, finished bool) {
+	for i := range m.bookkeeping.Operations {
+		if o := &m.bookkeeping.Operations[i]; o.RemovedStore == store {
+			begun, finished = true, finished || !o.Unfinished && o.Refused == ""
+		}
+	}
+	return begun, finished
 }
 
 // ValidateOperationID returns an error if the ID cannot be an operation ID.
@@ -86,6 +92,9 @@ func (m *Machine) applyAdmin(index uint64, c AdminCommand) Result {
 			operation.Unfinished, operation.Refused = false, truncate(r.Err.Error())
 		}
 	}
+	if c.Unfinished || c.Event != "" { // only changes of the coordinators have such steps
+		m.bookkeeping.raiseGeneration()
+	}
 	if c.Event != "" {
 		(&narrator{eventLog: &m.bookkeeping.Events, operator: c.Operator}).say(Event{Kind: "coordinator", Subject: string(c.Node), Text: truncate(c.Event)})
 	}
@@ -110,7 +119,8 @@ func (m *bookkeeping) operationIndex(id string) int {
 	return slices.IndexFunc(m.Operations, func(o OperationRecord) bool { return o.ID == id })
 }
 
-// setOperation adds or replaces an operation. Beyond MaxOperations, it drops the oldest.
+// setOperation adds or replaces an operation. Beyond MaxOperations, it drops the oldest. Removals of
+// coordinators go last, because a removed directory may return at any time.
 func (m *bookkeeping) setOperation(o OperationRecord) {
 	if i := m.operationIndex(o.ID); i >= 0 {
 		m.Operations = slices.Clone(m.Operations)
@@ -118,5 +128,8 @@ func (m *bookkeeping) setOperation(o OperationRecord) {
 		return
 	}
 	m.Operations = append(slices.Clip(m.Operations), o)
-	m.Operations = m.Operations[max(0, len(m.Operations)-MaxOperations):]
+	if len(m.Operations) > MaxOperations {
+		i := max(0, slices.IndexFunc(m.Operations[:MaxOperations], func(o OperationRecord) bool { return o.RemovedStore == partition.NoStore || o.Refused != "" }))
+		m.Operations = slices.Delete(m.Operations, i, i+1) // append has copied the list
+	}
 }

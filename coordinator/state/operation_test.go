@@ -89,8 +89,12 @@ func TestOperationWithSeveralSteps(t *testing.T) {
 func TestOperationsAreLimited(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 4)
-	for i := range MaxOperations + 1 {
+	c.mustApplyAdmin(AdminCommand{ID: "removal", RemovedStore: 7})
+	for i := range MaxOperations {
 		c.mustApplyAdmin(AdminCommand{ID: fmt.Sprint("op", i), Refused: strings.Repeat("é", maxOperationText)})
+	}
+	if _, finished := c.m.Removal(7); !finished {
+		t.Error("the removal of a coordinator is forgotten")
 	}
 	if _, known := c.m.Operation("op0"); known {
 		t.Error("the oldest operation is still remembered")

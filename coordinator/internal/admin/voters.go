@@ -46,9 +46,8 @@ func (c *Commands) changeVoters(ctx context.Context, op *operation, o *protocol.
 	default:
 		known, err = c.removeCoordinator(ctx, op, known)
 	}
-	var reason refusal
-	if errors.As(err, &reason) {
-		return c.recordRefusal(ctx, op, reason)
+	if errors.As(err, new(refusal)) {
+		return c.recordRefusal(ctx, op, err)
 	}
 	if err == nil && known.Refused == "" {
 		c.log.Warn("admin command applied", "command", op.name, "operation", op.id)
@@ -196,6 +195,8 @@ func (c *Commands) moveCoordinator(ctx context.Context, op *operation, progress 
 		return c.finishMove(ctx, op, m)
 	}
 	switch h, err := c.probe(ctx, members, m.ID, addr); {
+	case err != nil && len(members.Voting()) < 3:
+		return progress, fmt.Errorf("%w. With fewer than three coordinators, better add one with a new ID at that address, and then remove %s", err, m.ID)
 	case err != nil:
 		return progress, err
 	case h.Store != m.Store:
@@ -217,7 +218,12 @@ func (c *Commands) moveCoordinator(ctx context.Context, op *operation, progress 
 // finishMove waits until the nodes use a member's new address. Otherwise a script could move all coordinators
 // before the nodes have learned of one.
 func (c *Commands) finishMove(ctx context.Context, op *operation, m raftgroup.GroupMember) (state.OperationRecord, error) {
-	unmet, err := c.voters.Survey(ctx, memberTimeout, func(answers raftgroup.Answers) error { return c.checkReached(m.ID, answers) })
+	unmet, err := c.voters.Survey(ctx, memberTimeout, func(answers raftgroup.Answers) error {
+		if m.ID == c.ID && answers[m.ID].LiveNodes == 0 && len(c.FSM.Map().Nodes) > 0 {
+			return errors.New("no node reaches it: restart the nodes one after another, with that address in --coordinators")
+		}
+		return c.checkReached(m.ID, answers)
+	})
 	if unmet != nil {
 		return state.OperationRecord{}, refused("the group has the new address, but %w. Mend that, and repeat the command", unmet)
 	} else if err != nil {

@@ -26,6 +26,7 @@ type FSM struct {
 	access        atomic.Pointer[access.Table] // access is nil before the cluster exists
 	rightsLostAt  atomic.Uint64                // the version of the last access table with which a caller may have lost a right
 	accessChanged chan struct{}                // accessChanged has an element after a change, for the access stream
+	generation    atomic.Uint64
 	onFailure     func(error)
 	onAccess      func(*access.Table)
 
@@ -106,6 +107,7 @@ func (f *FSM) apply(l *raft.Log) (r state.Result, err error) {
 // publish makes the state machine's map and access table visible to readers. isRestored means that they come from a
 // snapshot, which does not show the changes before. The caller holds mu.
 func (f *FSM) publish(isRestored bool) {
+	f.generation.Store(f.mu.machine.Generation())
 	if t := f.mu.machine.Access(); t != f.access.Load() {
 		if earlier := f.access.Load(); t != nil && (earlier == nil || isRestored || !t.KeepsRights(earlier)) {
 			f.rightsLostAt.Store(t.Version)
@@ -175,11 +177,14 @@ func (f *FSM) Operation(id string) (state.OperationRecord, bool) {
 	return f.mu.machine.Operation(id)
 }
 
-// RemembersRemoval is state.Machine.RemembersRemoval.
-func (f *FSM) RemembersRemoval(store partition.StoreID) bool {
+// Generation returns the newest state.Machine.Generation applied here.
+func (f *FSM) Generation() uint64 { return f.generation.Load() }
+
+// Removal is state.Machine.Removal.
+func (f *FSM) Removal(store partition.StoreID) (begun, finished bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.mu.machine.RemembersRemoval(store)
+	return f.mu.machine.Removal(store)
 }
 
 // Overrides returns the recoveries by operators.

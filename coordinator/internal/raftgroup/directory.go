@@ -84,6 +84,9 @@ type memberRecord struct {
 	Founders Group `json:"founders,omitempty"`
 	// Members are the members that this coordinator knew last.
 	Members Group `json:"members,omitempty"`
+	// Generation is the newest one that this coordinator has applied. After a start, Raft applies it again only when
+	// there is a leader.
+	Generation uint64 `json:"generation,omitempty"`
 	// InitialCluster is the flag of the last start: see withChangedFlags.
 	InitialCluster map[string]string `json:"initial_cluster,omitempty"`
 	// RaftStarted is written before Raft runs for the first time. From then on Raft's files must exist.

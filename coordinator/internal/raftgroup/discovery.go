@@ -45,6 +45,9 @@ type Discovery struct {
 	updatePeers func()                // see Member.updatePeers
 	incarnation partition.Incarnation // incarnation tells this process from one with a copy of its directory
 
+	// The last generations above this coordinator's that another coordinator, and a node, have named.
+	coordinatorGeneration, nodeGeneration atomic.Uint64
+
 	requests *discoveryRequests
 	callers  callers
 	refusals refusals

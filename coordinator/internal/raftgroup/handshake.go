@@ -25,7 +25,7 @@ func (d *Discovery) handshake() []byte {
 	h := protocol.Handshake{
 		Role: protocol.RoleCoordinator, Name: d.config.ID, Store: m.Store, Incarnation: d.incarnation,
 		ClusterID: m.ClusterID, Application: m.Application,
-		PeerAddr: d.config.AdvertisePeerAddr, HTTPAddr: d.httpAddr, Levels: partition.OwnLevels(d.level()),
+		PeerAddr: d.config.AdvertisePeerAddr, HTTPAddr: d.httpAddr, Levels: partition.OwnLevels(d.level()), Generation: d.generation(),
 	}
 	if own, isMember := d.members().Find(h.Name); isMember {
 		h.PeerAddr = own.DialAddr()
@@ -71,8 +71,20 @@ func (d *Discovery) verifyHandshake(raw []byte, peer *certs.Peer) (any, error) {
 		d.NoteRefusal(h.Name, err.Error())
 		return nil, fmt.Errorf("coordinator %s refuses %s: %w", d.config.ID, h.Name, err)
 	}
+	if h.ClusterID == d.ClusterID() && h.Generation > d.generation() {
+		switch h.Role {
+		case protocol.RoleCoordinator:
+			d.coordinatorGeneration.Store(h.Generation)
+		case protocol.RoleNode:
+			d.nodeGeneration.Store(h.Generation)
+		case protocol.RoleFollower: // a follower must not be able to change anything
+		}
+	}
 	return h, nil
 }
+
+// generation returns the newest generation of the group that this data directory has.
+func (d *Discovery) generation() uint64 { return max(d.dir.record().Generation, d.fsm.Generation()) }
 
 // certificateRoles are the roles in certificates that the roles in handshakes need.
 var certificateRoles = map[protocol.Role]certs.Role{

@@ -162,7 +162,7 @@ func (d *directory) applyChangedFlags() error {
 	return d.update(func(m *memberRecord) { m.Members, m.InitialCluster = members, d.config.InitialCluster })
 }
 
-// membersLoop follows Raft's configuration with the links and with member.json. Without a leader, it finds out
+// membersLoop follows Raft's configuration with the links and with member.json. It also finds out
 // whether the data directory still belongs to the group.
 func (mb *Member) membersLoop() {
 	sawLeader := false
@@ -172,11 +172,12 @@ func (mb *Member) membersLoop() {
 		}
 		mb.updatePeers()
 		var err error
-		if members := mb.Members(); !slices.Equal(members, mb.dir.record().Members) {
-			err = mb.dir.update(func(m *memberRecord) { m.Members = members })
+		own, members, generation := mb.dir.record(), mb.Members(), mb.discovery.generation()
+		if !slices.Equal(members, own.Members) || generation != own.Generation {
+			err = mb.dir.update(func(m *memberRecord) { m.Members, m.Generation = members, generation })
 		}
 		if mb.Leader() != "" {
-			sawLeader = true
+			sawLeader, err = true, cmp.Or(err, mb.checkGeneration())
 		} else if err == nil {
 			err = mb.checkMembership(sawLeader)
 		}
@@ -187,7 +188,26 @@ func (mb *Member) membersLoop() {
 	}
 }
 
-// checkMembership returns an error if the leader says that this data directory is no member. Unless this
+// checkGeneration returns an error if this coordinator leads, and another process knows a later generation. A node
+// counts only while no node sends heartbeats, so a stolen key cannot stop a leader that has work.
+func (mb *Member) checkGeneration() error {
+	d := mb.discovery
+	if !mb.Leading() {
+		return nil
+	}
+	named := d.coordinatorGeneration.Load()
+	if byNode := d.nodeGeneration.Swap(0); byNode > named && len(mb.detector.LiveNodes()) == 0 { // the node calls again
+		named = byNode
+	}
+	// After the barrier, a leader has applied every generation of its own group.
+	if named <= d.generation() || mb.barrier(mb.scope.Context(), mb.running.Load()) != nil || named <= d.generation() {
+		return nil
+	}
+	return fmt.Errorf("data directory %s is older than the last change or restore of the coordinators, and would lead a second group. Start %s with its present directory. If that is lost, and most other coordinators run: %s. "+
+		"Only if all coordinators are lost: holdfast coordinators mark-restored", mb.config.DataDir, mb.config.ID, replaceSteps(mb.config.ID))
+}
+
+// checkMembership returns an error if a member says that this data directory is no member. Unless this
 // coordinator has seen a leader, it also returns one if most members say that it belongs to another cluster.
 func (mb *Member) checkMembership(sawLeader bool) error {
 	d, id, dir := mb.discovery, mb.config.ID, mb.config.DataDir
@@ -200,7 +220,7 @@ func (mb *Member) checkMembership(sawLeader bool) error {
 			continue
 		}
 		if _, isReplaced := decodeGroup(a.Members).Find(id); isReplaced {
-			return fmt.Errorf("data directory %s was replaced: the leader says that %s votes with another one. Start it with that one. If that is lost: %s", dir, id, replaceSteps(id))
+			return fmt.Errorf("data directory %s was replaced: the group says that %s votes with another one. Start it with that one. If that is lost: %s", dir, id, replaceSteps(id))
 		}
 		return fmt.Errorf("%w. To add it again, start it with an empty directory instead of %s, and run %s", ErrRemoved, dir, AddCoordinatorCommand(id, mb.config.AdvertisePeerAddr))
 	}

@@ -167,8 +167,10 @@ func (mb *Member) AnswerDiscovery(request protocol.DiscoveryRequest, reply func(
 		mb.discovery.requests.record(request)
 	}
 	a := mb.describe()
-	// A leader with an old directory, or of a second group, lacks members that no command has removed.
-	if !request.HasGroup || !mb.Leading() || mb.Members().has(request.Self) || !mb.fsm.RemembersRemoval(request.Self.Store) {
+	// A coordinator with an old directory, or of a second group, lacks members that no command has removed.
+	begun, finished := mb.fsm.Removal(request.Self.Store)
+	isMissing := request.HasGroup && begun && !mb.Members().has(request.Self)
+	if a.Removed = isMissing && finished; a.Removed || !isMissing || !mb.Leading() {
 		reply(a)
 		return
 	}

@@ -101,7 +101,7 @@ func (s *Streams) Followers() int { return s.maps.count() }
 // keepalive returns the message that tells followers that the map stream works. It names the leader
 // only if this coordinator is ready. Otherwise followers look for another coordinator.
 func (s *Streams) keepalive(m *partition.Map) protocol.Keepalive {
-	b := protocol.Keepalive{Version: m.Version, SuspectedNodes: s.Detector.SuspectedNodes(m), FrozenSince: s.FSM.FrozenMap().Since}
+	b := protocol.Keepalive{Version: m.Version, SuspectedNodes: s.Detector.SuspectedNodes(m), FrozenSince: s.FSM.FrozenMap().Since, Generation: s.FSM.Generation()}
 	if s.Member.Ready() == nil {
 		b.Leader = s.Member.Leader()
 	}
