@@ -1019,8 +1019,8 @@ paths:
       x-right: admin
       summary: Begin the restore of a backup, record its progress, or end it
       description: |
-        For `holdfast backup restore`. During a restore, nodes serve only those requests for keys that have the
-        backup's ID in the header `Holdfast-Restore`, and whose caller has the capability `admin`. Others get 503.
+        For `holdfast backup restore`. During a restore, nodes serve only those batches and lists that have the
+        restore's ID in the header `Holdfast-Restore`, and whose caller has the capability `admin`. Others get 503.
       tags: [coordinators]
       requestBody:
         required: true
@@ -1031,8 +1031,7 @@ paths:
               required: [restore]
               properties:
                 restore: { $ref: "#/components/schemas/Restore" }
-                begins: { type: boolean }
-                ends: { type: boolean }
+                previous: { type: string, description: "In the first step, the ID of the cluster's restore before, if there was one." }
       responses: *commandResponses
 
   /v1/moves/cancel:
@@ -2456,10 +2455,12 @@ components:
             rises_at: { type: string, format: date-time, description: "When the leader raises the level, and the way back ends." }
         bootstrap_blocked: { type: string, description: Why the coordinators do not create a cluster. }
     Restore:
-      description: A restore that is not complete.
+      description: The cluster's latest restore.
       type: object
-      required: [backup, partitions]
+      required: [backup, partitions, id, phase]
       properties:
+        id: { type: string, description: The random ID of the restore. }
+        phase: { type: string, enum: [checking, writing, unknown, complete, refused, given-up], description: The cluster serves no clients in the first three phases. }
         backup: { type: string, description: The ID of the backup. }
         partitions: { type: integer, description: "The keys of so many partitions of the backup, from the first on, are restored." }
     ForeignNode:

@@ -28,22 +28,45 @@ type Map struct {
 	Restore     Restore           `json:"restore,omitzero"`
 }
 
-// Restore says which backup is being restored. Meanwhile the cluster serves no other client. The zero value
-// means that there is no restore.
+// Restore is the cluster's latest restore of a backup. The zero value means that there has been none.
 type Restore struct {
-	Backup     string `json:"backup"`     // the ID of the backup
-	Partitions int    `json:"partitions"` // the keys of so many partitions of the backup, from the first on, are restored
+	Backup     string       `json:"backup"`     // the ID of the backup
+	Partitions int          `json:"partitions"` // the keys of so many partitions of the backup, from the first on, are restored
+	ID         string       `json:"id"`         // is random, so that two restores of one backup differ
+	Phase      RestorePhase `json:"phase"`
 }
+
+// RestorePhase says how far a restore has come.
+type RestorePhase string
+
+// The cluster serves no other client in the first three phases.
+const (
+	RestoreChecking RestorePhase = "checking" // the cluster may have keys of clients, and has none of the backup
+	RestoreWriting  RestorePhase = "writing"  // the cluster has only keys of the backup
+	RestoreUnknown  RestorePhase = "unknown"  // the map was recovered, so the restore may have ended long ago
+	RestoreComplete RestorePhase = "complete"
+	RestoreRefused  RestorePhase = "refused" // the cluster had keys, and the restore has written none
+	RestoreGivenUp  RestorePhase = "given-up"
+)
 
 // RestoreStep begins a restore, records its progress, or ends it.
 type RestoreStep struct {
-	Restore Restore `json:"restore"`
-	Begins  bool    `json:"begins,omitempty"`
-	Ends    bool    `json:"ends,omitempty"`
+	Restore  Restore `json:"restore"`
+	Previous string  `json:"previous,omitempty"` // the first step names the ID of the restore before, if there was one
 }
 
-// IsRunning reports whether a restore has begun, and is not complete.
-func (r Restore) IsRunning() bool { return r.Backup != "" }
+// IsRunning reports whether a restore has begun, and has not ended.
+func (r Restore) IsRunning() bool {
+	return r.Phase == RestoreChecking || r.Phase == RestoreWriting || r.Phase == RestoreUnknown
+}
+
+// Admits reports whether the cluster serves the requests of the restore with this ID. Other clients have the ID "".
+func (r Restore) Admits(id string) bool {
+	if !r.IsRunning() {
+		return id == ""
+	}
+	return id == r.ID && r.Phase != RestoreUnknown
+}
 
 // Stamp identifies a map and its history. After a restore from a backup, the coordinators
 // issue the same versions again for other maps. History is a hash of all commands up to

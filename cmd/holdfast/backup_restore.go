@@ -68,7 +68,9 @@ func (c *backupRestoreCommand) Run(ctx context.Context, t *terminal, server *cli
 	} else {
 		written, err = c.restoreAll(ctx, t, job, cluster)
 	}
-	if errors.Is(err, restore.ErrRefused) {
+	if errors.Is(err, restore.ErrComplete) {
+		return c.printResult(t, written, fmt.Sprintf("The restore of backup %s is complete already. What clients have written since stays as it is.", m.Name))
+	} else if errors.Is(err, restore.ErrRefused) {
 		return exitError{err, exitPrecondition}
 	} else if isInvalidRequest(err) {
 		return usageError(err)
@@ -93,7 +95,7 @@ func (c *backupRestoreCommand) restoreAll(ctx context.Context, t *terminal, job 
 	job.Progress = func(partitions int) {
 		fmt.Fprintf(t.err, "The keys of %d of %d partitions are restored.\n", partitions, len(m.Partitions))
 	}
-	if cluster.Restore.Backup == m.ID {
+	if cluster.Restore.Backup == m.ID && cluster.Restore.Phase == partition.RestoreWriting {
 		fmt.Fprintf(t.err, "The restore continues after %d of %d partitions.\n", cluster.Restore.Partitions, len(m.Partitions))
 	}
 	return job.All(ctx)
@@ -115,7 +117,8 @@ func (c *backupRestoreCommand) giveUp(ctx context.Context, t *terminal, current 
 	if !strings.HasPrefix(current.Backup, c.Name+"-") {
 		return exitError{fmt.Errorf("the cluster does not restore backup %s; see holdfast status", c.Name), exitPrecondition}
 	}
-	if err := c.sendRestoreStep(ctx, partition.RestoreStep{Restore: current, Ends: true}); err != nil {
+	current.Phase = partition.RestoreGivenUp
+	if err := c.sendRestoreStep(ctx, partition.RestoreStep{Restore: current}); err != nil {
 		return err
 	}
 	return c.printResult(t, current, "The restore is given up. The cluster serves clients, and may lack keys of the backup.")

@@ -289,26 +289,3 @@ func TestNewLineageIsRefused(t *testing.T) {
 	c.mustRefuse(NewLineage{}, ErrInvalid)                                      // the same lineage
 	c.mustRefuse(NewLineage{Mask: c.m.Map().Partitions[0].Lineage}, ErrInvalid) // lineage 0
 }
-
-func TestRestoreBeginsAndEndsOnce(t *testing.T) {
-	t.Parallel()
-	c := threeReplicas(t, 3)
-	step := func(backup string, partitions int, begins, ends bool) SetRestore {
-		return SetRestore{Step: partition.RestoreStep{Restore: partition.Restore{Backup: backup, Partitions: partitions}, Begins: begins, Ends: ends}, Mask: 8}
-	}
-	old := c.m.Map()
-	c.mustRefuse(step("", 0, true, false), ErrInvalid)
-	c.mustApply(step("a", 0, true, false))
-	c.mustRefuse(step("a", 0, true, false), ErrStale)
-	c.mustRefuse(step("b", 0, false, true), ErrStale)
-	c.mustApply(step("a", 5, false, false))
-	c.mustApply(step("a", 3, false, false))
-	if got, err := old.Apply(partition.NewDelta(old, c.m.Map())); err != nil || got.Restore != (partition.Restore{Backup: "a", Partitions: 5}) {
-		t.Errorf("got %+v, %v, want 5 partitions of a", got, err)
-	}
-	c.mustApply(step("a", 5, false, true))
-	c.mustRefuse(step("a", 6, false, false), ErrStale) // a late step must not close the cluster again
-	if m := c.m.Map(); m.Restore.IsRunning() || m.Partitions[0].Epoch == old.Partitions[0].Epoch {
-		t.Errorf("got %+v, want no restore, and a new epoch", m)
-	}
-}

@@ -57,7 +57,7 @@ func sampleCommands() []Command {
 		RecordCoordinators{Coordinators: []ProcessLevel{{Name: "c1", Highest: 1}}},
 		SetLevel{To: partition.LevelMark{Level: 1, Release: "0.2.0"}, Since: 5, ByOperator: true},
 		HoldLevel{},
-		SetRestore{Step: partition.RestoreStep{Restore: partition.Restore{Backup: "b", Partitions: 3}, Begins: true, Ends: true}, Mask: 5},
+		SetRestore{Step: partition.RestoreStep{Restore: partition.Restore{Backup: "b", Partitions: 3, ID: "r", Phase: partition.RestoreWriting}, Previous: "q"}, Mask: 5},
 		AdminCommand{ID: "a", Fingerprint: 1 << 60, Command: SetWeight{Node: "n1", Weight: 2}, Unfinished: true, RemovedStore: 9, Node: "n1", Partition: 7, Note: "note", Operator: "token/a", Event: "event"},
 		AdminCommand{ID: "b", Refused: "no"},
 		SetRebalance{Change: partition.RebalanceSettings{Paused: true, MaxConcurrentMoves: 5, MaxConcurrentMovesPerNode: 2, Throttle: 1 << 40}.AsChange()},

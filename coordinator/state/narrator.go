@@ -113,7 +113,7 @@ func (n *narrator) recovery(c Command, r Result) {
 	case RecoverMap:
 		e.Nodes, e.Text = c.LostNodes, "The map was rebuilt from the nodes' reports"
 	case SetRestore:
-		if e.Text = c.describe(); e.Text == "" {
+		if e.Text = describeRestore(n.old.Restore, n.next.Restore); e.Text == "" {
 			return
 		}
 	case NewLineage:

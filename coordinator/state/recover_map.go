@@ -82,6 +82,7 @@ func (t *txn) recoverMap(c RecoverMap) error {
 		t.bookkeeping.forgetUnsettled(t.bookkeeping.Frozen.Reports[i].Node.ID, allStores)
 	}
 	t.recoverLevel()
+	t.recoverRestore()
 	t.bookkeeping.markAllAdopted(len(next.Partitions))
 	if c.Access != nil {
 		t.bookkeeping.restoreAccess(c.Access)

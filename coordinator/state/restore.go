@@ -2,49 +2,72 @@ package state
 
 import (
 	"fmt"
+	"slices"
 
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// SetRestore begins the restore of a backup of the data, records its progress, or ends it. The end gives every
-// partition a new lineage and a new epoch. So a write of the restore that is still under way cannot follow
-// the writes of clients, and cursors from before the restore get a resync.
+// SetRestore begins the restore of a backup of the data, records its progress, or ends it. The beginning and the
+// end give every partition a new lineage and a new epoch. So a write that is still under way cannot cross
+// either of them, and cursors from before the restore get a resync.
 type SetRestore struct {
 	Step partition.RestoreStep
-	Mask uint32 // the mask of the NewLineage at the end
+	Mask uint32 // the mask of the NewLineage
+}
+
+// earlierPhases has the phases that a step can ask for, each with the phases that it can follow.
+var earlierPhases = map[partition.RestorePhase][]partition.RestorePhase{
+	partition.RestoreChecking: {},
+	partition.RestoreWriting:  {partition.RestoreChecking, partition.RestoreWriting},
+	partition.RestoreComplete: {partition.RestoreWriting},
+	partition.RestoreRefused:  {partition.RestoreChecking},
+	partition.RestoreGivenUp:  {partition.RestoreChecking, partition.RestoreWriting, partition.RestoreUnknown},
 }
 
 func (t *txn) setRestore(c SetRestore) error {
 	current, next := t.old.Restore, c.Step.Restore
+	earlier, isPhase := earlierPhases[next.Phase]
+	isOther := next.ID != current.ID || next.Backup != current.Backup
 	switch {
-	case !next.IsRunning() || len(next.Backup) > partition.MaxNameSize || next.Partitions < 0 || c.Step.Begins && c.Step.Ends:
-		return fmt.Errorf("%w: want the ID of a backup, of 1 to %d bytes, a number of partitions, and at most one of begins and ends", ErrInvalid, partition.MaxNameSize)
+	case !isPhase || next.ID == "" || next.Backup == "" || max(len(next.ID), len(next.Backup)) > partition.MaxNameSize || next.Partitions < 0:
+		return fmt.Errorf("%w: want the IDs of a restore and a backup, of 1 to %d bytes, a number of partitions, and a phase", ErrInvalid, partition.MaxNameSize)
 	case t.old.Application != DataNodeApplication:
 		return fmt.Errorf("%w: the cluster serves application %q, and has no data nodes", ErrInvalid, t.old.Application)
 	case !t.old.Placed():
 		return ErrNotPlaced
-	case c.Step.Begins && current.IsRunning():
-		return fmt.Errorf("%w: the restore of backup %s has begun already", ErrStale, current.Backup)
-	case !c.Step.Begins && current.Backup != next.Backup:
-		return fmt.Errorf("%w: the cluster does not restore backup %s any more", ErrStale, next.Backup)
-	case c.Step.Ends:
+	case isOther && (next.Phase != partition.RestoreChecking || current.IsRunning() || c.Step.Previous != current.ID):
+		return fmt.Errorf("%w: the cluster has had another restore meanwhile, or is another cluster; see holdfast events", ErrStale)
+	case isOther: // the restore begins
+	case next.Phase == current.Phase && next.Partitions <= current.Partitions:
+		return nil
+	case !slices.Contains(earlier, current.Phase):
+		return fmt.Errorf("%w: the restore of backup %s is in the phase %q", ErrStale, current.Backup, current.Phase)
+	}
+	if next.Phase != partition.RestoreWriting && next.Phase != partition.RestoreRefused {
 		if err := t.newLineage(NewLineage{Mask: c.Mask}); err != nil {
 			return err
 		}
-		t.restore = &partition.Restore{}
-	case c.Step.Begins || next.Partitions > current.Partitions:
-		t.restore = &next
 	}
+	t.restore = &next
 	return nil
 }
 
-// describe returns the text of the command's event. Progress has no event, and the text "".
-func (c SetRestore) describe() string {
-	switch {
-	case c.Step.Begins:
-		return fmt.Sprintf("The restore of backup %s began, so the cluster serves no clients", c.Step.Restore.Backup)
-	case c.Step.Ends:
-		return fmt.Sprintf("The restore of backup %s ended, so the cluster serves clients", c.Step.Restore.Backup)
+// recoverRestore keeps a restore from continuing with a recovered map. The restore may have ended in the
+// lost history, and would then overwrite what clients have written since.
+func (t *txn) recoverRestore() {
+	if r := t.old.Restore; r.IsRunning() {
+		r.Phase = partition.RestoreUnknown
+		t.restore = &r
 	}
-	return ""
+}
+
+// describeRestore returns the text of a step's event. Progress has no event, and the text "".
+func describeRestore(old, next partition.Restore) string {
+	switch {
+	case old.IsRunning() == next.IsRunning():
+		return ""
+	case next.IsRunning():
+		return fmt.Sprintf("The restore of backup %s began, so the cluster serves no clients", next.Backup)
+	}
+	return fmt.Sprintf("The restore of backup %s ended as %s, so the cluster serves clients", next.Backup, next.Phase)
 }

@@ -12,7 +12,7 @@ func (d *diagnosis) checkBackups() {
 		d.add(Fault{
 			Code: "restoring", Level: Critical, Title: "The cluster serves no clients, because a restore is not complete.", Runbook: "A restore is not complete",
 			Detail: fmt.Sprintf("So far it has the keys of %s of backup %s.", plural(r.Partitions, "partition", "partitions"), r.Backup),
-			ToDo:   "Nothing, while `holdfast backup restore` runs. If the command has ended, repeat it, and the restore continues.",
+			ToDo:   "Nothing, while `holdfast backup restore` runs. If the command has ended, repeat it: the restore continues, or the command says why it cannot.",
 			Wait:   "Requests for keys get status 503.",
 		})
 	}

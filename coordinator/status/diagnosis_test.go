@@ -236,7 +236,9 @@ var faultCases = map[string]struct {
 	"no spare replica":         {func(s *scene) { s.setMinInSync(3) }, "info no-spare-replica", []string{"Writes stop when a node fails"}},
 	"no spare replica, and a node gone": {func(s *scene) { s.setMinInSync(3); s.kill(4) },
 		"critical node-down, info no-spare-replica", []string{"`min-in-sync` is 3", "3 partitions refuse writes"}},
-	"restore":       {func(s *scene) { s.m.Restore = partition.Restore{Backup: "b-1", Partitions: 2} }, "critical restoring", []string{"2 partitions of backup b-1"}},
+	"restore": {func(s *scene) {
+		s.m.Restore = partition.Restore{Backup: "b-1", Partitions: 2, Phase: partition.RestoreWriting}
+	}, "critical restoring", []string{"2 partitions of backup b-1"}},
 	"too few nodes": {func(s *scene) { s.m.Settings.ReplicationFactor = 5 }, "warning under-replicated", []string{"4 active nodes for 5 replicas", "4 partitions have fewer than 5 replicas in sync. ", "Add a node"}},
 	"insecure": {func(s *scene) { s.local.Cluster.Security = mapjson.SecurityLoopback },
 		"info insecure", []string{"c1, c2, n1, n2, n3 and n4 were started with `--insecure`"}},

@@ -137,8 +137,11 @@ func (c *creation) run(ctx context.Context) (*Manifest, error) {
 	if err != nil {
 		return nil, err
 	}
+	restore := cluster.Restore
 	if cluster, err = c.describe(ctx); err != nil { // the level may have risen
 		return nil, err
+	} else if cluster.Restore != restore {
+		return nil, fmt.Errorf("backup %s was restored into the cluster meanwhile; repeat the command", cluster.Restore.Backup)
 	}
 	if err := c.writer.flush(ctx); err != nil {
 		return nil, err

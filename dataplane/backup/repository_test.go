@@ -281,7 +281,10 @@ func TestFailedBackupLeavesNothing(t *testing.T) {
 		},
 		"no instant": func(_ *memoryBucket, c *fakeCluster) { c.during = func() error { return io.EOF } },
 		"restore begins": func(_ *memoryBucket, c *fakeCluster) {
-			c.during = func() error { c.cluster.Restore.Backup = "b"; return nil }
+			c.during = func() error { c.cluster.Restore.Phase = partition.RestoreWriting; return nil }
+		},
+		"restore begins and ends": func(_ *memoryBucket, c *fakeCluster) {
+			c.during = func() error { c.cluster.Restore.Phase = partition.RestoreComplete; return nil }
 		},
 		"pending file lapses": func(b *memoryBucket, c *fakeCluster) {
 			began := time.Now()

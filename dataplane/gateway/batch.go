@@ -37,7 +37,7 @@ type batchRequest struct {
 	results    []batchResult
 	pending    []int  // these operations have no result yet
 	partitions int    // the cluster has this many partitions
-	restore    string // is the ID of the backup that the batch restores, or ""
+	restore    string // is the ID of the restore that sends the batch, or ""
 	reads      int
 	largeBytes int  // is the size of the response's values above firstReadSize
 	isShort    bool // the batch has got no memory, and does not wait for memory again
@@ -115,7 +115,7 @@ func (req *batchRequest) prepare() *problem {
 	if p != nil {
 		return p
 	}
-	req.partitions, req.restore = len(m.Partitions), m.Restore.Backup
+	req.partitions, req.restore = len(m.Partitions), req.r.Header.Get(headerRestore)
 	deadline, s := req.newDeadline(req.gateway.backend.Now()), req.session()
 	req.conditions, req.pending = make([]replica.Condition, len(req.operations)), make([]int, 0, len(req.operations))
 	for i := range req.operations {

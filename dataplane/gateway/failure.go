@@ -104,6 +104,9 @@ func (g *Gateway) abandonReason() string {
 	if err := g.backend.Fenced(); err != nil {
 		return err.Error()
 	}
+	if m := g.backend.Map(); m != nil && m.Restore.IsRunning() {
+		return "a backup is being restored"
+	}
 	return "this node is shutting down"
 }
 

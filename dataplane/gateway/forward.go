@@ -31,7 +31,7 @@ type forwarder struct {
 	trace      *trace // is nil unless the client asked for one
 	keyBuffer  []byte // holds the key of a read
 	timer      *time.Timer
-	restore    string // is the ID of the backup that the operations restore, or ""
+	restore    string // is the ID of the restore that sends the operations, or ""
 
 	pending    int          // this many operations have no verdict
 	wakeAt     replica.Time // no operation is due before this time
@@ -260,8 +260,8 @@ func (f *forwarder) advance(now replica.Time, index int) {
 		return
 	}
 	m := f.gateway.backend.Map()
-	if f.restore != "" && m != nil && m.Restore.Backup != f.restore {
-		o.decision = o.request.Abandon(now) // in the new epoch, an attempt could overwrite a client's write
+	if m != nil && !m.Restore.Admits(f.restore) {
+		o.decision = o.request.Abandon(now) // a restore has begun or ended since the request arrived
 	} else {
 		o.decision = o.request.Next(now, m)
 	}

@@ -10,12 +10,12 @@ import (
 	"github.com/holdfast-io/holdfast/transport/access"
 )
 
-// headerRestore marks the requests of a restore. Its value is the ID of the backup.
+// headerRestore marks the requests of a restore. Its value is the ID of the restore.
 const headerRestore = "Holdfast-Restore"
 
 var (
 	restoring    = unavailable.with("a backup is being restored; the cluster serves requests when holdfast backup restore is complete. Nothing was applied")
-	notRestoring = unavailable.with("this node knows no restore of the backup that " + headerRestore + " names. Nothing was applied")
+	notRestoring = unavailable.with("this node knows no running restore with the ID in " + headerRestore + ". Nothing was applied")
 )
 
 // servingMap is placedMap for a request for keys.
@@ -32,12 +32,12 @@ func (e *exchange) servingMap() (*partition.Map, *problem) {
 
 // checkRestore admits only the requests of a restore while it runs. At other times it refuses the batches and lists of a restore.
 func (e *exchange) checkRestore(m *partition.Map) *problem {
-	switch named := e.r.Header[headerRestore]; {
-	case len(named) == 0 && m.Restore.IsRunning():
+	switch id := e.r.Header.Get(headerRestore); {
+	case id == "" && m.Restore.IsRunning():
 		return restoring
-	case len(named) == 0:
+	case id == "":
 		return nil
-	case !m.Restore.IsRunning() || named[0] != m.Restore.Backup:
+	case !m.Restore.Admits(id):
 		return notRestoring
 	}
 	return denied(e.session().Check(func(c *access.Caller) error { return c.CheckCapability(access.Admin) }))

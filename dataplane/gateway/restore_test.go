@@ -14,7 +14,7 @@ import (
 
 func restoringMap() *partition.Map {
 	m := newFakeMap(2, 1, "n2")
-	m.Restore.Backup = "b"
+	m.Restore = partition.Restore{ID: "b", Phase: partition.RestoreWriting}
 	return m
 }
 
@@ -61,20 +61,42 @@ func TestRestoreEndsWatches(t *testing.T) {
 	})
 }
 
-// The restore ends while a batch of it is under way. In the new epoch, clients may have written the key.
-func TestWriteOfRestoreStaysInItsEpoch(t *testing.T) {
+// A restore begins or ends while a write is under way. The primary has the new map, and this node may lack it.
+func TestWriteCrossesNeitherEndOfRestore(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		f := newFakeBackend("n4")
-		f.setMap(restoringMap())
-		f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
-			ended := newFakeMap(3, 2, "n2")
-			f.setMap(ended)
-			done(replica.Answer{Outcome: replica.NotPrimary, Epoch: 2, Configuration: &ended.Partitions[op.Partition]}, routing.Replied)
+	const batch = `{"operations":[{"op":"put","key":"k","value":""}]}`
+	for name, c := range map[string]struct {
+		method, path string
+		headers      []string
+	}{
+		"write of a client":  {"PUT", "/v1/kv/k", nil},
+		"batch of a client":  {"POST", "/v1/batch", nil},
+		"batch of a restore": {"POST", "/v1/batch", []string{headerRestore, "b"}},
+	} {
+		for _, getsMap := range []bool{true, false} {
+			synctest.Test(t, func(t *testing.T) {
+				f, old, next := newFakeBackend("n4"), restoringMap(), newFakeMap(3, 2, "n2")
+				if c.headers == nil {
+					old.Restore, next.Restore = next.Restore, old.Restore
+				}
+				for i := range next.Partitions {
+					next.Partitions[i].Lineage++
+				}
+				f.setMap(old)
+				f.send = func(_ partition.NodeID, op replica.Operation, done func(replica.Answer, routing.Delivery)) {
+					if op.Epoch != 1 {
+						t.Errorf("%s, node gets the map: %v: got an attempt in epoch %d", name, getsMap, op.Epoch)
+					}
+					if getsMap {
+						f.setMap(next)
+					}
+					done(replica.Answer{Outcome: replica.NotPrimary, Epoch: 2, Configuration: &next.Partitions[op.Partition]}, routing.Replied)
+				}
+				got := serve(t, f, Limits{}).do(c.method, c.path, batch, append(c.headers, "Content-Type", jsonHeader)...)
+				if f.attempts() == 0 || !strings.Contains(string(got.body), `"status":503`) {
+					t.Errorf("%s: got %d attempts and %s, want status 503", name, f.attempts(), got.body)
+				}
+			})
 		}
-		got := serve(t, f, Limits{}).do("POST", "/v1/batch", `{"operations":[{"op":"put","key":"k","value":""}]}`, "Content-Type", jsonHeader, headerRestore, "b")
-		if f.attempts() != 1 || !strings.Contains(string(got.body), `"status":503`) {
-			t.Errorf("got %d attempts and %s, want one attempt and status 503", f.attempts(), got.body)
-		}
-	})
+	}
 }

@@ -119,13 +119,14 @@ func (r *Request) abandonOldPrimary(now replica.Time, m *partition.Map) bool {
 }
 
 // configuration returns the partition's newest known configuration, from the map or from an
-// answer. The result is nil if the map does not have the partition.
+// answer. The result is nil if the map does not have the partition. Only the map leads to another
+// lineage: a restore may have begun or ended with it, and the map says which requests are served then.
 func (r *Request) configuration(m *partition.Map) *partition.Configuration {
 	if int(r.partition) >= len(m.Partitions) {
 		return nil
 	}
 	c := &m.Partitions[r.partition]
-	if r.newerConf != nil && r.newerConf.Epoch > c.Epoch {
+	if r.newerConf != nil && r.newerConf.Epoch > c.Epoch && r.newerConf.Lineage == c.Lineage {
 		return r.newerConf
 	}
 	return c

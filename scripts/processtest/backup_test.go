@@ -151,8 +151,9 @@ func TestLostClusterReturnsInAnotherShape(t *testing.T) {
 	}
 
 	// The results are in the next backup too: once for each of the four partitions that share slots with an old one.
+	// The restore has also begun with a result in each of the 64 partitions.
 	runBackup(t, c.Nodes, 0, "", "create", dir, "--name", "third", "--rate", "1GiB")
-	runBackup(t, nil, 0, "12 results of Idempotency-Keys", "verify", dir)
+	runBackup(t, nil, 0, "76 results of Idempotency-Keys", "verify", dir)
 
 	runBackup(t, c.Nodes, 3, "--overwrite", "restore", dir, "second", "--prefix", "data/")
 	runBackup(t, c.Nodes, 0, fmt.Sprintf("Restored %d keys", backupKeys), "restore", dir, "second", "--prefix", "data/", "--to", "copy/")
@@ -211,7 +212,8 @@ func TestBrokenRestoreContinues(t *testing.T) {
 	flipBit()
 	runBackup(t, c.Nodes, 0, fmt.Sprintf("Restored %d keys", left), "restore", dir, "a")
 	checkFilled(t, c, "data/")
-	mustDo(t, n, 503, "POST", "/v1/batch", `{"operations":[{"op":"put","key":"late","value":""}]}`, "Content-Type", "application/json", "Holdfast-Restore", m.ID)
+	mustDo(t, n, 503, "POST", "/v1/batch", `{"operations":[{"op":"put","key":"late","value":""}]}`, "Content-Type", "application/json", "Holdfast-Restore", seen.Restore.ID)
+	runBackup(t, c.Nodes, 0, "complete already", "restore", dir, "a")
 
 	mustRun(t, c.Nodes, "delete", "--prefix", "data/", "--yes")
 	flipBit()

@@ -31,6 +31,8 @@ type batcher struct {
 	check func([]client.OpResult) error
 	// keepsValues makes put leave a key alone that has a value.
 	keepsValues bool
+	// mayRepeat, if set, returns an error if a batch that has failed can never succeed.
+	mayRepeat func(context.Context) error
 
 	operations []client.Op
 	bytes      int
@@ -65,7 +67,17 @@ func (b *batcher) put(ctx context.Context, key string, v capture.Value) error {
 	return b.add(ctx, client.PutOp(key, v.Value, options...), len(key)+len(v.Value))
 }
 
-// flush sends the batch. It also repeats a batch of unknown outcome: a restore gives each key only one value.
+// remember adds the operation that gives the partition of a key the result of an Idempotency-Key.
+func (b *batcher) remember(ctx context.Context, key string, m capture.Remembered) error {
+	existed := byte(0)
+	if m.Result.Existed {
+		existed = 1
+	}
+	result := slices.Concat(m.ID[:], m.Fingerprint[:], []byte{existed}, []byte(m.Result.Details))
+	return b.add(ctx, client.RememberOp(key, result, m.TTL), len(result))
+}
+
+// flush sends the batch. It also repeats operations of unknown outcome: a restore gives each key only one value.
 func (b *batcher) flush(ctx context.Context) error {
 	operations := b.operations
 	b.operations, b.bytes = nil, 0
@@ -82,6 +94,13 @@ func (b *batcher) flush(ctx context.Context) error {
 			return err
 		case time.Since(began) > batchPatience:
 			return fmt.Errorf("the cluster has not taken a batch for %v: %w", batchPatience, err)
+		case len(results) > 0 && b.check == nil: // a client may have changed the other keys since
+			operations = failedOf(operations, results)
+		}
+		if b.mayRepeat != nil {
+			if err := b.mayRepeat(ctx); err != nil {
+				return err
+			}
 		}
 		select {
 		case <-ctx.Done():
@@ -90,6 +109,15 @@ func (b *batcher) flush(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+func failedOf(operations []client.Op, results []client.OpResult) (failed []client.Op) {
+	for i, r := range results {
+		if hasFailed(r) {
+			failed = append(failed, operations[i])
+		}
+	}
+	return failed
 }
 
 // hasFailed is false for a key that has kept its value. That may be a client's, or that of an earlier attempt.

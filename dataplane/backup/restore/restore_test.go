@@ -1,14 +1,19 @@
 package restore
 
 import (
+	"context"
+	"encoding/json"
+	"errors"
 	"io"
 	"net/http"
 	"net/http/httptest"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/backup"
 	"github.com/holdfast-io/holdfast/dataplane/capture"
 	"github.com/holdfast-io/holdfast/dataplane/client"
 	"github.com/holdfast-io/holdfast/partition"
@@ -79,5 +84,88 @@ func TestValueOfClientIsKept(t *testing.T) {
 	}
 	if err := b.flush(t.Context()); err != nil || isOverwritten.Load() {
 		t.Errorf("got %v, overwritten: %v; want the value kept, and no error", err, isOverwritten.Load())
+	}
+}
+
+// fakeNode serves a cluster of four partitions. write gets the key of each operation, and returns its result.
+func fakeNode(t *testing.T, list func() string, write func(key string) string) client.Config {
+	t.Helper()
+	var mu sync.Mutex
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		mu.Lock()
+		defer mu.Unlock()
+		w.Header().Set("Content-Type", "application/json")
+		w.Header().Set("Holdfast-Node", "n1")
+		switch r.URL.Path {
+		case "/v1/cluster":
+			io.WriteString(w, `{"settings":{"partitions":4}}`)
+		case "/v1/kv":
+			io.WriteString(w, `{"items":[`+list()+`]}`)
+		default:
+			var batch struct {
+				Operations []struct {
+					Key []byte `json:"key_base64"`
+				}
+			}
+			json.NewDecoder(r.Body).Decode(&batch)
+			var results []string
+			for _, op := range batch.Operations {
+				results = append(results, write(string(op.Key)))
+			}
+			io.WriteString(w, `{"results":[`+strings.Join(results, ",")+`]}`)
+		}
+	}))
+	t.Cleanup(server.Close)
+	return client.Config{Servers: []string{server.URL}}
+}
+
+// A client's write is logged when the restore begins, and commits only with the next entry of its partition.
+func TestUncommittedWriteOfClientIsFound(t *testing.T) {
+	t.Parallel()
+	for _, key := range hashTags(4) {
+		committed, phase := "", partition.RestorePhase("")
+		r := Restore{Manifest: &backup.Manifest{}, Step: func(_ context.Context, s partition.RestoreStep) error { phase = s.Restore.Phase; return nil }}
+		r.Client = fakeNode(t, func() string { return committed }, func(written string) string {
+			if partition.OfString(written, 4) == partition.OfString(key, 4) {
+				committed = `{"key":"` + key + `"}`
+			}
+			return `{"status":200}`
+		})
+		if _, err := r.All(t.Context()); !errors.Is(err, ErrRefused) || phase != partition.RestoreRefused {
+			t.Errorf("%s: got %v in the phase %q, want a refusal", key, err, phase)
+		}
+	}
+}
+
+// A client may have changed a restored key, so only the other keys of the batch are written again.
+func TestRestoredKeyIsNotWrittenAgain(t *testing.T) {
+	t.Parallel()
+	written := make(chan string, 10)
+	c, err := client.New(fakeNode(t, nil, func(key string) string {
+		if written <- key; len(written) == 2 {
+			return `{"status":504,"code":"outcome-unknown"}`
+		}
+		return `{"status":200}`
+	}))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	b := batcher{client: c}
+	if err := errors.Join(b.put(t.Context(), "a", capture.Value{}), b.put(t.Context(), "b", capture.Value{}), b.flush(t.Context())); err != nil || len(written) != 3 {
+		t.Errorf("got %v after %d writes, want 3 writes", err, len(written))
+	}
+}
+
+func TestBatchOfEndedRestoreIsNotRepeated(t *testing.T) {
+	t.Parallel()
+	c, err := client.New(fakeNode(t, nil, func(string) string { return `{"status":504,"code":"outcome-unknown"}` }))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	b := batcher{client: c, mayRepeat: func(context.Context) error { return ErrComplete }}
+	if err := errors.Join(b.put(t.Context(), "a", capture.Value{}), b.flush(t.Context())); !errors.Is(err, ErrComplete) {
+		t.Errorf("got %v, want %v", err, ErrComplete)
 	}
 }

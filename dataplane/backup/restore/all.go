@@ -1,0 +1,195 @@
+package restore
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/backup"
+	"github.com/holdfast-io/holdfast/dataplane/capture"
+	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// progressInterval is how often the coordinators record the progress.
+const progressInterval = 5 * time.Second
+
+// ErrComplete means that the restore is complete, although the call has not seen its last step succeed.
+var ErrComplete = errors.New("the restore is complete already")
+
+// run is one call of All. Several calls may work on the same restore.
+type run struct {
+	*Restore
+	id, previous   string // the IDs of the restore and of the one before
+	user, restorer *client.Client
+	tags           []string // each partition of the cluster has a hash tag here
+	written        backup.Totals
+}
+
+// All restores the backup into an empty cluster, or continues an earlier restore of it. Meanwhile the cluster
+// serves no other client. All returns what this call has written. Its errors include ErrRefused and ErrComplete.
+func (r *Restore) All(ctx context.Context) (backup.Totals, error) {
+	user, err := client.New(r.Client)
+	if err != nil {
+		return backup.Totals{}, err
+	}
+	defer user.Close()
+	cluster, err := user.Cluster(ctx)
+	if err != nil {
+		return backup.Totals{}, err
+	}
+	state, err := r.choose(ctx, user, cluster.Restore)
+	if err != nil {
+		return backup.Totals{}, err
+	}
+	u := run{Restore: r, id: state.ID, previous: cluster.Restore.ID, user: user, tags: hashTags(cluster.Settings.Partitions)}
+	config := r.Client
+	config.Header = http.Header{"Holdfast-Restore": {u.id}}
+	if u.restorer, err = client.New(config); err != nil {
+		return backup.Totals{}, err
+	}
+	defer u.restorer.Close()
+	if state.Phase == partition.RestoreChecking {
+		err = u.begin(ctx)
+	}
+	if err == nil {
+		err = u.writeAll(ctx, min(state.Partitions, len(r.Manifest.Partitions)))
+	}
+	if err == nil {
+		_, _ = firstKey(ctx, user, "") // this only waits until a node has the new map
+	} else if !errors.Is(err, ErrRefused) {
+		err = cmp.Or(u.checkRunning(ctx), fmt.Errorf("%w. The cluster serves no clients until the restore is complete: repeat the command, and the restore continues", err))
+	}
+	return u.written, err
+}
+
+// choose returns the restore to continue, or a new one. It looks for keys, so that a cluster in use is not disturbed.
+func (r *Restore) choose(ctx context.Context, user *client.Client, last partition.Restore) (partition.Restore, error) {
+	switch {
+	case last.Phase == partition.RestoreUnknown:
+		return last, fmt.Errorf("%w: the map was recovered, so clients may have written since the restore of backup %s; end it with --give-up", ErrRefused, last.Backup)
+	case last.IsRunning() && last.Backup != r.Manifest.ID:
+		return last, fmt.Errorf("%w: the restore of another backup, %s, is not complete; continue that one, or begin with a new cluster", ErrRefused, last.Backup)
+	case last.IsRunning():
+		return last, nil
+	}
+	err := checkEmpty(ctx, user, "")
+	if errors.Is(err, ErrRefused) && last.Phase == partition.RestoreComplete && last.Backup == r.Manifest.ID {
+		err = ErrComplete
+	}
+	return partition.Restore{ID: rand.Text(), Phase: partition.RestoreChecking}, err
+}
+
+func (u *run) step(ctx context.Context, phase partition.RestorePhase, partitions int) error {
+	return u.Step(ctx, partition.RestoreStep{Restore: partition.Restore{Backup: u.Manifest.ID, Partitions: partitions, ID: u.id, Phase: phase}, Previous: u.previous})
+}
+
+// checkRunning returns an error if a node knows that the restore has ended.
+func (u *run) checkRunning(ctx context.Context) error {
+	if cluster, err := u.user.Cluster(ctx); err == nil && cluster.Restore.ID == u.id && !cluster.Restore.Admits(u.id) {
+		if cluster.Restore.Phase == partition.RestoreComplete {
+			return ErrComplete
+		}
+		return fmt.Errorf("the restore cannot continue, because it is in the phase %q", cluster.Restore.Phase)
+	}
+	return nil
+}
+
+func (u *run) newBatcher() batcher { return batcher{client: u.restorer, mayRepeat: u.checkRunning} }
+
+// begin closes the cluster to its clients, and opens it again if a client has written a key until then.
+func (u *run) begin(ctx context.Context) error {
+	if err := u.step(ctx, partition.RestoreChecking, 0); err != nil {
+		return err
+	}
+	if err := u.fenceClients(ctx); err != nil {
+		return err
+	}
+	err := checkEmpty(ctx, u.restorer, "")
+	if errors.Is(err, ErrRefused) {
+		return cmp.Or(u.step(context.WithoutCancel(ctx), partition.RestoreRefused, 0), err)
+	}
+	return err
+}
+
+// fenceClients commits an entry without a key in each partition, in an epoch of the restore. Each write of a
+// client is then committed before that entry, or never.
+func (u *run) fenceClients(ctx context.Context) error {
+	b, result := u.newBatcher(), capture.Remembered{TTL: time.Second}
+	_, _ = rand.Read(result.ID[:]) // it never fails
+	for _, tag := range u.tags {
+		if err := b.remember(ctx, tag, result); err != nil {
+			return err
+		}
+	}
+	return b.flush(ctx)
+}
+
+// writeAll writes the keys of the partitions from first on, then the results of all partitions, and ends the
+// restore. The results come last, because their time runs from when they are written.
+func (u *run) writeAll(ctx context.Context, first int) error {
+	count := len(u.Manifest.Partitions)
+	if err := u.step(ctx, partition.RestoreWriting, first); err != nil {
+		return err
+	}
+	hasNoResults := make([]bool, count)
+	p := progress{run: u, complete: first, isDone: make([]bool, count), recordedAt: time.Now()}
+	err := u.Manifest.EachPartition(ctx, first, func(ctx context.Context, id partition.ID) error {
+		results, err := u.writeKeys(ctx, u.newBatcher(), id, nil, "", &u.written)
+		if hasNoResults[id] = results == 0; err == nil {
+			p.add(ctx, id)
+		}
+		return err
+	})
+	// The step also keeps BeforeEnd from running after another call has ended the restore.
+	if err = cmp.Or(err, u.step(context.WithoutCancel(ctx), partition.RestoreWriting, p.complete)); err == nil && u.BeforeEnd != nil {
+		err = u.BeforeEnd(ctx)
+	}
+	if err != nil {
+		return err
+	}
+	err = u.Manifest.EachPartition(ctx, 0, func(ctx context.Context, id partition.ID) error {
+		if hasNoResults[id] {
+			return nil
+		}
+		from, to := sharingSlots(id, count, len(u.tags))
+		return u.writeResults(ctx, u.newBatcher(), id, u.tags[from:to], &u.written)
+	})
+	if err != nil {
+		return err
+	}
+	return u.step(ctx, partition.RestoreComplete, count)
+}
+
+// progress counts the partitions whose keys are restored. Its methods are safe for concurrent use.
+type progress struct {
+	run *run
+
+	mu         sync.Mutex
+	isDone     []bool
+	complete   int // all partitions before this one are done
+	recordedAt time.Time
+}
+
+func (p *progress) add(ctx context.Context, id partition.ID) {
+	p.mu.Lock()
+	for p.isDone[id] = true; p.complete < len(p.isDone) && p.isDone[p.complete]; {
+		p.complete++
+	}
+	complete, isDue := p.complete, time.Since(p.recordedAt) >= progressInterval
+	if isDue {
+		p.recordedAt = time.Now()
+	}
+	p.mu.Unlock()
+	if isDue {
+		_ = p.run.step(ctx, partition.RestoreWriting, complete) // without the record, the next attempt writes more again
+		if p.run.Progress != nil {
+			p.run.Progress(complete)
+		}
+	}
+}
