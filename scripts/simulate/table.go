@@ -201,7 +201,7 @@ var nodeRules = []rule{
 	{"10 a cursor is sent before changes that wait", []edit{{watchDir + "hub.go",
 		"		if len(g.pending) > 0 {\n			h.flush(g, now)\n			hadChanges = true", "		if len(g.pending) > 0 && !g.owes {\n			h.flush(g, now)\n			hadChanges = true"}}},
 	{"10 a cursor of another lineage is accepted", []edit{{watchDir + "offsets.go",
-		"	if c.lineages != now.lineages() {", "	if false {"}}},
+		" || c.lineages != now.lineages() {", " {"}}},
 	{"10 changes between two pages of the initial contents are lost", []edit{{watchDir + "run.go",
 		"if known[i] && next.Sequence > at.List[i].Sequence {", "if false {"}}},
 	{"10 a watch does not notice that a replica skipped changes with a snapshot", []edit{{watchDir + "feed.go",
