@@ -1,6 +1,7 @@
 package state
 
 import (
+	"bytes"
 	"fmt"
 	"reflect"
 	"strings"
@@ -211,5 +212,30 @@ func TestEventIDsRiseOverRestore(t *testing.T) {
 	restored.ApplyAt(index+1, access.Time(1000*(s.index+1)), ReportRestore{LastEntry: RaftPosition{Term: 1, Index: index}, Term: 2})
 	if restored.LastEvent() <= s.last {
 		t.Errorf("got ID %d, want one above %d", restored.LastEvent(), s.last)
+	}
+}
+
+func TestHashLeavesOutOnlyWording(t *testing.T) {
+	t.Parallel()
+	for name, test := range map[string]struct {
+		change  func(b *bookkeeping)
+		differs bool
+	}{
+		"text of an event":  {func(b *bookkeeping) { b.Events.Events[0].Text = "other" }, false},
+		"texts of a batch":  {func(b *bookkeeping) { b.Events.Batches[0] = eventBatch{What: "a", Many: "b", Event: Event{Text: "c"}} }, false},
+		"text of a refusal": {func(b *bookkeeping) { b.Operations[0].Refused = "other" }, false},
+		"kind of an event":  {func(b *bookkeeping) { b.Events.Events[0].Kind = "other" }, true},
+		"size of a batch":   {func(b *bookkeeping) { b.Events.Batches[0].Count++ }, true},
+		"no refusal":        {func(b *bookkeeping) { b.Operations[0].Refused = "" }, true},
+	} {
+		m := newStory(t, 1).m
+		m.bookkeeping.Operations, m.bookkeeping.Events.Batches = []OperationRecord{{Refused: "no"}}, []eventBatch{{What: "what"}}
+		snapshot, before := m.Snapshot(), m.Hash()
+		if !bytes.Equal(m.Snapshot(), snapshot) {
+			t.Error("Hash has changed the state")
+		}
+		if test.change(&m.bookkeeping); (m.Hash() != before) != test.differs {
+			t.Errorf("%s: the hash differs: got %t, want %t", name, !test.differs, test.differs)
+		}
 	}
 }

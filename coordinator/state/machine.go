@@ -12,6 +12,8 @@ import (
 	"slices"
 	"sync/atomic"
 
+	"github.com/cespare/xxhash/v2"
+
 	"github.com/holdfast-io/holdfast/coordinator/internal/pack"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/access"
@@ -287,9 +289,30 @@ type snapshot struct {
 }
 
 // Snapshot returns the encoded state of the machine, in the form of its level. Machines that applied the same
-// commands return the same bytes, in all releases.
+// commands return the same bytes. In another release, the texts for people may differ: see Hash.
 func (m *Machine) Snapshot() []byte {
 	return pack.Append(pack.Begin(m.Map().Level), snapshot{Map: m.Map(), Bookkeeping: &m.bookkeeping})
+}
+
+// Hash returns a hash of the state, which is equal in all releases after the same commands. It leaves out the
+// wording of events and of refusals. Nothing is decided from these texts, so any release may change them.
+func (m *Machine) Hash() uint64 {
+	plain := Machine{bookkeeping: m.bookkeeping}
+	plain.current.Store(m.Map())
+	b, l := &plain.bookkeeping, &plain.bookkeeping.Events
+	b.Operations, l.Events, l.Batches = slices.Clone(b.Operations), slices.Clone(l.Events), slices.Clone(l.Batches)
+	for i := range b.Operations {
+		if o := &b.Operations[i]; o.Refused != "" {
+			o.Refused = "refused"
+		}
+	}
+	for i := range l.Events {
+		l.Events[i].Text = ""
+	}
+	for i := range l.Batches {
+		l.Batches[i].What, l.Batches[i].Many, l.Batches[i].Event.Text = "", "", ""
+	}
+	return xxhash.Sum64(plain.Snapshot())
 }
 
 // Restore returns the machine that a snapshot was taken of. It keeps nothing of b. It

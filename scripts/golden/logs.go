@@ -33,7 +33,7 @@ type logs struct {
 	Messages   map[string][][]byte // see simulation.Recording
 }
 
-// raftLog is a log of the coordinators, with the hash of their whole state after each entry.
+// raftLog is a log of the coordinators, with their state.Machine.Hash after each entry.
 type raftLog struct {
 	Commands []simulation.RecordedCommand
 	Hashes   []uint64
@@ -140,10 +140,9 @@ func (l *raftLog) replay() (hashes []uint64, snapshot []byte, err error) {
 		if _, err := m.ApplyEntry(c.Term, c.Index, c.Time, c.Entry); err != nil {
 			return nil, nil, fmt.Errorf("entry %d: %w", c.Index, err)
 		}
-		snapshot = m.Snapshot()
-		hashes = append(hashes, xxhash.Sum64(snapshot))
+		hashes = append(hashes, m.Hash())
 	}
-	return hashes, snapshot, nil
+	return hashes, m.Snapshot(), nil
 }
 
 func (l *raftLog) check() error {
