@@ -3,6 +3,7 @@ package transport
 import (
 	"bytes"
 	"encoding/binary"
+	"encoding/hex"
 	"errors"
 	"hash/crc32"
 	"io"
@@ -127,4 +128,20 @@ func FuzzFrameReader(f *testing.F) {
 			t.Fatal("the frames that were read differ from the stream")
 		}
 	})
+}
+
+// Programs of all releases exchange these bytes.
+func TestEncodingIsFixed(t *testing.T) {
+	t.Parallel()
+	for i, test := range []struct {
+		got  []byte
+		want string
+	}{
+		{appendFrame([]byte(preamble), handshakeFrame, 7, []byte("body")), "f5484602aaf76844040000000700000000000001626f6479"},
+		{[]byte{byte(handshakeFrame), byte(refuseFrame), byte(acceptFrame), byte(messageFrame), byte(requestFrame), byte(replyFrame), byte(rejectedFrame), byte(replyLostFrame), byte(pingFrame), byte(largeMessageFrame), byte(pieceFrame), byte(renewFrame)}, "0102030405060708090a0b0c"},
+	} {
+		if got := hex.EncodeToString(test.got); got != test.want {
+			t.Errorf("encoding %d: got %s, want %s", i, got, test.want)
+		}
+	}
 }

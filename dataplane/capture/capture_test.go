@@ -3,6 +3,7 @@ package capture
 import (
 	"bytes"
 	"context"
+	"encoding/hex"
 	"errors"
 	"io"
 	"reflect"
@@ -205,4 +206,33 @@ func FuzzDecode(f *testing.F) {
 			}
 		}
 	})
+}
+
+// Programs of different releases exchange these bytes. Another form needs a level.
+func TestEncodingIsFixed(t *testing.T) {
+	t.Parallel()
+	encode := func(k kind) []byte {
+		return (&request{
+			kind: k, cluster: "one", to: "n1", highest: 7, session: 8, partition: 9, index: 10, maxBytes: 11,
+			poll: []byte{12}, sessions: []uint64{13}, hold: hold.Request{ID: 14, IsResume: true, Partitions: []partition.ID{15}},
+		}).encode()
+	}
+	answer := hold.Answer{Result: replica.Held, Point: Point{Lineage: 6, Position: entry.Position{Sequence: 7, Epoch: 8}, Hash: 9, Now: 10}}
+	full := reply{failure: "no", layout: layout{cluster: "one", nodes: []partition.NodeID{"n1", "n2"}, replicas: [][]uint32{{1, 0}}}, data: []byte{5}, answers: []hold.Answer{answer}}
+	for i, test := range []struct {
+		got  []byte
+		want string
+	}{
+		{encode(kindLayout), "820001036f6e65026e3107"},
+		{encode(kindPiece), "820002036f6e65026e31070800000000000000090a0b"},
+		{encode(kindRelease), "820003036f6e65026e31070800000000000000090a0b"},
+		{encode(kindFollow), "820004036f6e65026e3107010c010d00000000000000"},
+		{encode(kindInstant), "820005036f6e65026e3107"},
+		{encode(kindHold), "820006036f6e65026e31070e0000000000000001010f"},
+		{full.encode(), "026e6f036f6e6502026e31026e32010201000105010406000000070809000000000000000a"},
+	} {
+		if got := hex.EncodeToString(test.got); got != test.want {
+			t.Errorf("encoding %d: got %s, want %s", i, got, test.want)
+		}
+	}
 }

@@ -2,6 +2,7 @@ package peer
 
 import (
 	"bytes"
+	"encoding/hex"
 	"errors"
 	"strings"
 	"testing"
@@ -154,4 +155,25 @@ func FuzzHandshake(f *testing.F) {
 			t.Errorf("%x decodes to %+v, which encodes to %x, want the same bytes", b, h, h.append(nil))
 		}
 	})
+}
+
+// Nodes of all releases exchange these bytes.
+func TestEncodingIsFixed(t *testing.T) {
+	t.Parallel()
+	h := handshake{
+		Levels:  partition.LevelRange{Lowest: 5, Highest: 7, Cluster: partition.LevelMark{Level: 6, Release: "r"}},
+		Cluster: "c", Self: replica.Peer{Node: "n1", Store: 8, Incarnation: partition.Incarnation{Number: 9, ID: 10}},
+		Class: Data, Target: "n2", TargetStore: 11, Addr: "n1:1",
+	}
+	for i, test := range []struct {
+		got  []byte
+		want string
+	}{
+		{h.append(nil), "050706017208010163026e31080000000000000009000000000000000a00000000000000046e313a31026e320b00000000000000"},
+		{[]byte{byte(Beacon), byte(Large), byte(Bulk)}, "020304"},
+	} {
+		if got := hex.EncodeToString(test.got); got != test.want {
+			t.Errorf("encoding %d: got %s, want %s", i, got, test.want)
+		}
+	}
 }

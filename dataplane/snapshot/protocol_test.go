@@ -2,8 +2,10 @@ package snapshot
 
 import (
 	"bytes"
+	"encoding/hex"
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"testing"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
@@ -142,4 +144,24 @@ func FuzzDecompress(f *testing.F) {
 			t.Fatalf("got a chunk of %d bytes, want at most %d", len(chunk), maxChunk)
 		}
 	})
+}
+
+// Nodes of different releases exchange these bytes. Another form needs a level.
+func TestEncodingIsFixed(t *testing.T) {
+	t.Parallel()
+	id := transferID{partition: 6, number: 7}
+	meta := replica.SnapshotMeta{Epoch: 8, Lineage: 9, Applied: entry.Position{Sequence: 10, Epoch: 11}, EstimatedBytes: 12}
+	for i, test := range []struct {
+		got  []byte
+		want string
+	}{
+		{appendMeta(appendPart(nil, partBegin, id), &meta), "0106000000070000000000000008090000000a0b18"},
+		{[]byte{byte(partChunk), byte(partEnd), byte(partResume), byte(partAbort), chunkPlain, chunkZstd}, "020304050001"},
+		{slices.Concat(encodeAnswer(nil), encodeAnswer(errUnwanted), encodeAnswer(errUnknown), encodeAnswer(errors.New("no"))), "010205036e6f"},
+		{encodeResumeAnswer(13), "040d00000000000000"},
+	} {
+		if got := hex.EncodeToString(test.got); got != test.want {
+			t.Errorf("encoding %d: got %s, want %s", i, got, test.want)
+		}
+	}
 }

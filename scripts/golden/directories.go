@@ -2,12 +2,12 @@ package main
 
 import (
 	"bufio"
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -19,8 +19,9 @@ import (
 
 // answers are what the cluster of a release has answered. Archives have these types, so their fields stay.
 type answers struct {
-	Exchanges []exchange // each gets the same answer when it is repeated
-	Cursor    string     // the cursor of a watch after the last write
+	Exchanges      []exchange // each gets the same answer when it is repeated
+	Cursor         string     // the cursor of a watch after the last write
+	BackupRequests [][]byte   // the requests that the node got for the backup
 }
 
 // exchange is a request to the node, with its answer.
@@ -36,7 +37,7 @@ func (e *exchange) send(ctx context.Context, node *cluster.Member) (answer strin
 		return "", err
 	}
 	if r.Status >= http.StatusBadRequest {
-		if r.Status != http.StatusNotFound {
+		if r.Status != http.StatusNotFound && r.Status != http.StatusForbidden {
 			return "", fmt.Errorf("%s %s: %d %s", e.Method, e.Path, r.Status, r.Body)
 		}
 		r.Body = "" // the text may change
@@ -44,10 +45,7 @@ func (e *exchange) send(ctx context.Context, node *cluster.Member) (answer strin
 	return fmt.Sprintln(r.Status, r.Header.Get("ETag"), r.Header.Get("Holdfast-Expires-In") != "", r.Header.Get("Content-Type"), r.Body), nil
 }
 
-const (
-	keys    = 60
-	tokenID = "golden"
-)
+const keys = 60
 
 // withCluster runs a coordinator and a node on the directories in o.Data, and calls use when they serve.
 func withCluster(ctx context.Context, o cluster.Options, use func(ctx context.Context, c *cluster.Cluster) error) error {
@@ -79,33 +77,31 @@ func withCluster(ctx context.Context, o cluster.Options, use func(ctx context.Co
 // results both in the log and in the files of partitions.
 func writeDirectories(ctx context.Context, o cluster.Options) (*answers, error) {
 	var a answers
-	err := withCluster(ctx, o, func(ctx context.Context, c *cluster.Cluster) (err error) {
-		token := fmt.Sprintf(`{"id":%q,"role":"viewer","secret_sha256":%q}`, tokenID, strings.Repeat("ab", 32))
-		if err := c.Send(ctx, &cluster.AdminCommand{Path: "/v1/tokens", Body: token}); err != nil {
+	err := withCluster(ctx, o, func(ctx context.Context, c *cluster.Cluster) error {
+		token, err := grantRights(ctx, c)
+		if err != nil {
 			return err
 		}
-		for _, e := range requests() {
+		for _, e := range requests(token) {
 			if e.Answer, err = e.send(ctx, c.Nodes[0]); err != nil {
 				return err
 			}
 			a.Exchanges = append(a.Exchanges, e)
 			if e.Path == "/v1/kv/large" && e.Method == http.MethodPut {
-				if err := awaitFiles(ctx, c); err != nil {
+				if a.BackupRequests, err = writeBackup(ctx, c); err != nil { // it flushes all partitions; later writes stay in the log
 					return err
 				}
 			}
 		}
-		if err := backUp(ctx, c, "create", "--server", c.Nodes[0].HTTP); err != nil {
-			return err
-		}
-		a.Cursor, err = watch(ctx, c.Nodes[0])
+		a.Cursor, err = firstCursor(ctx, c.Nodes[0])
 		return err
 	})
 	return &a, errors.Join(err, os.RemoveAll(filepath.Join(o.Data, "n1", "reserve"))) // the node creates it again
 }
 
-// requests returns writes with an Idempotency-Key, and then reads of all keys. The large value causes flushes.
-func requests() (all []exchange) {
+// requests returns writes with an Idempotency-Key, and then reads of all keys. The backup follows the large value.
+// The token may do only one of its two reads.
+func requests(token string) (all []exchange) {
 	write := func(method, path, body string, headers ...string) {
 		all = append(all, exchange{Method: method, Path: path, Body: body, Headers: append(headers, "Idempotency-Key", fmt.Sprint("golden-", len(all)))})
 	}
@@ -126,24 +122,15 @@ func requests() (all []exchange) {
 	for i := range keys {
 		all = append(all, exchange{Method: http.MethodGet, Path: fmt.Sprint("/v1/kv/key-", i)})
 	}
-	return append(all, exchange{Method: http.MethodGet, Path: "/v1/kv/large"})
-}
-
-// awaitFiles waits until the node has flushed a partition.
-func awaitFiles(ctx context.Context, c *cluster.Cluster) error {
-	return c.Wait(ctx, "the node has flushed", func(ctx context.Context) error {
-		metrics, err := c.Nodes[0].Metrics(ctx)
-		if err == nil && metrics.Sum("holdfast_storage_flushes_total") == 0 {
-			err = errors.New("no flush")
-		}
-		return err
-	})
+	bearer := []string{"Authorization", "Bearer " + token}
+	return append(all, exchange{Method: http.MethodGet, Path: "/v1/kv/large"},
+		exchange{Method: http.MethodGet, Path: "/v1/kv/large", Headers: bearer}, exchange{Method: http.MethodGet, Path: "/v1/kv/key-0", Headers: bearer})
 }
 
 var cursorPattern = regexp.MustCompile(`"cursor":"([^"]+)"`)
 
-// watch watches all keys, and returns the first cursor. It fails if the watch must begin again.
-func watch(ctx context.Context, node *cluster.Member, after ...string) (string, error) {
+// firstCursor watches all keys, and returns the first cursor. It fails if the watch must begin again.
+func firstCursor(ctx context.Context, node *cluster.Member, after ...string) (string, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodGet, node.URL()+"/v1/watch?prefix=key-", nil)
 	if err != nil {
 		return "", err
@@ -165,12 +152,13 @@ func watch(ctx context.Context, node *cluster.Member, after ...string) (string, 
 
 // checkDirectories runs a cluster on the directories in o.Data. It must answer as the release did, and take writes.
 func checkDirectories(ctx context.Context, o cluster.Options, a *answers) error {
-	if err := checkStoredRights(filepath.Join(o.Data, "n1", "access.json")); err != nil {
+	rights, err := storedRights(o.Data) // a running node would get another table from the coordinator
+	if err != nil {
 		return fmt.Errorf("the node's access table: %w", err)
 	}
 	return withCluster(ctx, o, func(ctx context.Context, c *cluster.Cluster) error {
 		node := c.Nodes[0]
-		if _, err := watch(ctx, node, a.Cursor); err != nil {
+		if _, err := firstCursor(ctx, node, a.Cursor); err != nil {
 			return err
 		}
 		for _, e := range a.Exchanges {
@@ -178,30 +166,51 @@ func checkDirectories(ctx context.Context, o cluster.Options, a *answers) error 
 				return errors.Join(fmt.Errorf("%s %s: got %.200q, want %.200q", e.Method, e.Path, got, e.Answer), err)
 			}
 		}
-		if r, err := c.Coordinators[0].Do(ctx, http.MethodGet, "/v1/tokens", ""); err != nil || !strings.Contains(r.Body, tokenID) {
+		if r, err := c.Coordinators[0].Do(ctx, http.MethodGet, "/v1/tokens", ""); err != nil || !strings.Contains(r.Body, rights.Tokens[0].ID) {
 			return errors.Join(fmt.Errorf("the coordinator lacks the token: %+v", r), err)
 		}
 		_, err := (&exchange{Method: http.MethodPut, Path: "/v1/kv/new", Body: "v"}).send(ctx, node)
-		return errors.Join(err, backUp(ctx, c, "verify"))
+		return errors.Join(err, checkBackup(ctx, c, a.BackupRequests, rights))
 	})
 }
 
-// backUp runs a command of holdfast backup for the backups beside the data directories.
-func backUp(ctx context.Context, c *cluster.Cluster, command string, flags ...string) error {
-	cmd := exec.CommandContext(ctx, c.Options.Binary, append([]string{"backup", command, filepath.Join(c.Options.Data, "backups")}, flags...)...)
-	cmd.Env = append(os.Environ(), "HOLDFAST_CERTS_DIR="+c.ClientCerts)
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("holdfast backup %s: %w: %s", command, err, out)
+// grantRights creates a role, a user, a token that may read the keys "key-*", and a revocation. It returns the token
+// when the node has stored them all.
+func grantRights(ctx context.Context, c *cluster.Cluster) (string, error) {
+	token, text := access.NewToken(access.TokenRandomness{1})
+	for _, command := range []*cluster.AdminCommand{
+		{Path: "/v1/roles/reader", Body: `{"capability":"view","grants":[{"prefix":"key-","verbs":["read","list"]},{"prefix_base64":"/w==","verbs":["write","watch"]}]}`},
+		{Path: "/v1/users/ci", Body: `{"role":"reader"}`},
+		{Path: "/v1/tokens", Body: fmt.Sprintf(`{"id":%q,"role":"reader","secret_sha256":"%x"}`, token.ID, token.Secret[:])},
+		{Path: "/v1/certificates/revoke", Body: `{"subject":"client/former"}`},
+	} {
+		if err := c.Send(ctx, command); err != nil {
+			return "", err
+		}
 	}
-	return nil
+	return text, c.Wait(ctx, "the node has stored the rights", func(context.Context) error {
+		t, err := storedRights(c.Options.Data)
+		if err == nil && len(t.Revocations) == 0 {
+			err = errors.New("no revocation")
+		}
+		return err
+	})
 }
 
-// checkStoredRights decodes the node's access table. A running node would get another one from the coordinator.
-func checkStoredRights(path string) error {
+// storedRights decodes the node's access table. This build must encode it to the same bytes.
+func storedRights(data string) (*access.Table, error) {
 	const checksumSize = 4
-	b, err := os.ReadFile(path)
-	if err == nil {
-		_, err = access.Decode(b[:max(0, len(b)-checksumSize)])
+	b, err := os.ReadFile(filepath.Join(data, "n1", "access.json"))
+	if err != nil {
+		return nil, err
 	}
-	return err
+	b = b[:max(0, len(b)-checksumSize)]
+	t, err := access.Decode(b)
+	if err != nil {
+		return nil, err
+	}
+	if again, err := t.Encode(); err != nil || !bytes.Equal(again, b) {
+		return nil, errors.Join(fmt.Errorf("%s is encoded again as %s", b, again), err)
+	}
+	return t, nil
 }

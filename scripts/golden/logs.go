@@ -8,7 +8,6 @@ import (
 	"maps"
 	"os"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/cespare/xxhash/v2"
@@ -18,7 +17,6 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/dataplane/simulation"
 	"github.com/holdfast-io/holdfast/dataplane/storage"
-	"github.com/holdfast-io/holdfast/dataplane/wire"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/access"
 )
@@ -31,6 +29,7 @@ type logs struct {
 	Raft       []raftLog
 	Partitions []partitionLog
 	Messages   map[string][][]byte // see simulation.Recording
+	Samples    map[string][]byte   // see samples
 }
 
 // raftLog is a log of the coordinators, with their state.Machine.Hash after each entry.
@@ -50,7 +49,7 @@ type partitionLog struct {
 // recordLogs runs the simulator. It keeps the Raft logs of all schedules, and the longest log of a partition of every
 // fourth one.
 func recordLogs(schedules int, dir string) (*logs, error) {
-	l := &logs{Messages: map[string][][]byte{"handshake": {protocol.Handshake{Role: protocol.RoleNode, Name: "n1", Levels: partition.OwnLevels(partition.LatestLevel)}.Encode()}}}
+	l := &logs{Samples: samples(), Messages: map[string][][]byte{"handshake": {protocol.Handshake{Role: protocol.RoleNode, Name: "n1", Levels: partition.OwnLevels(partition.LatestLevel)}.Encode()}}}
 	for seed := uint64(1); len(l.Raft) < schedules; seed++ {
 		result := simulation.Run(simulation.Options{Seed: seed, Record: true})
 		r := result.Recording
@@ -102,7 +101,7 @@ func (l *raftLog) addAccessChanges() error {
 
 // check returns the first difference between what this build computes and what the release has computed.
 func (l *logs) check(dir string) error {
-	if len(l.Raft) == 0 || len(l.Partitions) == 0 || len(l.Messages) == 0 {
+	if len(l.Raft) == 0 || len(l.Partitions) == 0 || len(l.Messages) == 0 || len(l.Samples) == 0 {
 		return errors.New("the archive lacks logs or messages")
 	}
 	for i := range l.Raft {
@@ -117,12 +116,12 @@ func (l *logs) check(dir string) error {
 	}
 	for kind, list := range l.Messages {
 		for _, b := range list {
-			if again, err := recode(kind, b); err != nil || !bytes.Equal(again, b) {
-				return errors.Join(fmt.Errorf("%s: %x is decoded, and encoded again, as %x", kind, b, again), err)
+			if err := checkMessage(kind, b); err != nil {
+				return err
 			}
 		}
 	}
-	return nil
+	return checkSamples(l.Samples)
 }
 
 // firstDifference returns the first index at which two lists of hashes differ, or false.
@@ -286,27 +285,4 @@ func (l *partitionLog) check(dir string) error {
 		}
 		return nil
 	})
-}
-
-// recode decodes a message, and encodes it at the same level. An older process must get the same bytes from this build.
-func recode(kind string, b []byte) ([]byte, error) {
-	switch family, _, _ := strings.Cut(kind, " "); family {
-	case "message":
-		m, _, err := wire.DecodeMessage(b)
-		return wire.AppendMessage(nil, &m), err
-	case "operation":
-		op, err := wire.DecodeOperation(b, 0)
-		return wire.AppendOperation(nil, &op, op.Deadline.Sub(0)), err
-	case "answer":
-		a, err := wire.DecodeAnswer(b)
-		return wire.AppendAnswer(nil, &a), err
-	case "handshake":
-		h, err := protocol.DecodeHandshake(b)
-		return h.Encode(), err
-	}
-	m, err := protocol.Decode(b)
-	if err != nil {
-		return nil, err
-	}
-	return protocol.EncodeAt(partition.Level(b[0]), m), nil
 }

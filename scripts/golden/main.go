@@ -1,6 +1,6 @@
 // Command golden writes the golden files of a release, and checks that this build reads those of all releases.
 // make release calls write, and make ci calls check. Each release has one archive in testdata, which never changes:
-// logs.go describes its logs and messages, and directories.go its data directories.
+// logs.go describes its logs, messages.go its messages, directories.go its data directories, and backup.go its backup.
 package main
 
 import (

@@ -1,0 +1,106 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"os/exec"
+	"path/filepath"
+	"reflect"
+	"slices"
+	"sync"
+
+	"github.com/holdfast-io/holdfast/dataplane/backup"
+	"github.com/holdfast-io/holdfast/dataplane/backup/bucket"
+	"github.com/holdfast-io/holdfast/dataplane/capture"
+	"github.com/holdfast-io/holdfast/partition/mapjson"
+	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+	"github.com/holdfast-io/holdfast/transport/access"
+)
+
+const (
+	backupsDir = "backups" // beside the data directories
+	backupName = "golden"
+)
+
+// source is a cluster that takes a write before each request of its backup. So the backup has entries, besides snapshots.
+type source struct {
+	node     *cluster.Member
+	mu       sync.Mutex // guards requests
+	requests [][]byte
+}
+
+func (s *source) Describe(ctx context.Context) (c backup.Cluster, err error) {
+	var described mapjson.Cluster
+	err = errors.Join(s.node.Get(ctx, "/v1/access-table", &c.Access), s.node.Get(ctx, "/v1/cluster", &described))
+	c.ID, c.Level = described.ID, described.Level
+	return c, err
+}
+
+func (s *source) Capture(ctx context.Context, o capture.Options, write func(capture.Piece) error) (*capture.Result, error) {
+	return capture.Run(ctx, func(ctx context.Context, request []byte) ([]byte, error) {
+		s.mu.Lock()
+		s.requests = append(s.requests, slices.Clone(request))
+		s.mu.Unlock()
+		if _, err := (&exchange{Method: http.MethodPut, Path: "/v1/kv/during", Body: "the backup"}).send(ctx, s.node); err != nil {
+			return nil, err
+		}
+		return callCapture(ctx, s.node, request)
+	}, o, write)
+}
+
+// callCapture sends a request of a backup. It fails if the node does not understand the request.
+func callCapture(ctx context.Context, node *cluster.Member, request []byte) ([]byte, error) {
+	r, err := node.Do(ctx, http.MethodPost, capture.Path, string(request), "Content-Type", "application/octet-stream")
+	if err != nil {
+		return nil, err
+	}
+	if r.Status != http.StatusOK {
+		return nil, fmt.Errorf("request %x of a backup: %d %s", request, r.Status, r.Body)
+	}
+	return []byte(r.Body), nil
+}
+
+// writeBackup makes a backup, and returns its requests.
+func writeBackup(ctx context.Context, c *cluster.Cluster) ([][]byte, error) {
+	b, err := bucket.Open(filepath.Join(c.Options.Data, backupsDir))
+	if err != nil {
+		return nil, err
+	}
+	s := &source{node: c.Nodes[0]}
+	m, err := backup.Repository{Bucket: b}.Create(ctx, s, backup.Options{Name: backupName})
+	if err == nil && !slices.ContainsFunc(m.Partitions, func(p backup.Partition) bool { return len(p.Entries) > 0 }) {
+		err = errors.New("the backup has no entries")
+	}
+	return s.requests, err
+}
+
+// checkBackup checks that the node takes the requests of a release's backup, that the manifest has the rights, and that
+// the cluster's program restores the backup.
+func checkBackup(ctx context.Context, c *cluster.Cluster, requests [][]byte, rights *access.Table) error {
+	for _, request := range requests {
+		if err := c.Wait(ctx, "the node takes a request of a backup", func(ctx context.Context) error {
+			_, err := callCapture(ctx, c.Nodes[0], request) // a hold may come too late
+			return err
+		}); err != nil {
+			return err
+		}
+	}
+	dir := filepath.Join(c.Options.Data, backupsDir)
+	b, err := bucket.Open(dir)
+	if err != nil {
+		return err
+	}
+	m, err := backup.Repository{Bucket: b}.Open(ctx, backupName)
+	if err != nil {
+		return err
+	}
+	if m.Access.Signature = rights.Signature; !reflect.DeepEqual(&m.Access, rights) { // a backup has no signature
+		return fmt.Errorf("the backup has the rights %+v, want %+v", m.Access, rights)
+	}
+	if out, err := exec.CommandContext(ctx, c.Options.Binary, "backup", "verify", "--restore", dir).CombinedOutput(); err != nil {
+		return fmt.Errorf("holdfast backup verify: %w: %s", err, out)
+	}
+	return nil
+}
