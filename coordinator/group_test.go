@@ -247,7 +247,7 @@ func TestIgnoredFlagsAreLogged(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			time.Sleep(20 * time.Second) // virtual time
+			time.Sleep(20 * time.Second) //nolint:forbidigo // virtual time
 			if err := c.Close(t.Context()); err != nil || int(got.Load()) != tc.want {
 				t.Errorf("%+v: got %d warnings and error %v", tc, got.Load(), err)
 			}
