@@ -187,6 +187,7 @@ func TestEventOfWrongSettings(t *testing.T) {
 			t.Fatal("a node of another cluster has joined")
 		}
 		waitEvent(t, leader, "node=n1", "belongs to cluster another")
+		pass(5 * time.Second) // the follower may have refused a second connection, and reports that later
 		c = nodeConfig(g, 2, numbered(1), partition.Incarnation{})
 		c.Store = 101
 		join(t, g, 1, 1)
