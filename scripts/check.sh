@@ -218,7 +218,7 @@ nightly() {
   stage "simulation of the library" env HOLDFAST_TEST_SCHEDULES=100 go test -count=1 -run 'Drops|Leases' ./coordinator/cluster/simulation
   local alone='^TestPrimariesOfManyPartitionsReturn$' # it needs both processors
   stage "process tests" scripts/test.sh process -skip "$alone"
-  stage "process tests with certificates" env HOLDFAST_TEST_SECURE=1 SKIPPED= scripts/test.sh process -skip "$alone" # some have run without them
+  stage "process tests with certificates" env HOLDFAST_TEST_SECURE=1 HOLDFAST_BACKUP_KEYS=2000 SKIPPED= scripts/test.sh process -skip "$alone" # some have run without them
   stage "installation" make install-test
   stage "chaos" chaos -duration 6m
   stage "chaos with the race detector" full_chaos -duration 6m

@@ -99,7 +99,7 @@ case "$kind" in
     ;;
   process)
     # The servers run with the garbage collector's default, as those of users do.
-    HOLDFAST_BINARY="$PWD/bin/holdfast" go_test -exec "env -u GOGC" -count=1 -parallel 4 -timeout 20m "$@" ./scripts/processtest
+    HOLDFAST_BINARY="$PWD/bin/holdfast" go_test -exec "env -u GOGC" -count=1 -parallel 4 -timeout 40m "$@" ./scripts/processtest
     ;;
   *)
     echo "usage: $0 unit|race|planted|fuzz|scenarios|process" >&2
