@@ -29,9 +29,9 @@ var errDropping = errors.New("its old data is still being deleted")
 // data, and this copy may still have that data.
 //
 // While the hook runs, Accept and Write fail for the partition. If the node gets a new replica of the
-// partition, the copy begins after the hook has returned. If the hook returns an error or panics, the hook
-// is called again after a delay of 100 ms to 10 s, unless the node has a role in the partition by then. At
-// most 8 partitions are copied or deleted concurrently.
+// partition, copies to and from this node begin after the hook has returned. If the hook returns an error or
+// panics, the hook is called again after a delay of 100 ms to 10 s, unless the node has a role in the partition
+// by then. At most 8 partitions are copied or deleted concurrently.
 //
 // A program with a Config.Store first marks its copy as incomplete on disk, and then deletes the copy. At
 // the next start, StoredReplicas names an incomplete copy with Epoch and Lineage 0.

@@ -255,3 +255,22 @@ func TestLearnerWaitsForDrop(t *testing.T) {
 		}
 	})
 }
+
+// A partition may start empty on a node that still deletes its old data. No learner may copy that data.
+func TestPrimaryOpensNoCopyDuringDrop(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		result := make(chan error)
+		c, _ := newDropper(t, func(context.Context, partition.ID) error { return <-result })
+		publishAndWait(c, mapAtEpoch(6, movedAway))
+		publishAndWait(c, mapAtEpoch(9, func(c *partition.Configuration) { c.Lineage, c.Replicas = 8, c.Replicas[:1] }))
+		if _, open := c.leaderships.handleRequest(n3, copyRequested(9, 0)); open {
+			t.Error("a copy was opened during the hook")
+		}
+		result <- nil
+		synctest.Wait()
+		if _, open := c.leaderships.handleRequest(n3, copyRequested(9, 0)); !open {
+			t.Error("no copy was opened after the hook")
+		}
+	})
+}

@@ -94,7 +94,7 @@ func (l *leaderships) leadership(id partition.ID) (*leadership, error) {
 // does not know this yet, handleRequest returns its sequence and true.
 func (l *leaderships) handleRequest(from protocol.NodeIncarnation, hint protocol.CopyHint) (sequence uint64, open bool) {
 	lead, err := l.leadership(hint.Partition)
-	if err != nil {
+	if err != nil || l.c.copies.isDropping(hint.Partition) { // a partition may start empty on a node that still deletes its old data
 		return noSequence, false
 	}
 	sequence, open, ready := lead.handleRequest(time.Now(), from, hint)
