@@ -257,8 +257,23 @@ func (f *File) update(write func(tx *bbolt.Tx) error) error {
 		if err := write(tx); err != nil {
 			return err
 		}
-		return classifyCommitError(tx.Commit())
+		id := tx.ID()
+		if err = tx.Commit(); err != nil && f.isVisible(id) {
+			return fmt.Errorf("the commit failed, but the page cache has it: %w", err)
+		}
+		return classifyCommitError(err)
 	})
+}
+
+// isVisible reports whether bbolt reads a transaction. A file system such as FUSE copies a write to the page
+// cache before it refuses the write. If that is the meta page, bbolt continues from a commit that the disk
+// lacks: a retry would store wrong sums, and overwrite pages that the meta page on the disk needs.
+func (f *File) isVisible(txID int) (visible bool) {
+	_ = f.db.View(func(tx *bbolt.Tx) error { // a file that cannot be read cannot be written either
+		visible = tx.ID() >= txID
+		return nil
+	})
+	return visible
 }
 
 // endTx commits or rolls back a write transaction. If bbolt panics, the file is stuck.
