@@ -192,3 +192,24 @@ func TestSectorsSurviveWhole(t *testing.T) {
 		t.Errorf("got %d bytes, %d old sectors, a loss of %+v; want some old sectors, all counted as lost", len(got), old, losses["p"])
 	}
 }
+
+func TestMapDoesNotShowFailedWrite(t *testing.T) {
+	t.Parallel()
+	f, p := mount(t)
+	size := os.Getpagesize()
+	must(t, put(p+"/file", strings.Repeat("o", size)))
+	open, err := os.OpenFile(p+"/file", os.O_RDWR, 0)
+	must(t, err)
+	mapped, err := syscall.Mmap(int(open.Fd()), 0, size, syscall.PROT_READ, syscall.MAP_SHARED|syscall.MAP_POPULATE)
+	must(t, err)
+	f.Faults("p").Fail(Write, syscall.EDQUOT)
+	for _, w := range []struct{ offset, length int }{{0, size}, {size + 1, 1}, {2 * size, size + 1}} {
+		if _, err := open.WriteAt(bytes.Repeat([]byte("n"), w.length), int64(w.offset)); !errors.Is(err, syscall.EDQUOT) {
+			t.Errorf("write %+v: got %v, want EDQUOT", w, err)
+		}
+	}
+	// A system call reads the map: a page fault in Go code would block this process, which serves the mount.
+	seen := t.TempDir() + "/seen"
+	must(t, os.WriteFile(seen, mapped[:3], 0o600), syscall.Munmap(mapped), open.Close())
+	wantFile(t, seen, "ooo")
+}

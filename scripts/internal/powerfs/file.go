@@ -2,6 +2,7 @@ package powerfs
 
 import (
 	"context"
+	"os"
 	"syscall"
 
 	"github.com/hanwen/go-fuse/v2/fs"
@@ -67,9 +68,20 @@ func (n *node) Read(_ context.Context, _ fs.FileHandle, to []byte, offset int64)
 func (n *node) Write(_ context.Context, _ fs.FileHandle, data []byte, offset int64) (uint32, syscall.Errno) {
 	errno := n.fs.execute(n.inode.faults, Write, func() syscall.Errno { return n.inode.write(data, offset) })
 	if errno != 0 {
+		n.dropCached(offset, offset+int64(len(data)))
 		return 0, errno
 	}
 	return uint32(len(data)), 0
+}
+
+// dropCached drops the whole pages of a failed write from the page cache. The kernel has copied the data
+// there already, and memory maps would show it. The kernel may keep a partly written page locked until
+// the write returns, so dropping that page would never end.
+func (n *node) dropCached(offset, end int64) {
+	page := int64(os.Getpagesize())
+	if from, to := (offset+page-1)/page*page, end/page*page; from < to {
+		_ = n.NotifyContent(from, to-from) // it fails if the kernel has forgotten the file
+	}
 }
 
 // resize sets the size that to returns for the present size.
