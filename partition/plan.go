@@ -18,6 +18,8 @@ type PlanOptions struct {
 	// ShouldAvoid reports whether a node should get a replica only if a partition lacks one
 	// and no other node can take it.
 	ShouldAvoid func(NodeID) bool
+	// IsCorrupt reports whether a node's replica of a partition is corrupt. It gets no primary role.
+	IsCorrupt func(ID, NodeID) bool
 }
 
 // Plan returns the moves that lead from the map to a balanced placement. It counts moves in
@@ -79,6 +81,7 @@ type plan struct {
 	full       []bool // whether the node's disk is full
 	avoided    []int  // the nodes for which ShouldAvoid is true
 	allMayLead bool   // every active node may get primary roles, and none is avoided
+	isCorrupt  func(ID, NodeID) bool
 
 	current      [][]int // the nodes of each partition, with the moves in progress completed
 	planned      [][]int // the nodes of each partition in the new placement
@@ -89,7 +92,10 @@ type plan struct {
 }
 
 func newPlan(m *Map, o PlanOptions) *plan {
-	p := &plan{m: m, index: map[NodeID]int{}, allMayLead: true}
+	p := &plan{m: m, index: map[NodeID]int{}, allMayLead: true, isCorrupt: o.IsCorrupt}
+	if p.isCorrupt == nil {
+		p.isCorrupt = func(ID, NodeID) bool { return false }
+	}
 	zones := map[string]int{}
 	var sizes []int
 	for i := range m.Nodes {

@@ -6,7 +6,7 @@ import (
 )
 
 // relieveFullNodes returns transfers of the primary role away from full nodes. The role
-// goes to an in-sync replica on a node with room: the node with the fewest primaries.
+// goes to an intact in-sync replica on a node with room: the node with the fewest primaries.
 func (p *plan) relieveFullNodes() []Move {
 	if !slices.Contains(p.full, true) {
 		return nil
@@ -20,7 +20,7 @@ func (p *plan) relieveFullNodes() []Move {
 		}
 		best := NodeID("")
 		for _, r := range c.Replicas {
-			if n, known := p.index[r.Node]; known && p.mayLead[n] && (best == "" || primaryCounts[r.Node] < primaryCounts[best]) {
+			if n, known := p.index[r.Node]; known && p.mayLead[n] && !p.isCorrupt(c.ID, r.Node) && (best == "" || primaryCounts[r.Node] < primaryCounts[best]) {
 				best = r.Node
 			}
 		}
@@ -51,10 +51,12 @@ func (p *plan) balancePrimaries() []Move {
 			if !active || len(c.Learners) > 0 {
 				return nil
 			}
-			sets[i] = append(sets[i], n)
 			if r.Node == c.Primary {
 				current[i] = n
+			} else if p.isCorrupt(c.ID, r.Node) {
+				continue
 			}
+			sets[i] = append(sets[i], n)
 		}
 	}
 	chosen := choosePrimaries(sets, p.weights, current)

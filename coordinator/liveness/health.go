@@ -1,7 +1,9 @@
 package liveness
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/state"
@@ -41,12 +43,20 @@ type Health struct {
 	ReportedSlowBy []partition.NodeID
 	// Learners is the progress of the node's learners. Callers must not change it.
 	Learners []Learner
+	// CorruptReplicas is that of the node's Report. Callers must not change it.
+	CorruptReplicas []CorruptReplica
 
 	// isStalled says that the node is suspected only because of an fsync that may end soon.
 	isStalled bool
 	// isSlow says that the node is suspected because of an fsync. failedFor is how long the fault has lasted.
 	isSlow    bool
 	failedFor time.Duration
+}
+
+// IsCorrupt reports whether the node has reported its replica of a partition as corrupt.
+func (h Health) IsCorrupt(id partition.ID) bool {
+	_, found := slices.BinarySearchFunc(h.CorruptReplicas, id, func(c CorruptReplica, id partition.ID) int { return cmp.Compare(c.Partition, id) })
+	return found
 }
 
 // Suspicion returns the condition of a suspected node, for its event. It returns nil in any other state.
@@ -96,7 +106,7 @@ func (d *Detector) addReports(m *partition.Map, health map[partition.NodeID]Heal
 		if b := d.incarnations[IncarnationOf(&m.Nodes[i])]; b != nil {
 			h := health[m.Nodes[i].ID]
 			h.DiskFull, h.FreeBytes, h.Learners = b.report.Load.DiskFull, b.report.Load.FreeBytes, b.report.Learners
-			h.StoredBytes, h.HeadroomBytes = b.report.Load.StoredBytes, b.report.Load.HeadroomBytes
+			h.StoredBytes, h.HeadroomBytes, h.CorruptReplicas = b.report.Load.StoredBytes, b.report.Load.HeadroomBytes, b.report.CorruptReplicas
 			health[m.Nodes[i].ID] = h
 		}
 	}

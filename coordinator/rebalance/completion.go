@@ -79,6 +79,8 @@ func cancelReason(m *partition.Map, c *partition.Configuration, v *partition.Mov
 			return fmt.Sprintf("%s is no longer in sync", v.Primary)
 		case health[v.Primary].State == liveness.Suspected:
 			return fmt.Sprintf("%s is suspected: %s", v.Primary, health[v.Primary].Reason)
+		case health[v.Primary].IsCorrupt(c.ID):
+			return fmt.Sprintf("the copy is corrupt on %s", v.Primary)
 		}
 		return ineligibleReason(m, v.Primary)
 	}

@@ -180,6 +180,38 @@ func TestRepairMovesAwayFromFullNode(t *testing.T) {
 	w.wantFullyReplicated(t)
 }
 
+// A primary does not hand over to a corrupt replica. Such a move would block all others of its partition.
+func TestCorruptReplicaGetsNoPrimaryRole(t *testing.T) {
+	t.Parallel()
+	for name, isFull := range map[string]bool{"for balance": false, "from a full node": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newTestCluster(t, 2, partition.Settings{Partitions: 1, ReplicationFactor: 2, MinInSync: 2, ExpectNodes: 2})
+			primary, secondary := nodeID(1), nodeID(2)
+			if w.m.Map().Partitions[0].Primary != primary {
+				primary, secondary = secondary, primary
+			}
+			if w.health[primary] = (liveness.Health{State: liveness.Live, DiskFull: isFull}); !isFull {
+				w.apply(state.SetWeight{Node: secondary, Weight: 2})
+			}
+			wantMovesWith := func(when string, corrupt []liveness.CorruptReplica, want int) {
+				t.Helper()
+				w.health[secondary] = liveness.Health{State: liveness.Live, CorruptReplicas: corrupt}
+				for range 10 {
+					w.tick()
+				}
+				w.wantMoves(t, when, want)
+			}
+			wantMovesWith("with an intact replica", nil, 1)
+			wantMovesWith("with a corrupt replica", []liveness.CorruptReplica{{Partition: 0}}, 0)
+			if planned := partition.Plan(w.m.Map(), w.r.Outlook(w.now, w.m.Map(), w.health).Options); len(planned) > 0 {
+				t.Errorf("with a corrupt replica: got the plan %v, want no moves", planned)
+			}
+			wantMovesWith("when the report has ended", nil, 1)
+		})
+	}
+}
+
 // A coordinator whose log is behind sees moves that ended long ago, without progress. When it
 // becomes the leader, it must not avoid their targets.
 func TestWatchAvoidsNoNode(t *testing.T) {

@@ -136,7 +136,7 @@ func (r *Rebalancer) beginMoves(now time.Duration, m *partition.Map, health Node
 		if health[id].State == liveness.Unknown {
 			return nil // the node's state is known soon, and changes the plan
 		}
-		allAccept = allAccept && options.IsLive(id) && !options.IsFull(id) && !options.HasNoRoom(id) && !options.ShouldAvoid(id)
+		allAccept = allAccept && options.IsLive(id) && !options.IsFull(id) && !options.HasNoRoom(id) && !options.ShouldAvoid(id) && len(health[id].CorruptReplicas) == 0
 	}
 	if allAccept && r.idleMap == m {
 		return nil
@@ -168,6 +168,7 @@ func (r *Rebalancer) planOptions(now time.Duration, m *partition.Map, health Nod
 		IsFull:      func(id partition.NodeID) bool { return health[id].DiskFull },
 		HasNoRoom:   func(id partition.NodeID) bool { return hasNoRoom[id] },
 		ShouldAvoid: func(id partition.NodeID) bool { return avoided[id] },
+		IsCorrupt:   func(p partition.ID, id partition.NodeID) bool { return health[id].IsCorrupt(p) },
 	}
 }
 

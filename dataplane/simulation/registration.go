@@ -1,6 +1,7 @@
 package simulation
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -237,5 +238,6 @@ func (p *process) healthReport() liveness.Report {
 			r.NotServing = append(r.NotServing, liveness.NotServing{Partition: s.Partition, Epoch: s.Epoch, For: now.Sub(s.NotServingSince)})
 		}
 	})
+	slices.SortFunc(r.CorruptReplicas, func(a, b liveness.CorruptReplica) int { return cmp.Compare(a.Partition, b.Partition) })
 	return r
 }
