@@ -100,5 +100,5 @@ func (w *world) checkFullyReplicated() {
 			return
 		}
 	}
-	w.coverage[schedulesFullyReplicated]++
+	w.coverage[schedulesFullyReplicated] = 1
 }

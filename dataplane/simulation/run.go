@@ -17,6 +17,8 @@ const (
 	// promises have expired, failovers have ended, and replicas have caught up.
 	recoveryTime = 8 * time.Second
 	probeTimeout = 6 * time.Second // the timeout of the calls that are sent after all faults have ended
+	// probeTime is the time from these calls to the final checks.
+	probeTime = probeTimeout + time.Second
 )
 
 // Options selects the schedule to run.
@@ -64,15 +66,24 @@ func run(o Options, adjust func(w *world)) Result {
 	w := newWorld(o, adjust)
 	w.start()
 	defer w.stopWatchers()
-	end := instant(faultsEnd + w.recoveryPeriod + probeTimeout + time.Second)
-	for !w.hasFailed() && w.step(end) {
-	}
-	if !w.hasFailed() {
-		w.checkFinalState()
+	end := instant(faultsEnd + w.recoveryPeriod + probeTime)
+	w.runAndCheck(end, w.checkFinalState)
+	if len(w.pausedLearners) > 0 { // the end of the last pause counts as the last fault
+		clear(w.pausedLearners)
+		w.runAndCheck(end.add(w.longestPause+w.recoveryPeriod), w.checkFullyReplicated)
 	}
 	return Result{
 		Seed: o.Seed, Failure: w.failure, Hash: w.trace.hash, Trace: w.trace.recent(), Coverage: w.coverage,
 		Faults: w.injectedFaults, Recording: w.finishRecording(), onlyFaults: o.OnlyFaults,
+	}
+}
+
+// runAndCheck runs the schedule until end, and then a check. It stops at the first failure.
+func (w *world) runAndCheck(end instant, check func()) {
+	for !w.hasFailed() && w.step(end) {
+	}
+	if !w.hasFailed() {
+		check()
 	}
 }
 
@@ -91,6 +102,7 @@ func (w *world) start() {
 
 // probe writes and reads every key through every node, and begins a backup.
 func (w *world) probe() {
+	w.notePausedLearners()
 	w.probeBackup(0)
 	for _, n := range w.regularNodes() {
 		for i := range w.keys {

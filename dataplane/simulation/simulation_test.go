@@ -135,6 +135,7 @@ func TestKnownSeeds(t *testing.T) {
 		{"the registration of a wiped disk came late", 5009359},
 		{"values outlived their TTL after a restart of the only copy's node", 1795813031784351980},
 		{"a handover to a corrupt replica blocked a repair", 1400400684},
+		{"a move that waited for a paused learner got no time", 1404000086},
 	} {
 		t.Run(known.name, func(t *testing.T) {
 			t.Parallel()

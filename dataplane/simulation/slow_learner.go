@@ -99,19 +99,28 @@ func (p *process) checkLearnerLimit(g *replica.Shard) {
 	})
 }
 
-// hasDelayedLearner reports whether the partition lacks only learners that their primary
-// has paused, or has tried again only recently.
-func (w *world) hasDelayedLearner(c *partition.Configuration) bool {
-	n := w.machineOf(c.Primary)
-	if !n.up {
-		return false
-	}
-	s, _ := n.process.replicasWith(c.ID).Status(c.ID)
-	paused := 0
-	for _, l := range s.Learners {
-		if l.PausedUntil != 0 && n.process.now() < l.PausedUntil.Add(recoveryTime) {
-			paused++
+// notePausedLearners counts each partition's learners whose pause (rule K1) leaves them less than
+// recoveryTime until the final checks. The count outlasts a learner's promotion: a partition has one move at a time,
+// so the pause also delays the next move.
+func (w *world) notePausedLearners() {
+	for _, c := range w.raft.machine.Map().Partitions {
+		if c.Primary == "" || !w.machineOf(c.Primary).up {
+			continue
+		}
+		p := w.machineOf(c.Primary).process
+		s, _ := p.replicasWith(c.ID).Status(c.ID)
+		for _, l := range s.Learners {
+			if left := l.PausedUntil.Sub(p.now()); l.PausedUntil != 0 && left+recoveryTime > probeTime {
+				w.pausedLearners[c.ID]++
+				w.longestPause = max(w.longestPause, left)
+			}
 		}
 	}
+}
+
+// hasDelayedLearner reports whether paused learners explain what the partition lacks. run checks such a
+// partition again after the pause.
+func (w *world) hasDelayedLearner(c *partition.Configuration) bool {
+	paused := w.pausedLearners[c.ID]
 	return paused > 0 && len(c.Replicas)+paused >= min(w.replicationFactor(), len(c.Replicas)+len(c.Learners))
 }

@@ -3,6 +3,9 @@ package simulation
 import (
 	"testing"
 	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/state"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 // A learner that receives less than is written delays no write. Its primary keeps little log
@@ -30,6 +33,32 @@ func TestSlowLearnerDelaysNoWrites(t *testing.T) {
 	})
 	if paused == 0 {
 		t.Error("no learner was paused because of its log, want some")
+	}
+}
+
+// The factor rises from 1 to 3, and the first new learner is paused until about the final checks. The
+// second move has to wait for it. The schedule ends with all three replicas in sync.
+func TestMoveWaitsForPausedLearner(t *testing.T) {
+	t.Parallel()
+	pause, paused := 36*time.Second, uint64(0)
+	runSeeds(t, 8, func(w *world) {
+		withoutFaults(w, func() {
+			w.runAdminCommand(state.ChangeSettings{Change: partition.SettingsChange{ReplicationFactor: new(3)}})
+		})
+		w.settings = partition.Settings{Partitions: 1, ReplicationFactor: 1, MinInSync: 1, ExpectNodes: 3}
+		p := &w.profile
+		p.nodes, p.rebalancing, p.snapshotTime = 3, true, time.Second
+		p.learnerLogLimit, p.logRetention, p.flushInterval = 1, 1, 200*time.Millisecond
+		pause += time.Second
+		w.timings.ReadmitBackoff, w.recoveryPeriod = pause, recoveryTime
+	}, func(w *world, r *Result) {
+		if c := &w.raft.machine.Map().Partitions[0]; len(c.Replicas) < 3 {
+			t.Errorf("seed %d: %d replicas are in sync at the end, want 3: %s", r.Seed, len(c.Replicas), describeConfiguration(c))
+		}
+		paused += r.Coverage[learnersGivenUp]
+	})
+	if paused == 0 {
+		t.Error("no learner was paused, want some")
 	}
 }
 

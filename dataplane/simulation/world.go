@@ -69,6 +69,9 @@ type recovery struct {
 	healedAt       instant
 	recoveryPeriod time.Duration // the time from healedAt to the final checks
 	backupErr      error         // the result of the last attempt of probeBackup
+
+	pausedLearners map[partition.ID]int // see notePausedLearners
+	longestPause   time.Duration        // the longest time that was left of these learners' pauses
 }
 
 // checkState is what the checks remember.
@@ -90,7 +93,7 @@ type checkState struct {
 func newWorld(o Options, adjust func(w *world)) *world {
 	w := &world{scheduler: newScheduler(o.Seed), faultSchedule: newFaultSchedule(o.Seed, o.OnlyFaults), seed: o.Seed}
 	w.callsByRequest, w.commands = map[entry.RequestID]*call{}, map[string]*adminCommand{}
-	w.removals, w.lostWrongHash = map[removal]int{}, map[partition.ID]bool{}
+	w.removals, w.lostWrongHash, w.pausedLearners = map[removal]int{}, map[partition.ID]bool{}, map[partition.ID]int{}
 	w.trace.text = o.Trace
 	if o.Record {
 		w.recording = &Recording{Messages: map[string][][]byte{}}
