@@ -101,6 +101,10 @@ func pauseInTurns(ctx context.Context, m *cluster.Member, paused, running time.D
 
 // restart sends SIGTERM to a member, and starts it again. The member must end in time, and without an error.
 func (n *nemesis) restart(kind string, m *cluster.Member, timeout time.Duration) error {
+	// A fault may just have started the process, and SIGTERM kills a program that has no handler yet.
+	starting, stopWaiting := context.WithTimeout(context.Background(), 10*time.Second)
+	defer stopWaiting()
+	_ = wait.Until(starting, m.Name+" responds", func(ctx context.Context) error { return m.Get(ctx, "/livez", nil) })
 	defer n.record(kind, "restart "+m.Name)()
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
