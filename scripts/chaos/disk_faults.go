@@ -31,7 +31,7 @@ func (n *nemesis) stallDisk(ctx context.Context, kind string) error {
 }
 
 func (n *nemesis) fillDisk(ctx context.Context, kind string) error {
-	m := n.anyNode()
+	m := awaitStart(n.anyNode())
 	disk := n.disks.Faults(m.Name)
 	defer n.record(kind, "the disk of "+m.Name+" is full")()
 	disk.Resize(max(1, disk.Used()))
@@ -41,7 +41,7 @@ func (n *nemesis) fillDisk(ctx context.Context, kind string) error {
 }
 
 func (n *nemesis) exceedQuota(ctx context.Context, kind string) error {
-	m := n.anyNode()
+	m := awaitStart(n.anyNode())
 	defer n.record(kind, "a quota keeps "+m.Name+" from writing")()
 	n.disks.Faults(m.Name).Fail(powerfs.Write, syscall.EDQUOT)
 	defer n.disks.Faults(m.Name).Fail(powerfs.Write, powerfs.NoError)

@@ -99,12 +99,18 @@ func pauseInTurns(ctx context.Context, m *cluster.Member, paused, running time.D
 	return nil
 }
 
+// awaitStart waits up to 10 s for a member that an earlier fault has just started. A program that is still starting
+// has no handler for SIGTERM, and exits if its disk refuses writes.
+func awaitStart(m *cluster.Member) *cluster.Member {
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	defer cancel()
+	_ = wait.Until(ctx, m.Name+" responds", func(ctx context.Context) error { return m.Get(ctx, "/livez", nil) })
+	return m
+}
+
 // restart sends SIGTERM to a member, and starts it again. The member must end in time, and without an error.
 func (n *nemesis) restart(kind string, m *cluster.Member, timeout time.Duration) error {
-	// A fault may just have started the process, and SIGTERM kills a program that has no handler yet.
-	starting, stopWaiting := context.WithTimeout(context.Background(), 10*time.Second)
-	defer stopWaiting()
-	_ = wait.Until(starting, m.Name+" responds", func(ctx context.Context) error { return m.Get(ctx, "/livez", nil) })
+	awaitStart(m)
 	defer n.record(kind, "restart "+m.Name)()
 	ctx, cancel := context.WithTimeout(context.Background(), timeout)
 	defer cancel()
