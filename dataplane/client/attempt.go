@@ -20,6 +20,7 @@ type attempt struct {
 	server    string // server is a base URL
 	number    int    // the first attempt has number 1
 	hasOthers bool   // there are other servers to try
+	isClosing bool   // the response closes its connection, as all do at a node that is about to stop
 }
 
 // tryOnce makes one attempt and classifies its result. It returns the response after a
@@ -28,7 +29,8 @@ func (c *Client) tryOnce(ctx context.Context, at *attempt) (*response, *Error) {
 	op := at.op
 	a, err := c.send(ctx, at)
 	if !errors.Is(ctx.Err(), context.Canceled) {
-		c.servers.observe(at.server, err == nil && !a.fromIntermediary)
+		// A request that meets a node while it closes its port gets no response, so leave the node before.
+		c.servers.observe(at.server, err == nil && !a.fromIntermediary && !at.isClosing)
 	}
 	if err != nil {
 		e := &Error{Operation: op.name, Key: op.key, Cause: err, Kind: op.kindWithoutResponse(), retryable: true}
@@ -80,5 +82,6 @@ func (c *Client) send(ctx context.Context, at *attempt) (*response, error) {
 		return nil, err
 	}
 	defer resp.Body.Close()
+	at.isClosing = resp.Close
 	return readResponse(resp, at.op, stall)
 }

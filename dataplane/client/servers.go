@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-// avoidTime is how long operations begin elsewhere after a server has not answered.
+// avoidTime is how long operations begin elsewhere after a server has not answered, or has closed a connection.
 const avoidTime = 5 * time.Second
 
 // serverList has the configured servers, and knows which of them have not answered. It is safe for
@@ -59,6 +59,12 @@ func (l *serverList) order(mayRepeat bool) []string {
 	return first
 }
 
+// isAvoided reports whether a configured server has failed to answer, or was about to stop, within avoidTime.
+func (l *serverList) isAvoided(url string) bool {
+	until := l.avoidUntil[url]
+	return until != nil && int64(time.Since(l.createdAt)) < until.Load()
+}
+
 // observe notes whether a server has answered an attempt.
 func (l *serverList) observe(url string, hasAnswered bool) {
 	switch until := l.avoidUntil[url]; {
@@ -77,7 +83,7 @@ func (c *Client) serverOrder(ctx context.Context, op *operation) (servers []stri
 	if c.router == nil || !op.hasTimeout() || op.key == "" {
 		return servers, ""
 	}
-	if target = c.router.serverFor(ctx, op.key, op.write); target == "" {
+	if target = c.router.serverFor(ctx, op.key, op.write); target == "" || c.servers.isAvoided(target) {
 		return servers, ""
 	}
 	servers = slices.DeleteFunc(servers, func(s string) bool { return s == target })
