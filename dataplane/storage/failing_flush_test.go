@@ -10,6 +10,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -131,7 +132,9 @@ func checkFailedFlush(t *testing.T, random *rand.Rand, size int, what string, in
 	if err := f.flush(1, true); !errors.Is(err, want) && (err == nil || want != errAny) {
 		t.Errorf("%s: flush returns %v, want %v", what, err, want)
 	}
-	if retried := want == syscall.ENOSPC || want == errAny; (failed == nil) != (retried || want == nil) {
+	// A torn write can hold the whole meta record. bbolt then sees the commit, which must not be retried.
+	isVisible := failed != nil && strings.Contains(failed.Error(), "the page cache has it")
+	if retried := (want == syscall.ENOSPC || want == errAny) && !isVisible; (failed == nil) != (retried || want == nil) {
 		t.Errorf("%s: engine failed with %v; want that only for faults that cannot be retried", what, failed)
 	}
 	check := func(what string, p *Partition) {
