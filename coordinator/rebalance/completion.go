@@ -99,6 +99,10 @@ func cancelReason(m *partition.Map, c *partition.Configuration, v *partition.Mov
 		if held := countActiveReplicas(m, c, health); c.InSync(v.From) && len(c.Replicas)-1 < c.MinInSync && held < m.Settings.ReplicationFactor {
 			return fmt.Sprintf("only %d replicas of the partition are on active nodes", held)
 		}
+		// The replication factor has changed since the move began, and the partition needs both replicas.
+		if c.InSync(v.From) && len(c.Replicas)-1 < c.MinInSync && len(c.Learners) == 0 && len(c.Replicas) <= m.Settings.ReplicationFactor {
+			return "the partition needs the outgoing replica too"
+		}
 		return ""
 	}
 	switch {
