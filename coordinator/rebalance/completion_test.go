@@ -260,6 +260,16 @@ func TestMoveDoesNotWaitForLearnerOnFullNode(t *testing.T) {
 	}
 }
 
+// The replication factor has changed during a move, so that the outgoing replica can never leave.
+func TestMoveIsCancelledIfBothReplicasAreNeeded(t *testing.T) {
+	t.Parallel()
+	w := newTestCluster(t, 3, partition.Settings{Partitions: 1, ReplicationFactor: 2, MinInSync: 2, ExpectNodes: 2})
+	c := &partition.Configuration{MinInSync: 2, Primary: nodeID(2), Replicas: []partition.Replica{{Node: nodeID(1)}, {Node: nodeID(2)}}}
+	if cancelReason(w.m.Map(), c, &partition.Move{From: nodeID(1), To: nodeID(2)}, w.health) == "" {
+		t.Error("got no reason, want one to cancel")
+	}
+}
+
 func TestStuckMovesAreReported(t *testing.T) {
 	t.Parallel()
 	w := newStuckCluster(t)
