@@ -189,7 +189,7 @@ ci() {
   else
     in_background source_checks run_stage 6 # real processes leave a third of the processors' time
   fi
-  stage "process tests" scripts/test.sh process -skip '^Test(RollingRestartBehindHAProxy|FailuresAreReported)$' # make nightly has these
+  stage "process tests" scripts/test.sh process
   stage "golden files" go run ./scripts/golden check
   stage "examples" go run ./scripts/chaos examples -duration 4s
   if has "power losses" root; then
@@ -208,7 +208,7 @@ nightly() {
     echo "make nightly needs root, for network namespaces and a FUSE file system" >&2
     exit 2
   fi
-  export CI=true HOLDFAST_HAPROXY=haproxy HOLDFAST_NIGHTLY=1 # the last two for process tests
+  export CI=true HOLDFAST_NIGHTLY=1
   run_stage "packages" install_packages haproxy:haproxy mmdebstrap:mmdebstrap rpm:rpm || finish 1
   source_checks stage 30 -race
   stage "unit tests" scripts/test.sh unit

@@ -8,7 +8,8 @@
 #   scenarios    the simulator's own tests
 #   process      the program as real processes
 #
-# Except for fuzz, more arguments go to go test. SKIPPED=FILE appends the names of skipped tests to that file.
+# Except for fuzz, more arguments go to go test. SKIPPED=FILE appends the names of skipped tests to that file,
+# except for those that run only at night.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
@@ -29,7 +30,7 @@ go_test() {
   go test -v "$@" | awk -v skipped="$SKIPPED" '
     function flush() { for (t in lines) printf "%s", lines[t]; split("", lines); fflush() }
     /^=== / { test = $3; next }
-    /^ *--- SKIP: / { reason = lines[$3]; gsub(/^ +|\n/, "", reason); print $3 " (" reason ")" >>skipped }
+    /^ *--- SKIP: / && lines[$3] !~ /it needs HOLDFAST_NIGHTLY=1/ { reason = lines[$3]; gsub(/^ +|\n/, "", reason); print $3 " (" reason ")" >>skipped }
     /^ *--- (PASS|SKIP): / { delete lines[$3]; test = ""; next }
     /^ok / { split("", lines); print; fflush(); next }
     /^FAIL\t/ { flush(); print; next }

@@ -42,6 +42,14 @@ var defaultPartitions = func() int {
 // isNightly reports whether the tests have time for their slow cases.
 func isNightly() bool { return os.Getenv("HOLDFAST_NIGHTLY") != "" }
 
+// nightlyOnly skips a slow test by day. scripts/test.sh knows the reason: CI allows this skip, and no other.
+func nightlyOnly(t *testing.T) {
+	t.Helper()
+	if !isNightly() {
+		t.Skip("it needs HOLDFAST_NIGHTLY=1")
+	}
+}
+
 // allSecure reports whether all clusters have certificates. make nightly runs the tests in this way too.
 func allSecure() bool { return os.Getenv("HOLDFAST_TEST_SECURE") != "" }
 

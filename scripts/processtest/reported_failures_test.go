@@ -26,9 +26,7 @@ import (
 // Each of ten failures shows as a fault with advice, as an event, and as an alert in a real Prometheus. It ends
 // when the operator follows the advice. With -v, the log has all sentences that the operator reads.
 func TestFailuresAreReported(t *testing.T) {
-	if !isNightly() {
-		t.Skip("make nightly runs it; set HOLDFAST_NIGHTLY=1")
-	}
+	nightlyOnly(t)
 	plainOnly(t)
 	for _, failure := range []struct {
 		name string

@@ -9,6 +9,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -81,10 +82,11 @@ func TestRollingRestartBehindSlowBalancer(t *testing.T) {
 // docs/operations.md.
 func TestRollingRestartBehindHAProxy(t *testing.T) {
 	plainOnly(t)
+	nightlyOnly(t)
 	t.Parallel()
-	program := os.Getenv("HOLDFAST_HAPROXY")
-	if program == "" {
-		t.Skip("HOLDFAST_HAPROXY, the path of HAProxy, is not set; make nightly sets it")
+	program, err := exec.LookPath("haproxy")
+	if err != nil {
+		t.Skip("needs haproxy")
 	}
 	c := start(t, cluster.Options{Nodes: 3, NodeFlags: []string{"--shutdown-delay", "5s"}}) // the default, but on loopback
 	l := startLoad(t, keys("haproxy", 12), inTurn(startHAProxy(t, program, c)))
@@ -195,9 +197,7 @@ func TestOrderedStart(t *testing.T) {
 
 // With the most partitions, a restarted node has its share of the primaries again a minute after it is in sync.
 func TestPrimariesOfManyPartitionsReturn(t *testing.T) {
-	if !isNightly() {
-		t.Skip("it takes minutes; set HOLDFAST_NIGHTLY")
-	}
+	nightlyOnly(t) // it takes minutes
 	const partitions = 16384
 	c := newCluster(t, cluster.Options{Coordinators: 1, Nodes: 3, Partitions: partitions})
 	must(t, c.Start())

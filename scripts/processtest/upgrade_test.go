@@ -20,9 +20,7 @@ import (
 func TestLevelRisesAndSurvivesRestore(t *testing.T) {
 	t.Parallel()
 	plainOnly(t)
-	if !isNightly() {
-		t.Skip("it compiles the program again; make nightly runs it")
-	}
+	nightlyOnly(t) // it compiles the program again
 	dir, trial := t.TempDir(), partition.TrialLevel
 	next := filepath.Join(dir, "holdfast")
 	shortDay := []overlay.Edit{{File: "../../coordinator/state/levels.go", Old: "24 * time.Hour", New: "time.Second"}}
