@@ -501,6 +501,16 @@ linters:
             - github.com/holdfast-io/holdfast/coordinator/rebalance$
             - github.com/holdfast-io/holdfast/coordinator/protocol$
             - github.com/holdfast-io/holdfast/transport/access$
+        redistest:
+          list-mode: lax
+          files: ["**/dataplane/redis/redistest/*.go"]
+          deny: *project
+        redistest-users:
+          list-mode: lax
+          files: ["!**/scripts/**/*.go", "!**/.ci/**/*.go", "!$test"]
+          deny:
+            - pkg: github.com/holdfast-io/holdfast/dataplane/redis/redistest
+              desc: only tests and scripts are clients of the Redis ports
         wait-users:
           list-mode: lax
           files: ["!**/scripts/**/*.go", "!$test"]
