@@ -187,6 +187,9 @@ func (p Published) HasNews(f *watch.Followed) bool {
 func (p Published) List(q *listing.Query, partitions []partition.ID, now func() replica.Time) (page listing.Page, others []partition.ID) {
 	// Scans that begin in another order can deadlock with flushes: see storage.Scan.
 	partitions = slices.Compact(slices.Sorted(slices.Values(partitions)))
+	if q.Count {
+		return p.count(partitions, q.Stale, now)
+	}
 	for len(partitions) > 0 {
 		sources := make([]listing.Source, 0, len(partitions))
 		for _, id := range partitions {
@@ -223,6 +226,34 @@ func (p Published) List(q *listing.Query, partitions []partition.ID, now func() 
 	return listing.Page{}, others
 }
 
+// count is List for a query that asks for the number of keys. It reads no file.
+func (p Published) count(partitions []partition.ID, stale bool, now func() replica.Time) (page listing.Page, others []partition.ID) {
+	type reading struct {
+		id            partition.ID
+		keys          int64
+		before, after *publishedReplica
+	}
+	var readings []reading
+	for _, id := range partitions {
+		at := p.listable(id, stale)
+		if at == nil {
+			others = append(others, id)
+			continue
+		}
+		keys := at.state.Size().Keys
+		readings = append(readings, reading{id, keys, at, p[id].Load()})
+	}
+	t := now()
+	for _, r := range readings {
+		if stale || r.before.validAfter(r.after, func() replica.Time { return t }) {
+			page.Count += uint64(r.keys)
+		} else {
+			others = append(others, r.id)
+		}
+	}
+	return page, others
+}
+
 // validAfter reports for each source whether its keys are a linearizable answer. It reads the clock
 // only once, because each reading is a system call.
 func (p Published) validAfter(sources []listing.Source, now func() replica.Time) []bool {
@@ -246,10 +277,19 @@ func offsetsOf(sources []listing.Source) []listing.PartitionOffset {
 	return offsets
 }
 
-// scan begins a scan of a replica; nil if this node may not serve the partition.
-func (p Published) scan(id partition.ID, stale bool) *replicaScan {
+// listable returns a replica whose keys may all be read now; nil if this node may not serve the partition.
+func (p Published) listable(id partition.ID, stale bool) *publishedReplica {
 	at := p.load(id)
 	if at == nil || !stale && (at.view == nil || !at.view.Serving && (at.view.GrantUntil() == replica.NoTime || !at.view.DirtyKeys.AllClean())) {
+		return nil
+	}
+	return at
+}
+
+// scan begins a scan of a replica; nil if this node may not serve the partition.
+func (p Published) scan(id partition.ID, stale bool) *replicaScan {
+	at := p.listable(id, stale)
+	if at == nil {
 		return nil
 	}
 	s, err := at.state.Scan()

@@ -49,9 +49,29 @@ func Gather(ctx context.Context, c Cluster, q *Query, hold func(bytes int) bool)
 	if m == nil || len(m.Partitions) == 0 {
 		return Page{}, ErrNotPlaced
 	}
+	if id, ok := onlyPartition(q, len(m.Partitions)); ok {
+		return GatherFrom(ctx, c, q, []partition.ID{id}, hold)
+	}
+	all := make([]partition.ID, len(m.Partitions))
+	for i := range all {
+		all[i] = partition.ID(i)
+	}
+	return GatherFrom(ctx, c, q, all, hold)
+}
+
+// GatherFrom is Gather for some of the cluster's partitions. The page is empty if none of them can have keys of
+// the query. GatherFrom does not change partitions.
+func GatherFrom(ctx context.Context, c Cluster, q *Query, partitions []partition.ID, hold func(bytes int) bool) (Page, error) {
+	m := c.Map()
+	if m == nil || len(m.Partitions) == 0 {
+		return Page{}, ErrNotPlaced
+	}
 	count := len(m.Partitions)
+	if id, ok := onlyPartition(q, count); ok {
+		partitions = slices.DeleteFunc(slices.Clone(partitions), func(other partition.ID) bool { return other != id })
+	}
 	for {
-		pages, err := ask(ctx, c, q, partitionsOf(q, count), hold)
+		pages, err := ask(ctx, c, q, partitions, hold)
 		if err != nil {
 			return Page{}, err
 		}
@@ -73,6 +93,21 @@ func Gather(ctx context.Context, c Cluster, q *Query, hold func(bytes int) bool)
 	}
 }
 
+// Count returns the number of keys in some of the cluster's partitions. It asks the nodes as Gather does. The
+// number of each partition is linearizable, but the numbers are of different instants. An expired value counts
+// until its deletion is applied.
+func Count(ctx context.Context, c Cluster, partitions []partition.ID) (int64, error) {
+	if m := c.Map(); m == nil || len(m.Partitions) == 0 {
+		return 0, ErrNotPlaced
+	}
+	pages, err := ask(ctx, c, &Query{Count: true, Limit: 1, MaxBytes: 1}, partitions, func(int) bool { return true })
+	var sum int64
+	for i := range pages {
+		sum += int64(pages[i].Count)
+	}
+	return sum, err
+}
+
 // replaceOffsets returns offsets with newer ones for some partitions.
 func replaceOffsets(old, newer []PartitionOffset) []PartitionOffset {
 	return append(slices.DeleteFunc(old, func(p PartitionOffset) bool {
@@ -80,19 +115,12 @@ func replaceOffsets(old, newer []PartitionOffset) []PartitionOffset {
 	}), newer...)
 }
 
-// partitionsOf returns the partitions that may have keys of the query.
-func partitionsOf(q *Query, count int) []partition.ID {
+// onlyPartition returns the partition that has all keys of the query; false if any partition may have some.
+func onlyPartition(q *Query, count int) (partition.ID, bool) {
 	if q.IsKey {
-		return []partition.ID{partition.Of(q.Prefix, count)}
+		return partition.Of(q.Prefix, count), true
 	}
-	if id, ok := partition.OfPrefix(q.Prefix, count); ok {
-		return []partition.ID{id}
-	}
-	all := make([]partition.ID, count)
-	for i := range all {
-		all[i] = partition.ID(i)
-	}
-	return all
+	return partition.OfPrefix(q.Prefix, count)
 }
 
 // maxPageBytes returns how much memory the page of one node may take.
@@ -112,6 +140,9 @@ func bytesOf(pages []Page) (n int) {
 
 // ask returns pages that have all partitions.
 func ask(ctx context.Context, c Cluster, q *Query, missing []partition.ID, hold func(int) bool) (pages []Page, err error) {
+	if len(missing) == 0 {
+		return nil, nil
+	}
 	holdFor := func(nodes int) bool { return hold(bytesOf(pages) + nodes*maxPageBytes(q)) }
 	for backoff := minBackoff; ; backoff = min(2*backoff, maxBackoff) {
 		if !holdFor(1) {

@@ -27,6 +27,8 @@ type Query struct {
 	Values    bool // the items have the values
 	Stale     bool // replicas that are out of date may answer
 	Offsets   bool // the page has the offsets of its partitions
+	// Count asks for the number of all keys of the partitions, and for no items. Only Stale applies then.
+	Count bool
 }
 
 // Item is a key, or a common prefix of several keys.
@@ -56,6 +58,8 @@ type Page struct {
 	More bool
 	// Offsets says for each partition which entries the page shows, if the query asked for that.
 	Offsets []PartitionOffset
+	// Count is the number of keys in the page's partitions, if the query asked for that.
+	Count uint64
 }
 
 // Bytes returns roughly how much memory the items take.

@@ -260,7 +260,7 @@ func (r *replica) answerWaiters(sequence uint64) {
 			r.answerUnderLease(w)
 			continue
 		}
-		r.answer(Answer{Tag: w.tag, Outcome: Done, Result: r.log.at(w.sequence).Result()})
+		r.answerCommitted(w.tag, r.log.at(w.sequence).Result())
 	}
 	clear(done) // the tags are freed, although the array may stay
 	if len(r.waiters) == 0 {
@@ -269,6 +269,18 @@ func (r *replica) answerWaiters(sequence uint64) {
 			r.waiters = done[:0]
 		}
 	}
+}
+
+// answerCommitted answers a write whose entry is committed. The answer counts the other in-sync replicas that
+// have acknowledged the entry to this primary (W6).
+func (r *replica) answerCommitted(tag any, result entry.Result) {
+	a := Answer{Tag: tag, Outcome: Done, Result: result}
+	for _, pr := range r.progress {
+		if pr.inSync && pr.match >= result.Sequence {
+			a.Replicas++
+		}
+	}
+	r.answer(a)
 }
 
 // maxReusedWaiters is the size of the largest array of waiters that a replica keeps for its next writes.

@@ -140,7 +140,10 @@ type Answer struct {
 	Lineage   uint32
 	// Result is set for Done. For Found and PreconditionFailed, Result.Sequence belongs to the current
 	// value, and is zero if the key has no value.
-	Result        entry.Result
+	Result entry.Result
+	// Replicas is set for Done if the write was logged: so many other in-sync replicas have the entry on
+	// disk (W6). It is zero if nothing was logged; Result.Sequence is zero then.
+	Replicas      int
 	Value         []byte        // Found, Decided
 	OmittedSize   int           // Found, Decided: the size of a value omitted because of MaxValueSize, else zero
 	Format        entry.Format  // Found

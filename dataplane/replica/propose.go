@@ -149,7 +149,7 @@ func (r *replica) answerKnownRequest(op *Operation) bool {
 	}
 	switch result, applied, forgotten := r.state.Request(op.Request); {
 	case applied:
-		r.answer(Answer{Tag: op.Tag, Outcome: Done, Result: result})
+		r.answerCommitted(op.Tag, result)
 		return true
 	case forgotten:
 		r.answer(Answer{Tag: op.Tag, Outcome: Forgotten})
@@ -226,7 +226,7 @@ func (r *replica) answerKnownIdempotencyKey(op *Operation) bool {
 	case first.Fingerprint != op.Idempotency.Fingerprint:
 		r.answerUnlogged(op, noSequence, Answer{Tag: op.Tag, Outcome: KeyReused})
 	default:
-		r.answer(Answer{Tag: op.Tag, Outcome: Done, Result: first.Result})
+		r.answerCommitted(op.Tag, first.Result)
 	}
 	return true
 }

@@ -197,7 +197,7 @@ func drawAnswer(t *rapid.T) replica.Answer {
 			Sequence: rapid.Uint64().Draw(t, "sequence"), Existed: rapid.Bool().Draw(t, "existed"), Details: rapid.String().Draw(t, "details"),
 		},
 		Value: drawBytes(t, 300), Configuration: drawOptionalConfiguration(t),
-		OmittedSize: drawSize(t), Format: drawFormat(t), ExpiresIn: drawDuration(t),
+		Replicas: drawSize(t), OmittedSize: drawSize(t), Format: drawFormat(t), ExpiresIn: drawDuration(t),
 	}
 }
 

@@ -143,6 +143,7 @@ func walkAnswer(w *codec.Walker, a *replica.Answer) {
 	codec.Uint(w, &a.Result.Sequence, "sequence")
 	codec.Bool(w, &a.Result.Existed, "existed")
 	codec.String(w, &a.Result.Details, "details")
+	codec.Size(w, &a.Replicas, "replicas")
 	codec.Size(w, &a.OmittedSize, "omitted size")
 	codec.Duration(w, &a.ExpiresIn, "expires in")
 	a.Format.Walk(w)

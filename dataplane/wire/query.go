@@ -40,6 +40,7 @@ func walkListRequest(w *codec.Walker, q *listing.Query, partitions *[]partition.
 	codec.Bool(w, &q.Values, "values")
 	codec.Bool(w, &q.Stale, "stale")
 	codec.Bool(w, &q.Offsets, "offsets")
+	codec.Bool(w, &q.Count, "count")
 	codec.Size(w, &q.Limit, "limit")
 	codec.Size(w, &q.MaxBytes, "max bytes")
 	w.Check(q.Limit > 0 && q.MaxBytes > 0, "limits")
@@ -64,6 +65,7 @@ func DecodePage(b []byte) (p listing.Page, others []partition.ID, err error) {
 func walkPage(w *codec.Walker, p *listing.Page, others *[]partition.ID) {
 	walkPartitions(w, others)
 	codec.Bool(w, &p.More, "more")
+	codec.Uint(w, &p.Count, "count")
 	for i := range codec.List(w, &p.Items, "items") {
 		walkItem(w, i)
 	}

@@ -18,7 +18,7 @@ import (
 func drawListRequest(t *rapid.T) (*listing.Query, []partition.ID) {
 	q := &listing.Query{Prefix: drawBytes(t, 9), Delimiter: drawBytes(t, 3), Limit: 1 + drawSize(t), MaxBytes: 1 + drawSize(t),
 		Values: rapid.Bool().Draw(t, "values"), Stale: rapid.Bool().Draw(t, "stale"),
-		IsKey: rapid.Bool().Draw(t, "is key"), Offsets: rapid.Bool().Draw(t, "positions")}
+		IsKey: rapid.Bool().Draw(t, "is key"), Offsets: rapid.Bool().Draw(t, "positions"), Count: rapid.Bool().Draw(t, "count")}
 	if rapid.Bool().Draw(t, "after") {
 		q.After = append([]byte{}, drawBytes(t, 9)...)
 	}
@@ -51,6 +51,7 @@ func TestListRoundTrip(t *testing.T) {
 			t.Fatalf("got  %+v %v, %v\nwant %+v %v", got, gotPartitions, err, sent, partitions)
 		}
 		page, others := listing.Page{Items: drawList(t, 4, drawItem), More: rapid.Bool().Draw(t, "more")}, drawList(t, 5, drawPartition)
+		page.Count = rapid.Uint64().Draw(t, "keys")
 		page.Offsets = drawList(t, 3, func(t *rapid.T) listing.PartitionOffset {
 			at := drawETag(t)
 			return listing.PartitionOffset{Partition: drawPartition(t), Lineage: at.Lineage, Sequence: at.Sequence}
