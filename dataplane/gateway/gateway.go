@@ -116,7 +116,7 @@ type Gateway struct {
 	runningOperations memoryBudget // counts the operations of batches
 	watches           watches
 	activity          *activity.Recorder
-	listener          atomic.Pointer[httpguard.Listener] // is nil before Serve
+	slots             *httpguard.Slots // limits the connections of all ports
 
 	forwarders         sync.Pool // has *forwarder
 	nodeHeader         []string  // is the value of Holdfast-Node
@@ -158,6 +158,8 @@ func New(o Options) (*Gateway, error) {
 	g.runningOperations = memoryBudget{size: maxRunningOperations, usedGauge: g.metrics.runningOperations, rejected: g.metrics.batchesRejected}
 	g.initialReads = memoryBudget{size: int64(limits.MaxInitialReads), usedGauge: g.metrics.initialReads, rejected: g.metrics.readsRejected}
 	g.watches = watches{gauge: g.metrics.watches, open: map[context.Context]context.CancelCauseFunc{}}
+	g.slots = httpguard.NewSlots(limits.MaxConnections, func() time.Duration { return time.Duration(g.backend.Now()) }, g.log)
+	g.slots.OnRefused = g.metrics.connectionsRefused.Inc
 	g.watches.setLimit(limits.MaxWatches)
 	g.authorizer, err = httpaccess.New(o.Authorization, httpaccess.Server{
 		Certificates: o.Certificates, Logger: o.Logger, OnRefused: func(code string) { g.metrics.refused.WithLabelValues(code).Inc() },
@@ -172,6 +174,9 @@ func New(o Options) (*Gateway, error) {
 	g.server = newServer(g)
 	return g, nil
 }
+
+// Authorizer returns what judges the callers of this node, or nil if authorization is off.
+func (g *Gateway) Authorizer() *httpaccess.Authorizer { return g.authorizer }
 
 // DisableKeepAlives closes each connection after its next response for a key. So clients move to
 // other nodes before this one stops.

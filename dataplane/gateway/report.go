@@ -25,17 +25,12 @@ func (g *Gateway) startActivity() error {
 	r := g.metrics.registry
 	r.GaugeFunc("hot_key_requests_per_second", "Requests of this node's clients for a hot key; 0 while no key is hot.", func() float64 { return hot().Requests })
 	r.GaugeFunc("hot_key_share", "Part of the operations of this node's clients that a hot key gets; 0 while no key is hot.", func() float64 { return hot().Share })
-	r.GaugeFunc("gateway_connections", "Open HTTP connections.", func() float64 { open, _ := g.connections(); return float64(open) })
-	r.GaugeFunc("gateway_max_connections", "Most HTTP connections that may be open.", func() float64 { _, limit := g.connections(); return float64(limit) })
+	r.GaugeFunc("gateway_connections", "Open connections of clients, HTTP and Redis.", func() float64 { open, _ := g.connections(); return float64(open) })
+	r.GaugeFunc("gateway_max_connections", "Most connections of clients that may be open.", func() float64 { _, limit := g.connections(); return float64(limit) })
 	return r.Err()
 }
 
-func (g *Gateway) connections() (open, limit int) {
-	if l := g.listener.Load(); l != nil {
-		return l.Open(), l.Limit()
-	}
-	return 0, g.limits.MaxConnections
-}
+func (g *Gateway) connections() (open, limit int) { return g.slots.Open(), g.slots.Limit() }
 
 // getReport returns the node's own figures, and the parts that the parameter "with" names.
 func (g *Gateway) getReport(w http.ResponseWriter, r *http.Request) {

@@ -106,9 +106,7 @@ func ResponseAtPeerPort(node partition.NodeID) []byte {
 // Serve accepts connections and serves them. It returns nil after Shutdown or Close, and the
 // listener's error otherwise.
 func (g *Gateway) Serve(l net.Listener) error {
-	limited := httpguard.NewListener(l, g.limits.MaxConnections, func() time.Duration { return time.Duration(g.backend.Now()) }, g.log)
-	limited.OnRefused = g.metrics.connectionsRefused.Inc
-	g.listener.Store(limited)
+	limited := g.slots.HTTP(l)
 	recording, stopRecording := context.WithCancel(context.Background())
 	var recorder sync.WaitGroup
 	recorder.Go(func() { g.activity.Run(recording) })
@@ -123,6 +121,15 @@ func (g *Gateway) Serve(l net.Listener) error {
 		return nil
 	}
 	return fmt.Errorf("gateway: serve on %s: %w", l.Addr(), err)
+}
+
+// Guard protects a port whose protocol is not HTTP. The port gets the node's certificates, and its connections count
+// for Limits.MaxConnections. httpguard.ConnOf describes them. They are closed if the process does not run for maxPause.
+// plainReply answers a client that should use TLS and does not. The caller closes the result.
+func (g *Gateway) Guard(l net.Listener, protocol string, maxPause time.Duration, plainReply []byte) net.Listener {
+	return httpguard.Secure(g.slots.Share(l, protocol, maxPause), httpguard.SecureOptions{
+		Certificates: g.certificates, Timeout: g.limits.ReadHeaderTimeout, PlainReply: plainReply, Logger: g.log,
+	})
 }
 
 // Shutdown ends all watches, stops accepting connections, and waits for all requests in progress. If ctx ends

@@ -64,6 +64,9 @@ func (c *Caller) Rights() Role {
 	return *c.role
 }
 
+// DropRights takes the caller's role away. The caller keeps its credential, so Table.Renew may give the role back.
+func (c *Caller) DropRights() { c.role = nil }
+
 // IsServer reports whether the caller is a node or a coordinator, by its certificate.
 func (c *Caller) IsServer() bool { return c.identity.IsServer() }
 

@@ -13,14 +13,19 @@ import (
 	"github.com/holdfast-io/holdfast/transport/resolver"
 )
 
-// ServerHTTP runs the TLS handshake with a client of the HTTP interface. The client may have a
+// ServerHTTP is ServerForClient for a client of the HTTP interface.
+func (s *Store) ServerHTTP(ctx context.Context, raw net.Conn) (*Conn, error) {
+	return s.ServerForClient(ctx, raw, "h2", "http/1.1")
+}
+
+// ServerForClient runs the TLS handshake with a client, and offers the protocols by ALPN. The client may have a
 // certificate. That certificate must be valid, but need not name an identity: see Conn.Peer. There are no
 // session tickets, because a resumed session skips these checks.
-func (s *Store) ServerHTTP(ctx context.Context, raw net.Conn) (*Conn, error) {
+func (s *Store) ServerForClient(ctx context.Context, raw net.Conn, protocols ...string) (*Conn, error) {
 	c := s.newConn(raw, x509.ExtKeyUsageClientAuth)
 	return c.handshake(ctx, tls.Server(raw, &tls.Config{
 		MinVersion: tls.VersionTLS12, SessionTicketsDisabled: true, Certificates: []tls.Certificate{*c.set.own},
-		NextProtos: []string{"h2", "http/1.1"},
+		NextProtos: protocols,
 		ClientAuth: tls.RequestClientCert, ClientCAs: c.set.pool, VerifyConnection: c.verifyHTTPClient, // VerifyConnection also checks the chain
 	}))
 }

@@ -15,6 +15,8 @@
 // A request that runs for long, such as a watch, uses the context of Session.Follow. That context ends when the
 // caller loses its right.
 //
+// A port with another protocol calls Authorizer.Open for a connection, and Session.Renew for each command.
+//
 // All methods may be called on a nil Authorizer and its nil Session. A nil Authorizer means that authorization is
 // off: everything is allowed.
 package httpaccess
@@ -27,7 +29,6 @@ import (
 	"net/http"
 	"net/netip"
 	"os"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -190,9 +191,11 @@ func (a *Authorizer) ConfirmTable(at time.Time) {
 	}
 }
 
-// These are the reasons for which a caller is not known, besides those of package access.
+// ErrNoCredential means that a caller has neither a token nor a certificate. Its text is for HTTP clients.
+var ErrNoCredential = errors.New("this needs a token or a client certificate: send Authorization: Bearer TOKEN, or use --token-file with holdfast commands")
+
+// These are the other reasons for which a caller is not known, besides those of package access.
 var (
-	errNoCredential = errors.New("this needs a token or a client certificate: send Authorization: Bearer TOKEN, or use --token-file with holdfast commands")
 	errBadHeader    = errors.New("the Authorization header is not valid; want one line, Bearer TOKEN")
 	errTableTimeout = errors.New("this server has had no contact with the coordinators for too long to accept tokens; use another one")
 )
@@ -219,7 +222,7 @@ func (a *Authorizer) Require(right Right, next http.HandlerFunc) http.HandlerFun
 	}
 	return func(w http.ResponseWriter, r *http.Request) {
 		s := &Session{authorizer: a, request: r, right: right}
-		err := a.identify(r, s)
+		err := s.identifyRequest()
 		switch {
 		case right.isPublic:
 			err = nil
@@ -246,16 +249,12 @@ func (a *Authorizer) Require(right Right, next http.HandlerFunc) http.HandlerFun
 
 // refuse responds with an error. A caller with many wrong tokens waits for the response.
 func (a *Authorizer) refuse(w http.ResponseWriter, s *Session, err error) {
-	refusal := RefusalOf(s.noteRefusal(err))
-	if isWrongCredential(err) {
-		a.refusals.delay(s.request.Context(), a.addressOf(s.request))
-	}
-	refusal.Write(w)
+	RefusalOf(s.noteAndDelay(s.request.Context(), err)).Write(w)
 }
 
 // isWrongCredential reports whether a caller has sent a token or a certificate that is not valid.
 func isWrongCredential(err error) bool {
-	return RefusalOf(err).Status == http.StatusUnauthorized && !errors.Is(err, errNoCredential) && !errors.Is(err, errTokenRequired)
+	return RefusalOf(err).Status == http.StatusUnauthorized && !errors.Is(err, ErrNoCredential) && !errors.Is(err, errTokenRequired)
 }
 
 // NoteRefusal counts a request that was refused before Require, because of its Host or Origin header or its
@@ -271,7 +270,7 @@ func (a *Authorizer) NoteRefusal(r *http.Request, refusal *httpguard.Refusal) {
 	if a.server.OnRefused != nil {
 		a.server.OnRefused(refusal.Code)
 	}
-	a.refusals.note(a.addressOf(r), false, errors.New(refusal.Code+": "+refusal.Detail), s.attributes)
+	a.refusals.note(s.address(), false, errors.New(refusal.Code+": "+refusal.Detail), s.attributes)
 }
 
 type identityKey struct{}
@@ -286,7 +285,7 @@ func WithIdentity(ctx context.Context, i access.Identity) context.Context {
 // identityOf returns what the client's certificate says. ok is false if the client has shown none.
 func identityOf(r *http.Request) (i access.Identity, ok bool) {
 	if p := httpguard.Client(r); p != nil {
-		return access.Identity{Name: p.Subject, Serial: p.Serial, ExpiresAt: access.TimeOf(p.EndsAt)}, true
+		return identityOfPeer(p), true
 	}
 	i, ok = r.Context().Value(identityKey{}).(access.Identity)
 	return i, ok
@@ -296,34 +295,4 @@ func identityOf(r *http.Request) (i access.Identity, ok bool) {
 func (a *Authorizer) Revoked(p *certs.Peer) bool {
 	t := a.table.Load()
 	return t != nil && t.IsRevoked(p.Subject, p.Serial)
-}
-
-// identify finds the caller of a request, by its token or else by its certificate. The certificate of a
-// relayed request belongs to the relaying server, and never counts.
-func (a *Authorizer) identify(r *http.Request, s *Session) (err error) {
-	t, now := a.table.Load(), access.TimeOf(time.Now())
-	if lines := r.Header["Authorization"]; len(lines) > 0 {
-		scheme, token, _ := strings.Cut(strings.TrimSpace(lines[0]), " ")
-		if len(lines) > 1 || !strings.EqualFold(scheme, "Bearer") {
-			return errBadHeader
-		}
-		if err := a.checkTableAge(now); err != nil {
-			return err
-		}
-		s.hasToken = true
-		if s.caller, err = t.AuthenticateToken(strings.TrimSpace(token), now); err != nil {
-			s.claim = access.TokenSubject(strings.TrimSpace(token))
-		}
-		return err
-	}
-	if IsRelayed(r) || s.right.needsToken {
-		return errTokenRequired
-	}
-	if i, has := identityOf(r); has {
-		if s.caller, err = t.Authenticate(i, now); err != nil {
-			s.claim = i.Name
-		}
-		return err
-	}
-	return errNoCredential
 }

@@ -355,7 +355,7 @@ func TestAuditedRefusals(t *testing.T) {
 		{func() { s.do("GET", "/kv/a/x", "Bearer "+s.token) }, `"claims":"token/` + id + `"`},
 		{func() { s.NoteRefusal(r, refused) }, `"path":"/v1/tokens/hf_` + id + `_.../revoke","err":"wrong-host: no such host"`},
 		{func() {
-			s.refusals.noteCertificate(&certs.Refusal{Addr: "192.0.2.7:99", Identity: "holdfast://shop/node/n1", Serial: "ab", Err: errNoCredential})
+			s.refusals.noteCertificate(&certs.Refusal{Addr: "192.0.2.7:99", Identity: "holdfast://shop/node/n1", Serial: "ab", Err: ErrNoCredential})
 		}, `"msg":"certificate refused","claims":"holdfast://shop/node/n1","serial":"ab","addr":"192.0.2.7:99"`},
 	} {
 		before := len(s.audited(t))
@@ -374,7 +374,7 @@ func TestRefusedCertificatesAreSummarized(t *testing.T) {
 	s := newTestServer(t, Settings{}, 0)
 	logged := 0
 	for range loggedCertificates + 5 {
-		if s.refusals.noteCertificate(&certs.Refusal{Addr: "192.0.2.7:99", Err: errNoCredential}) {
+		if s.refusals.noteCertificate(&certs.Refusal{Addr: "192.0.2.7:99", Err: ErrNoCredential}) {
 			logged++
 		}
 	}
@@ -396,7 +396,7 @@ func TestForwardedAddresses(t *testing.T) {
 		if r.RemoteAddr = test.remote; test.forwarded != "" {
 			r.Header.Set("X-Forwarded-For", test.forwarded)
 		}
-		if got := a.addressOf(r); got != test.want {
+		if got := a.Session(r).address(); got != test.want {
 			t.Errorf("%s for %q: got %s, want %s", test.remote, test.forwarded, got, test.want)
 		}
 	}

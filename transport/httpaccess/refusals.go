@@ -164,11 +164,6 @@ func (f *refusals) delay(ctx context.Context, address string) {
 	}
 }
 
-// addressOf returns the address by which the client's refusals are counted and logged.
-func (a *Authorizer) addressOf(r *http.Request) string {
-	return transport.SourceNetwork(a.callerAddr(r))
-}
-
 // callerAddr returns the address of the client, HOST:PORT. A trusted proxy adds that address to X-Forwarded-For. What
 // stands before the added address comes from the client, and is ignored.
 func (a *Authorizer) callerAddr(r *http.Request) string {

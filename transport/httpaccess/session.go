@@ -11,7 +11,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/access"
 )
 
-// Session is the caller of one request. All its methods may be called on nil: then authorization is off,
+// Session is the caller of one HTTP request, or of one connection: see Open. All its methods may be called on nil: then authorization is off,
 // and everything is allowed.
 type Session struct {
 	authorizer *Authorizer
@@ -19,8 +19,9 @@ type Session struct {
 	hasToken   bool          // otherwise the caller has a certificate, or no credential
 	claim      string        // tells the audit log whose token or certificate was refused
 	right      Right         // the route needs this right
-	request    *http.Request
-	command    string // SetCommand has set this name
+	request    *http.Request // is nil for a connection
+	client     *Client       // is nil for an HTTP request
+	command    string        // SetCommand has set this name
 }
 
 type sessionKey struct{}
@@ -76,7 +77,7 @@ func (s *Session) CheckAgain() error {
 }
 
 // Renew judges the caller by the newest access table from now on. Use Renew for a request that has waited, such as
-// for a slow body, before the next check.
+// for a slow body, before the next check. After an error the caller has no rights, until a later Renew succeeds.
 func (s *Session) Renew() error {
 	if s == nil {
 		return nil
@@ -84,6 +85,8 @@ func (s *Session) Renew() error {
 	renewed, err := s.authorizer.renew(&s.caller, s.hasToken)
 	if err == nil {
 		s.caller = renewed
+	} else {
+		s.caller.DropRights()
 	}
 	return s.noteRefusal(err)
 }
@@ -124,7 +127,15 @@ func (s *Session) noteRefusal(err error) error {
 	if s.authorizer.server.OnRefused != nil {
 		s.authorizer.server.OnRefused(RefusalOf(err).Code)
 	}
-	s.authorizer.refusals.note(s.authorizer.addressOf(s.request), isWrongCredential(err), err, s.attributes)
+	s.authorizer.refusals.note(s.address(), isWrongCredential(err), err, s.attributes)
+	return err
+}
+
+// noteAndDelay is noteRefusal, and then lets a caller with many wrong tokens wait.
+func (s *Session) noteAndDelay(ctx context.Context, err error) error {
+	if isWrongCredential(s.noteRefusal(err)) {
+		s.authorizer.refusals.delay(ctx, s.address())
+	}
 	return err
 }
 
@@ -137,13 +148,16 @@ func (s *Session) SetCommand(name string) {
 
 // attributes describes a request for the audit log: who, what, and from where.
 func (s *Session) attributes(more ...any) []any {
-	out := []any{
-		slog.String("caller", s.caller.String()), slog.String("addr", s.authorizer.addressOf(s.request)), slog.String("method", s.request.Method), slog.String("path", access.HideSecrets(s.request.URL.Path)),
+	out, r := []any{slog.String("caller", s.caller.String()), slog.String("addr", s.address())}, s.request
+	if r != nil {
+		out = append(out, slog.String("method", r.Method), slog.String("path", access.HideSecrets(r.URL.Path)))
+	} else {
+		out = append(out, slog.String("protocol", s.client.Protocol))
 	}
 	if s.claim != "" {
 		out = append(out, slog.String("claims", s.claim))
 	}
-	if i, has := identityOf(s.request); has && IsRelayed(s.request) {
+	if i, has := s.identity(); has && r != nil && IsRelayed(r) {
 		out = append(out, slog.String("via", i.Name))
 	} else if has && !s.hasToken && i.Serial != "" {
 		out = append(out, slog.String("serial", i.Serial)) // cert revoke needs the serial if the certificate was stolen
@@ -151,8 +165,8 @@ func (s *Session) attributes(more ...any) []any {
 	if s.command != "" {
 		out = append(out, slog.String("command", s.command))
 	}
-	if id := s.request.Header.Get("Holdfast-Operation-Id"); id != "" {
-		out = append(out, slog.String("operation", id))
+	if r != nil && r.Header.Get("Holdfast-Operation-Id") != "" {
+		out = append(out, slog.String("operation", r.Header.Get("Holdfast-Operation-Id")))
 	}
 	return append(out, more...)
 }

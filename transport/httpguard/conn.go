@@ -2,7 +2,6 @@ package httpguard
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"log/slog"
 	"net"
@@ -35,7 +34,7 @@ func (c *limitedConn) Read(b []byte) (int, error) {
 	if n > 0 && !c.hasData {
 		if c.hasData = true; b[0] == certs.FirstByte && !c.l.isSecure {
 			c.l.wrongTLS.Do(func() {
-				c.l.log.Warn("an HTTP client uses TLS, but this server has no certificates: set --certs-dir, or use http://", slog.String("addr", c.from))
+				c.l.log.Warn("a client uses TLS, but this server has no certificates: set --certs-dir, or connect without TLS", slog.String("protocol", c.l.protocol), slog.String("addr", c.from))
 			})
 		}
 	}
@@ -61,7 +60,7 @@ func (c *limitedConn) CloseWrite() error {
 // for the next tick: after a pause, goroutines continue in any order.
 func (c *limitedConn) wasPaused() bool {
 	l := c.l
-	if l.pauses.clock()-time.Duration(l.pauses.ranAt.Load()) >= maxPause {
+	if l.clock()-time.Duration(l.pauses.ranAt.Load()) >= l.pauses.limit {
 		l.mu.Lock()
 		l.closeAllIfPaused()
 		l.mu.Unlock()
@@ -86,13 +85,12 @@ type (
 // ConnContext adds a connection of Secure to the context of its requests. All functions of this package that
 // judge a request by its connection need that context. Use ConnContext as http.Server.ConnContext.
 func ConnContext(ctx context.Context, c net.Conn) context.Context {
-	if secured, ok := c.(*tls.Conn); ok {
-		if client, ok := secured.NetConn().(*clientConn); ok {
-			ctx, c = context.WithValue(ctx, connKey{}, client), client.raw
-		}
+	conn := ConnOf(c)
+	if conn.client != nil {
+		ctx = context.WithValue(ctx, connKey{}, conn.client)
 	}
-	if limited, ok := c.(*limitedConn); ok {
-		return context.WithValue(ctx, limitedKey{}, limited)
+	if conn.limited != nil {
+		ctx = context.WithValue(ctx, limitedKey{}, conn.limited)
 	}
 	return ctx
 }

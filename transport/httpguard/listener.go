@@ -15,24 +15,33 @@ import (
 // maxSpare limits the connections beyond the limit. At maxSpare, the oldest one is closed.
 const maxSpare = 128
 
-// Listener guards the connections of a net.Listener, below TLS.
+// Slots is the limit of connections that the ports of a process share. It is safe for concurrent use.
 //
-// A Listener limits them as transport.Limiter does. A connection beyond the limit is a spare one, which may send one
-// request, and Admit lets only a probe pass. The Listener also closes all connections after a pause of the process.
-type Listener struct {
-	net.Listener
+// Slots limits connections as transport.Limiter does. A connection beyond the limit is a spare one, which may send one
+// request, and Admit lets only a probe pass.
+type Slots struct {
 	limit, maxSpare int
 	slots           *transport.Limiter
+	clock           func() time.Duration
 	log             *slog.Logger
-	pauses          pauseDetector
 
 	// OnRefused, if set, is called for each connection beyond the limit. Set it before the first Accept.
 	OnRefused func()
 
-	mu     sync.Mutex
-	conns  map[*limitedConn]struct{}
-	spare  []*limitedConn // has the oldest connection first
-	closed bool
+	mu    sync.Mutex     // also guards the fields of the Listeners
+	open  int            // counts the connections that have a slot
+	spare []*limitedConn // has the oldest connection first
+}
+
+// Listener guards the connections of a net.Listener, below TLS. A Listener counts them in its Slots, and closes
+// them all after a pause of the process.
+type Listener struct {
+	net.Listener
+	*Slots
+	protocol string // is for the log
+	pauses   pauseDetector
+	conns    map[*limitedConn]struct{} // mu guards the field
+	closed   bool                      // mu guards the field
 
 	refused, wrongTLS rate.Sometimes // limit the warnings
 
@@ -42,28 +51,39 @@ type Listener struct {
 // onceAMinute limits equal warnings.
 func onceAMinute() rate.Sometimes { return rate.Sometimes{Interval: time.Minute} }
 
-// NewListener returns l with a limit. At least half of the files that the process may open are
+// NewSlots returns a limit of connections. At least half of the files that the process may open are
 // left for other uses, even if limit is higher. clock is steady, and should run while the machine sleeps.
-func NewListener(l net.Listener, limit int, clock func() time.Duration, log *slog.Logger) *Listener {
+func NewSlots(limit int, clock func() time.Duration, log *slog.Logger) *Slots {
 	files := transport.OpenFileLimit()
 	spare := min(maxSpare, files/16)
 	limit = min(limit, files/2-spare)
-	out := &Listener{
-		Listener: l, limit: limit, maxSpare: spare, slots: transport.NewLimiter(limit, limit), log: log,
-		conns: map[*limitedConn]struct{}{}, refused: onceAMinute(), wrongTLS: onceAMinute(),
-	}
-	out.startTicks(clock)
-	return out
+	return &Slots{limit: limit, maxSpare: spare, slots: transport.NewLimiter(limit, limit), clock: clock, log: log}
+}
+
+// NewListener guards an HTTP port with Slots of its own.
+func NewListener(l net.Listener, limit int, clock func() time.Duration, log *slog.Logger) *Listener {
+	return NewSlots(limit, clock, log).HTTP(l)
+}
+
+// HTTP guards an HTTP port, whose connections take these slots.
+func (s *Slots) HTTP(l net.Listener) *Listener { return s.Share(l, "HTTP", maxPause) }
+
+// Share guards a port whose connections take these slots. protocol names the port's clients in the log. The port
+// loses its connections if the process does not run for maxPause.
+func (s *Slots) Share(other net.Listener, protocol string, maxPause time.Duration) *Listener {
+	l := &Listener{Listener: other, Slots: s, protocol: protocol, conns: map[*limitedConn]struct{}{}, refused: onceAMinute(), wrongTLS: onceAMinute()}
+	l.startTicks(maxPause)
+	return l
 }
 
 // Limit returns how many connections there may be.
-func (l *Listener) Limit() int { return l.limit }
+func (s *Slots) Limit() int { return s.limit }
 
-// Open returns how many connections are open, without those beyond the limit.
-func (l *Listener) Open() int {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return len(l.conns) - len(l.spare)
+// Open returns how many connections are open at all ports, without those beyond the limit.
+func (s *Slots) Open() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.open
 }
 
 // Accept implements net.Listener.
@@ -94,6 +114,8 @@ func (l *Listener) add(c *limitedConn) bool {
 			_ = l.spare[0].Conn.Close() // the connection's goroutine then calls Close
 			l.spare = l.spare[1:]
 		}
+	} else {
+		l.open++
 	}
 	return true
 }
@@ -105,7 +127,9 @@ func (l *Listener) acquire(from string) bool {
 		if l.OnRefused != nil {
 			l.OnRefused()
 		}
-		l.refused.Do(func() { l.log.Warn("too many HTTP connections; new ones get 429, except for probes", "err", err) })
+		l.refused.Do(func() {
+			l.log.Warn("too many connections; new ones are refused, except for probes", "protocol", l.protocol, "err", err)
+		})
 	}
 	return err == nil
 }
@@ -121,6 +145,7 @@ func (l *Listener) remove(c *limitedConn) {
 	if c.isSpare {
 		l.spare = slices.DeleteFunc(l.spare, func(other *limitedConn) bool { return other == c })
 	} else {
+		l.open--
 		l.slots.Release(c.from)
 	}
 }

@@ -9,26 +9,26 @@ import (
 // nodes, and the replicas forget an Idempotency-Key after 10 minutes. So a process that continues must not
 // serve the kept requests: an old write would replace a newer one.
 const (
-	// maxPause is how long a process may not run without losing its connections.
+	// maxPause is how long a process may not run without losing its HTTP connections.
 	maxPause = 10 * time.Second
-	// tickInterval is how often a Listener notes that the process runs.
+	// tickInterval is how often a Listener notes that the process runs, or five times within its limit if that is more often.
 	tickInterval = 500 * time.Millisecond
-	// drainTicks is for how many ticks after a pause new connections are closed: such connections have waited in the
+	// drainTime is for how long after a pause new connections are closed: such connections have waited in the
 	// system's queue. Ticks are counted, not seconds, because the process may be paused again.
-	drainTicks = 3
+	drainTime = 3 * tickInterval
 )
 
 // pauseDetector is the part of a Listener that notices pauses.
 type pauseDetector struct {
-	clock      func() time.Duration
-	ranAt      atomic.Int64 // follows clock, and changes only under Listener.mu, after old connections are marked
-	drainTicks int          // this many ticks are left; Listener.mu guards the field
+	limit, interval time.Duration // see maxPause and tickInterval
+	ranAt           atomic.Int64  // follows Slots.clock, and changes only under Listener.mu, after old connections are marked
+	drainTicks      int           // this many ticks are left; Listener.mu guards the field
 }
 
-func (l *Listener) startTicks(clock func() time.Duration) {
-	l.pauses.clock = clock
-	l.pauses.ranAt.Store(int64(clock()))
-	time.AfterFunc(tickInterval, l.tick)
+func (l *Listener) startTicks(limit time.Duration) {
+	l.pauses.limit, l.pauses.interval = limit, min(tickInterval, limit/5)
+	l.pauses.ranAt.Store(int64(l.clock()))
+	time.AfterFunc(l.pauses.interval, l.tick)
 }
 
 // tick notes that the process runs. Ticks end when the listener and all its connections are closed.
@@ -38,21 +38,21 @@ func (l *Listener) tick() {
 	l.pauses.drainTicks = max(0, l.pauses.drainTicks-1)
 	l.closeAllIfPaused()
 	if !l.closed || len(l.conns) > 0 {
-		time.AfterFunc(tickInterval, l.tick)
+		time.AfterFunc(l.pauses.interval, l.tick)
 	}
 }
 
-// closeAllIfPaused closes all connections if the process has not run for maxPause. The caller holds mu.
+// closeAllIfPaused closes all connections if the process has not run for too long. The caller holds mu.
 func (l *Listener) closeAllIfPaused() {
-	now := l.pauses.clock()
-	if pause := now - time.Duration(l.pauses.ranAt.Load()); pause >= maxPause {
-		l.log.Warn("the process was paused; its HTTP connections are closed, and their requests are not served",
-			"duration", pause.Round(time.Second), "connections", len(l.conns))
+	now := l.clock()
+	if pause := now - time.Duration(l.pauses.ranAt.Load()); pause >= l.pauses.limit {
+		l.log.Warn("the process was paused; its connections are closed, and their requests are not served",
+			"protocol", l.protocol, "duration", pause.Round(l.pauses.interval), "connections", len(l.conns))
 		for c := range l.conns {
 			c.isStale.Store(true)
 			_ = c.Conn.Close() // the connection's goroutine then calls Close
 		}
-		l.pauses.drainTicks = drainTicks
+		l.pauses.drainTicks = int(drainTime / l.pauses.interval)
 	}
 	l.pauses.ranAt.Store(int64(now))
 }

@@ -22,11 +22,13 @@ type SecureOptions struct {
 	Certificates *certs.Store  // if this is nil, there is no TLS
 	Timeout      time.Duration // limits a TLS handshake
 	Header       string        // is a header field of the answer to a client that does not use TLS
-	Logger       *slog.Logger
+	// PlainReply, if set, says that the port's protocol is not HTTP. These bytes answer a client that does not use TLS.
+	PlainReply []byte
+	Logger     *slog.Logger
 }
 
 // Secure returns l with TLS. Accept then returns a *tls.Conn whose handshake has finished. The
-// listener supports HTTP/2. A client may have a certificate. Without certificates, Secure returns l.
+// listener of an HTTP port supports HTTP/2. A client may have a certificate. Without certificates, Secure returns l.
 func Secure(l *Listener, o SecureOptions) net.Listener {
 	if o.Certificates == nil {
 		return l
@@ -41,7 +43,7 @@ func Secure(l *Listener, o SecureOptions) net.Listener {
 // secureListener runs each TLS handshake on a goroutine of its own, so that a slow client does not
 // delay the others.
 type secureListener struct {
-	net.Listener
+	*Listener
 	SecureOptions
 	accepted   chan acceptResult
 	plain      rate.Sometimes  // limits the warnings about clients without TLS
@@ -83,7 +85,7 @@ func (s *secureListener) deliver(r acceptResult) bool {
 func (s *secureListener) serve(raw net.Conn) {
 	c := &clientConn{Conn: raw, raw: raw}
 	if err := s.handshake(c); err != nil {
-		s.Logger.Debug("HTTP connection closed: the TLS handshake failed", "addr", raw.RemoteAddr().String(), "err", err)
+		s.Logger.Debug("connection closed: the TLS handshake failed", "protocol", s.protocol, "addr", raw.RemoteAddr().String(), "err", err)
 		_ = c.Close()
 		return
 	}
@@ -106,10 +108,15 @@ func (s *secureListener) handshake(c *clientConn) error {
 	}
 	c.Conn = transport.Unread(c.raw, first[0])
 	var err error
-	if c.secured, err = s.Certificates.ServerHTTP(ctx, c); err != nil {
+	if s.PlainReply == nil {
+		c.secured, err = s.Certificates.ServerHTTP(ctx, c)
+	} else {
+		c.secured, err = s.Certificates.ServerForClient(ctx, c)
+	}
+	if err != nil {
 		return err
 	}
-	c.stop = c.secured.Watch(func() { c.outdated.Store(true) }, func(error) { _ = c.Conn.Close() })
+	c.stop = c.secured.Watch(c.markOutdated, func(error) { _ = c.Conn.Close() })
 	return nil
 }
 
@@ -119,9 +126,14 @@ var needsTLS = Refusal{http.StatusBadRequest, "tls-required",
 // refusePlain answers a client that does not use TLS.
 func (s *secureListener) refusePlain(raw net.Conn) error {
 	s.plain.Do(func() {
-		s.Logger.Warn("an HTTP client does not use TLS: it needs https://, and --certs-dir with holdfast commands", slog.String("addr", raw.RemoteAddr().String()))
+		s.Logger.Warn("a client does not use TLS: it needs https:// or rediss://, and --certs-dir with holdfast commands",
+			slog.String("protocol", s.protocol), slog.String("addr", raw.RemoteAddr().String()))
 	})
-	_, _ = raw.Write(needsTLS.Response(s.Header))
+	reply := s.PlainReply
+	if reply == nil {
+		reply = needsTLS.Response(s.Header)
+	}
+	_, _ = raw.Write(reply)
 	transport.ReadRest(raw)
 	return errors.New("the client does not use TLS")
 }
@@ -151,6 +163,15 @@ type clientConn struct {
 	secured  *certs.Conn
 	stop     func()      // ends secured.Watch; is nil before the end of the handshake
 	outdated atomic.Bool // the client should open another connection, because of a certificate
+
+	onOutdated atomic.Pointer[func()] // see Conn.OnOutdated
+}
+
+func (c *clientConn) markOutdated() {
+	c.outdated.Store(true)
+	if f := c.onOutdated.Load(); f != nil {
+		(*f)()
+	}
 }
 
 // Close implements net.Conn.

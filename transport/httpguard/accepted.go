@@ -1,0 +1,60 @@
+package httpguard
+
+import (
+	"crypto/tls"
+	"net"
+
+	"github.com/holdfast-io/holdfast/transport/certs"
+)
+
+// Conn is what this package knows of an accepted connection. A server whose protocol is not HTTP judges its commands
+// with a Conn. It is safe for concurrent use.
+type Conn struct {
+	limited *limitedConn // is nil if no Listener has accepted the connection
+	client  *clientConn  // is nil without TLS
+}
+
+// ConnOf describes a connection that a Listener or Secure has returned.
+func ConnOf(c net.Conn) (out Conn) {
+	if secured, ok := c.(*tls.Conn); ok {
+		if out.client, ok = secured.NetConn().(*clientConn); ok {
+			c = out.client.raw
+		}
+	}
+	out.limited, _ = c.(*limitedConn)
+	return out
+}
+
+// IsSpare reports whether the connection is beyond the limit. The server should say so, and close the connection.
+func (c Conn) IsSpare() bool { return c.limited != nil && c.limited.isSpare }
+
+// WasPaused reports whether the process has been paused since the connection was accepted. The connection is closed
+// then, and its commands must not run. Ask after a command's deadline is set, as with AbortIfPaused.
+func (c Conn) WasPaused() bool { return c.limited != nil && c.limited.wasPaused() }
+
+// Certificate returns the client's certificate, or nil if the client has shown none of this cluster.
+func (c Conn) Certificate() *certs.Peer {
+	if c.client == nil {
+		return nil
+	}
+	return c.client.secured.Peer()
+}
+
+// Err returns why the client's certificate is not valid any more, or nil. A connection whose certificate has ended
+// or was revoked is closed within a second, also if it is idle.
+func (c Conn) Err() error {
+	if c.client == nil {
+		return nil
+	}
+	return c.client.secured.Err()
+}
+
+// OnOutdated sets a function that is called when the client should open another connection: the server has a new
+// certificate, or a certificate is about to end. The server should then answer what it has read, and close the
+// connection. Otherwise the connection breaks when the certificate ends, whatever is in progress. f must not block,
+// and is called again every few seconds.
+func (c Conn) OnOutdated(f func()) {
+	if c.client != nil {
+		c.client.onOutdated.Store(&f)
+	}
+}
