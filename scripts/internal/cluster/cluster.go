@@ -36,6 +36,7 @@ type Options struct {
 	CoordinatorFlags []string
 	NodeFlags        []string
 	Secure           bool // all members have certificates
+	Redis            bool // all nodes have the two Redis ports
 	// Domain, if set, makes members advertise their peer ports at host names such as n1.DOMAIN.
 	Domain string
 	// Server, if set, returns the command line of a node that is a program of its own on the cluster
@@ -54,6 +55,8 @@ type Member struct {
 	Zone       string
 	Data       string // the member's data directory
 	Certs      string // the directory of the member's certificates; "" without Options.Secure
+	// With Options.Redis, a node has these addresses for clients of Redis and of Redis Cluster.
+	RedisAddr, RedisClusterAddr string
 	// Client has the certificates for requests to the member, and ClientCerts is their directory.
 	Client      *certs.Store
 	ClientCerts string
@@ -162,7 +165,11 @@ func (c *Cluster) newMember(name string, isNode bool) (*Member, error) {
 			return nil, err
 		}
 	}
-	for _, address := range []*string{&m.HTTP, &m.Peer} {
+	addresses := []*string{&m.HTTP, &m.Peer}
+	if isNode && o.Redis {
+		addresses = append(addresses, &m.RedisAddr, &m.RedisClusterAddr)
+	}
+	for _, address := range addresses {
 		port, err := freePort()
 		if err != nil {
 			return nil, err
@@ -192,6 +199,9 @@ func (c *Cluster) arguments(m *Member) []string {
 		common = append(common, "--coordinators", strings.Join(addresses, ","))
 		if m.Zone != "" {
 			common = append(common, "--zone", m.Zone)
+		}
+		if o.Redis {
+			common = append(common, "--redis-addr", m.RedisAddr, "--redis-cluster-addr", m.RedisClusterAddr)
 		}
 		return slices.Concat([]string{o.Binary, "node"}, common, o.NodeFlags)
 	}
