@@ -18,7 +18,8 @@ type PlanOptions struct {
 	// ShouldAvoid reports whether a node should get a replica only if a partition lacks one
 	// and no other node can take it.
 	ShouldAvoid func(NodeID) bool
-	// IsCorrupt reports whether a node's replica of a partition is corrupt. It gets no primary role.
+	// IsCorrupt reports whether a node's replica of a partition is corrupt. It gets no primary role,
+	// and is the first to go if the partition has too many replicas.
 	IsCorrupt func(ID, NodeID) bool
 }
 

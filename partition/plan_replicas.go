@@ -121,9 +121,12 @@ func (p *plan) trimExcess() {
 }
 
 // prefersRemoving reports whether to remove the replica on a rather than the one on b.
-// Replicas in a zone above its limit go first, then learners, then the replica of the node
-// with the most excess.
+// Corrupt replicas go first, then those in a zone above its limit, then learners, then the
+// replica of the node with the most excess.
 func (p *plan) prefersRemoving(id ID, a, b int) bool {
+	if x, y := p.isCorrupt(id, p.nodes[a].ID), p.isCorrupt(id, p.nodes[b].ID); x != y {
+		return x
+	}
 	if x, y := p.countInZone(id, p.zone[a]) > p.zoneLimit, p.countInZone(id, p.zone[b]) > p.zoneLimit; x != y {
 		return x
 	}

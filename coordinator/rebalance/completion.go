@@ -22,6 +22,9 @@ func (r *Rebalancer) finishedMoves(now time.Duration, m *partition.Map, health N
 		id := moveID{v.Partition, v.StartVersion}
 		end := state.MoveEnd{Partition: v.Partition, StartVersion: v.StartVersion, Reason: "done"}
 		switch {
+		case removesNeededReplica(c, v, health):
+			end.Cancel, end.Reason = true, fmt.Sprintf("the partition needs the replica on %s, because another one is corrupt", v.From)
+			out = append(out, end)
 		case !isDone(c, v):
 			end.Cancel = true
 			if end.Reason = cancelReason(m, c, v, health); end.Reason == "" {
@@ -69,6 +72,23 @@ func isDone(c *partition.Configuration, v *partition.Move) bool {
 		return false
 	}
 	return !c.InSync(v.From) || len(c.Replicas)-1 >= c.MinInSync
+}
+
+// removesNeededReplica reports whether a move removes an intact replica without a replacement, although
+// corrupt replicas leave fewer than min-in-sync intact ones. It may be the only copy of some keys.
+func removesNeededReplica(c *partition.Configuration, v *partition.Move, health NodeHealth) bool {
+	if v.From == "" || v.To != "" || health[v.From].IsCorrupt(c.ID) {
+		return false
+	}
+	intact, hasCorrupt := 0, false
+	for _, r := range c.Replicas {
+		if health[r.Node].IsCorrupt(c.ID) {
+			hasCorrupt = true
+		} else if r.Node != v.From {
+			intact++
+		}
+	}
+	return hasCorrupt && intact < c.MinInSync
 }
 
 // cancelReason returns why a move cannot be completed, or "".

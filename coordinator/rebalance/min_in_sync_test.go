@@ -69,3 +69,53 @@ func TestEligibleReplicasStayWhilePrimaryIsAway(t *testing.T) {
 		t.Fatalf("got %+v, want min-in-sync 1", c)
 	}
 }
+
+// Whichever replica is the only intact one, it stays when the replication factor falls to 1.
+func TestLowerFactorKeepsIntactReplica(t *testing.T) {
+	t.Parallel()
+	for name, isFoundLate := range map[string]bool{"corrupt before the plan": false, "corrupt during a move": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			for intact := 1; intact <= 3; intact++ {
+				w := newTestCluster(t, 3, threeReplicas(1))
+				w.primariesKeepOutgoing = true
+				w.changeSettings(partition.SettingsChange{ReplicationFactor: new(1)})
+				if isFoundLate {
+					for range 10 {
+						w.tick()
+					}
+					w.wantMoves(t, "before the corruption", 1)
+				}
+				w.corruptAllBut(nodeID(intact))
+				w.run(time.Minute)
+				if c := w.m.Map().Partitions[0]; len(c.Replicas) != 1 || !c.InSync(nodeID(intact)) {
+					t.Errorf("got %+v, want only the replica on %s", c, nodeID(intact))
+				}
+			}
+		})
+	}
+}
+
+// The plan wants to empty the drained node, because the other replicas are enough for the new factor.
+func TestDrainedNodeKeepsOnlyIntactReplica(t *testing.T) {
+	t.Parallel()
+	w := newTestCluster(t, 3, threeReplicas(1))
+	w.corruptAllBut(nodeID(3))
+	w.changeSettings(partition.SettingsChange{ReplicationFactor: new(1)})
+	if r := w.apply(state.SetMembership{Node: nodeID(3), Membership: partition.Draining}); r.Err != nil {
+		t.Fatal(r.Err)
+	}
+	w.run(time.Minute)
+	if c := w.m.Map().Partitions[0]; !c.InSync(nodeID(3)) {
+		t.Errorf("got %+v, want the replica on %s", c, nodeID(3))
+	}
+}
+
+// corruptAllBut lets all other nodes report their replica of partition 0 as corrupt.
+func (w *testCluster) corruptAllBut(intact partition.NodeID) {
+	for id := range w.health {
+		if id != intact {
+			w.health[id] = liveness.Health{State: liveness.Live, CorruptReplicas: []liveness.CorruptReplica{{Partition: 0}}}
+		}
+	}
+}

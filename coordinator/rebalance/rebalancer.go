@@ -195,9 +195,10 @@ func (r *Rebalancer) Outlook(now time.Duration, m *partition.Map, health NodeHea
 // chooseMoves returns the planned moves that may begin now, in the order of the plan.
 func (r *Rebalancer) chooseMoves(now time.Duration, m *partition.Map, health NodeHealth, planned []partition.Move, limits *moveLimits) (moves []partition.Move) {
 	for _, v := range planned {
-		if r.cooldown.unchangedSince(v.Partition, now-cooldownTime) && limits.tryBegin(&v) {
+		c, _ := m.Partition(v.Partition)
+		if r.cooldown.unchangedSince(v.Partition, now-cooldownTime) && !removesNeededReplica(c, &v, health) && limits.tryBegin(&v) {
 			moves = append(moves, v)
-		} else if c, _ := m.Partition(v.Partition); v.Primary != "" && !health[c.Primary].DiskFull {
+		} else if v.Primary != "" && !health[c.Primary].DiskFull {
 			break // moves of primaries keep their order, except those away from full nodes
 		}
 	}

@@ -63,7 +63,9 @@ func (r *replica) maybeProposeChange() {
 	case r.move.successor != noNode:
 		r.handOver(r.move.successor, fmt.Sprintf("move: hand over to %s", r.move.successor))
 	case r.move.outgoing != noNode:
-		r.removeReplica(r.move.outgoing, fmt.Sprintf("move: remove %s", r.move.outgoing))
+		if !r.isCorrupt() { // the outgoing copy may be the only intact one (C9)
+			r.removeReplica(r.move.outgoing, fmt.Sprintf("move: remove %s", r.move.outgoing))
+		}
 	default:
 		r.avoidSlow()
 	}

@@ -224,6 +224,22 @@ func TestDamagedCopiesStayWithoutEnoughOthers(t *testing.T) {
 	c.want("put", Done)
 }
 
+// The replication factor has fallen to 1. The new primary finds its copy damaged before it may hand over again.
+func TestDamagedPrimaryKeepsOutgoingReplica(t *testing.T) {
+	t.Parallel()
+	c := clusterWithGrants(t, 3)
+	c.setMinInSync(1)
+	c.move(partition.Move{Primary: "n2"})
+	c.advance(100 * time.Millisecond)
+	c.nodes["n2"].shard.MarkDamaged(c.now, 0, "a bad sector")
+	c.nodes["n3"].shard.MarkDamaged(c.now, 0, "a bad sector")
+	c.move(partition.Move{From: "n1"})
+	c.advance(corruptReportTime / 2)
+	if conf := c.m.Partitions[0]; conf.Primary != "n2" || !conf.InSync("n1") {
+		t.Errorf("got %+v, want primary n2, and the only intact replica n1 in sync", conf)
+	}
+}
+
 // The partition needs a third replica to commit anything, and only an intact primary can seed it.
 func TestDamagedPrimaryHandsOverBelowMinInSync(t *testing.T) {
 	t.Parallel()
