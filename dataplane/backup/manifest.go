@@ -19,7 +19,8 @@ import (
 )
 
 const (
-	// maxManifestBytes limits the JSON of a manifest, at all levels. Each of 65,536 partitions can have 24 blocks.
+	// maxManifestBytes limits the JSON of a manifest. Each of 65,536 partitions can have 24 blocks. A later level may
+	// raise the limit: see checkLevelAtStart.
 	maxManifestBytes = 128 << 20
 	// elementBytes is the JSON of a usual block. A manifest may have one list element for so many bytes of its limit.
 	elementBytes = 64
@@ -129,7 +130,7 @@ func (m *Manifest) encode(limit int) ([]byte, error) {
 		return nil, err
 	}
 	if err := checkSize(text, limit); err != nil {
-		return nil, fmt.Errorf("the manifest is too large: %w; raise the rate, so that clients write less during the backup", err)
+		return nil, fmt.Errorf("the manifest is too large: %w; raise --rate or --backup-rate, so that clients write less during the backup", err)
 	}
 	var out bytes.Buffer
 	w := gzip.NewWriter(&out)
@@ -147,7 +148,11 @@ func decodeManifest(data []byte, limit int) (*Manifest, error) {
 		text, err = io.ReadAll(io.LimitReader(r, int64(limit)+1))
 	}
 	if err == nil {
-		err = checkSize(text, limit)
+		if err = checkSize(text, limit); err != nil {
+			if later := checkLevelAtStart(text); later != nil {
+				return nil, later
+			}
+		}
 	}
 	var o outline
 	if err == nil {
@@ -170,6 +175,15 @@ func decodeManifest(data []byte, limit int) (*Manifest, error) {
 		return nil, fmt.Errorf("%w: its manifest: %w", ErrCorrupt, err)
 	}
 	return m, nil
+}
+
+// checkLevelAtStart returns a *partition.LevelError if the text begins like a manifest of a later level. Such a
+// manifest is not damaged, however long it is.
+func checkLevelAtStart(text []byte) error {
+	start, _, _ := bytes.Cut(text[:min(len(text), 1<<10)], []byte(`,"name":`))
+	var mark partition.LevelMark
+	_ = json.Unmarshal(slices.Concat(start, []byte("}")), &mark) // any other start leaves the first level
+	return mark.Check()
 }
 
 var validObjectName = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]*$`)

@@ -34,10 +34,24 @@ func TestManifestIsLimited(t *testing.T) {
 	inBubble(t, func(t *testing.T, r Repository, b *memoryBucket, c *fakeCluster) {
 		s := smallSizes
 		s.manifest = 1000
-		if _, err := r.create(t.Context(), c, Options{Name: "a"}, s); err == nil || len(b.files) > 0 {
-			t.Errorf("a backup that no program could read: got %v and the files %v, want an error and no file", err, b.files)
+		if _, err := r.create(t.Context(), c, Options{Name: "a"}, s); err == nil || !strings.Contains(err.Error(), "raise --rate") || len(b.files) > 0 {
+			t.Errorf("a backup that no program could read: got %v and the files %v, want an error with advice and no file", err, b.files)
 		}
 	})
+}
+
+// A later level may raise the limit. This program must not call such a backup damaged, and advise its deletion.
+func TestLongManifestOfLaterLevelNamesVersion(t *testing.T) {
+	t.Parallel()
+	m := Manifest{Summary: Summary{ID: "a"}, Partitions: make([]Partition, 64)}
+	m.Level, m.Release = 200, "9.1.0"
+	data, err := m.encode(maxManifestBytes)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := decodeManifest(data, 1000); err == nil || errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), "9.1.0") {
+		t.Errorf("got %v, want an error that names version 9.1.0", err)
+	}
 }
 
 func FuzzManifest(f *testing.F) {
