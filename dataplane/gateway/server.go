@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/holdfast-io/holdfast/partition"
@@ -32,6 +33,7 @@ type server struct {
 	cancelHandlers context.CancelFunc
 	openConns      sync.WaitGroup
 	unusedConns    sync.Map // the keys are the connections that have had no request yet
+	port           atomic.Pointer[port]
 }
 
 func newServer(g *Gateway) *server {
@@ -106,7 +108,9 @@ func ResponseAtPeerPort(node partition.NodeID) []byte {
 // Serve accepts connections and serves them. It returns nil after Shutdown or Close, and the
 // listener's error otherwise.
 func (g *Gateway) Serve(l net.Listener) error {
-	limited := g.slots.HTTP(l)
+	p := newPort(l)
+	g.server.port.Store(p)
+	limited := g.slots.HTTP(p)
 	recording, stopRecording := context.WithCancel(context.Background())
 	var recorder sync.WaitGroup
 	recorder.Go(func() { g.activity.Run(recording) })
@@ -132,10 +136,13 @@ func (g *Gateway) Guard(l net.Listener, protocol string, maxPause time.Duration,
 	})
 }
 
-// Shutdown ends all watches, stops accepting connections, and waits for all requests in progress. If ctx ends
-// first, it returns an error. Call Close in any case.
+// Shutdown ends all watches, and stops accepting connections. Open connections may begin a request for 250 ms more.
+// Then Shutdown waits for all requests in progress. If ctx ends first, it returns an error. Call Close in any case.
 func (g *Gateway) Shutdown(ctx context.Context) error {
 	g.watches.endAll(endLeaving)
+	if p := g.server.port.Load(); p != nil {
+		p.drain(ctx, g.slots.Open)
+	}
 	if err := g.server.http.Shutdown(ctx); err != nil {
 		return fmt.Errorf("gateway: shutdown with requests in progress: %w", err)
 	}
