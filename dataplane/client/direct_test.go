@@ -19,6 +19,7 @@ type fakeCluster struct {
 	mu          sync.Mutex
 	version     int
 	primary     string
+	stopping    string // this node closes each connection after its response
 	urls        map[string]string
 	keyRequests map[string]*atomic.Int32
 	mapRequests atomic.Int32
@@ -55,6 +56,9 @@ func (m *fakeCluster) handle(name string, w http.ResponseWriter, r *http.Request
 			role = "primary"
 		} else if role == "" {
 			role = "none"
+		}
+		if name == m.stopping {
+			w.Header().Set("Connection", "close")
 		}
 		w.Header().Set("Holdfast-Role", role)
 		w.Header().Set("Holdfast-Node", name)
@@ -169,5 +173,31 @@ func TestDirectRoutingSkipsDeadNode(t *testing.T) {
 				t.Fatalf("got %+v, %v, want node n3 after at most 2 attempts", w, err)
 			}
 		}
+	})
+}
+
+// The map still names the stopping node as primary.
+func TestDirectRoutingLeavesStoppingNode(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		m := newFakeCluster(t, "n1", "n2", "n3")
+		c := m.client(t, "n3", "n1")
+		wantAfterWrites := func(when, stopping, want string) {
+			t.Helper()
+			m.mu.Lock()
+			m.stopping = stopping
+			m.mu.Unlock()
+			for range 3 {
+				if _, err := c.Put(t.Context(), "k", nil); err != nil {
+					t.Fatal(err)
+				}
+			}
+			if got := m.counts(); got != want {
+				t.Errorf("%s: requests by node %s, want %s", when, got, want)
+			}
+		}
+		wantAfterWrites("while n1 stops", "n1", "1 0 2")
+		pass(5 * time.Second)
+		wantAfterWrites("5 s later", "", "4 0 2")
 	})
 }
