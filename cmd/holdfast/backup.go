@@ -168,6 +168,9 @@ func (c *backupListCommand) Run(ctx context.Context, t *terminal) error {
 	if len(all) == 0 && err != nil {
 		return err
 	}
+	if len(all) == 0 && !c.JSON {
+		fmt.Fprintln(t.err, "There is no backup at this URL. If you expect one, check the prefix, or that the directory is mounted.")
+	}
 	rows := table{{"NAME", "TIME", "CLUSTER", "SIZE", "NEW", "MADE BY"}}
 	for _, b := range all {
 		rows.add(b.Name, b.Time.Format(time.RFC3339), b.ClusterID, byteSize(b.Bytes), byteSize(b.NewBytes), map[bool]string{true: "schedule", false: "command"}[b.IsScheduled])

@@ -139,6 +139,13 @@ func TestGetPrintsRawValue(t *testing.T) {
 	})
 }
 
+func TestEmptyBackupListSaysWhatToCheck(t *testing.T) {
+	t.Parallel()
+	if code, _, errOut := execute(t, "", "backup", "list", t.TempDir()); code != 0 || !strings.Contains(errOut, "no backup at this URL") {
+		t.Errorf("got exit code %d and %q, want 0 and a hint", code, errOut)
+	}
+}
+
 func TestPutReadsStandardInput(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
