@@ -103,8 +103,11 @@ func (b *memoryBudget) shrink(t *transfer, size int64) {
 
 // add registers a transfer. The budget calls stop to end the transfer early and get its memory back. If
 // stop is nil, the transfer is not stopped before restartClock.
-func (b *memoryBudget) add(stop func()) *transfer {
-	t := &transfer{stop: stop, startedAt: time.Now(), granted: make(chan struct{}, 1)}
+func (b *memoryBudget) add(stop func()) *transfer { return b.addHolding(0, stop) }
+
+// addHolding is add for a transfer that has got some bytes from tryReserve.
+func (b *memoryBudget) addHolding(reserved int64, stop func()) *transfer {
+	t := &transfer{reserved: reserved, stop: stop, startedAt: time.Now(), granted: make(chan struct{}, 1)}
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	t.element = b.transfers.PushBack(t)

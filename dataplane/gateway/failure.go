@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"fmt"
+	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/dataplane/routing"
@@ -57,7 +58,7 @@ func (req *keyRequest) conditionProblem(a *replica.Answer) *problem {
 // verdictProblem returns the problem for an operation that got no answer.
 func (req *keyRequest) verdictProblem(o *forwarded) *problem {
 	if o.decision.Verdict == routing.Unavailable {
-		detail := req.unavailableReason(o)
+		detail := req.gateway.unavailableReason(o, req.timeout)
 		if !isRead(&o.op) {
 			detail += "; the write was not applied, and never will be"
 		}
@@ -74,11 +75,11 @@ func (req *keyRequest) verdictProblem(o *forwarded) *problem {
 }
 
 // unavailableReason says why an operation was not served.
-func (req *keyRequest) unavailableReason(o *forwarded) string {
-	name, timeout := req.partition.id.String(), req.timeout.String()
+func (g *Gateway) unavailableReason(o *forwarded, waited time.Duration) string {
+	name, timeout := o.op.Partition.String(), waited.String()
 	switch o.decision.Reason {
 	case routing.NoMap, routing.NotPlaced:
-		return req.gateway.notPlacedReason()
+		return g.notPlacedReason()
 	case routing.NoSuchPartition:
 		return "the partition map has no " + name
 	case routing.NoPrimary:
@@ -88,11 +89,11 @@ func (req *keyRequest) unavailableReason(o *forwarded) string {
 	case routing.ReplicaFailed:
 		return "the primary of " + name + " cannot read its storage"
 	case routing.Abandoned:
-		return req.gateway.abandonReason()
+		return g.abandonReason()
 	default: // the primary is reachable
 	}
-	if m := req.gateway.backend.Map(); m != nil && !isRead(&o.op) && int(req.partition.id) < len(m.Partitions) {
-		if c := &m.Partitions[req.partition.id]; len(c.Replicas) < c.MinInSync {
+	if m := g.backend.Map(); m != nil && !isRead(&o.op) && int(o.op.Partition) < len(m.Partitions) {
+		if c := &m.Partitions[o.op.Partition]; len(c.Replicas) < c.MinInSync {
 			return fmt.Sprintf("%s accepts no writes: it has %d in-sync replicas and needs %d", name, len(c.Replicas), c.MinInSync)
 		}
 	}

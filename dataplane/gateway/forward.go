@@ -308,3 +308,17 @@ func (f *forwarder) closeRequest(o *forwarded) {
 		f.gateway.backend.CloseRequest(o.op.Request)
 	}
 }
+
+// routeOf says which node got the last attempt at an operation.
+func (g *Gateway) routeOf(o *forwarded) servedRoute {
+	if o.target == g.backend.Self() {
+		return routePrimary
+	}
+	return routeForwarded
+}
+
+func (g *Gateway) countRetries(o *forwarded) {
+	if n := o.request.Attempts(); n > 1 {
+		g.metrics.retries.Add(float64(n - 1))
+	}
+}

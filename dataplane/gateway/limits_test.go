@@ -21,9 +21,9 @@ func TestLimitsAreInclusive(t *testing.T) {
 			{"timeout=0s", false},
 			{"timeout=" + (longest + 1).String(), false},
 			{"ttl=" + minTTL.String(), true},
-			{"ttl=" + maxTTL.String(), true},
+			{"ttl=" + MaxTTL.String(), true},
 			{"ttl=" + (minTTL - 1).String(), false},
-			{"ttl=" + (maxTTL + time.Millisecond).String(), false},
+			{"ttl=" + (MaxTTL + time.Millisecond).String(), false},
 			{"ttl=1001us", false},
 		} {
 			// A very short timeout is allowed, but the status may then be 503 or 504.

@@ -3,7 +3,6 @@ package gateway
 import (
 	"cmp"
 	"context"
-	"errors"
 	"net/http"
 	"strconv"
 	"strings"
@@ -106,13 +105,7 @@ func (req *listRequest) readPage() (page listing.Page, p *problem) {
 	ctx, cancel := context.WithTimeout(req.r.Context(), req.query.timeout)
 	defer cancel()
 	page, err := listing.Gather(ctx, req.gateway.backend, &req.query.Query, req.hold)
-	switch {
-	case errors.Is(err, listing.ErrNoMemory):
-		return page, overloaded
-	case err != nil:
-		return page, unavailable.with(err.Error())
-	}
-	return page, nil
+	return page, listProblem(err)
 }
 
 // hold sets how much memory is reserved for the present page.

@@ -39,7 +39,8 @@ func parseKey(r *http.Request, prefix string) (string, *problem) {
 const (
 	noTTL  time.Duration = 0 // the value does not expire
 	minTTL               = time.Millisecond
-	maxTTL               = 10 * 365 * 24 * time.Hour
+	// MaxTTL is the longest time to live: ten years.
+	MaxTTL = 10 * 365 * 24 * time.Hour
 )
 
 // query is the parsed query of a request for a key.
@@ -143,7 +144,7 @@ func parseTTL(s string) (time.Duration, error) {
 	switch {
 	case err != nil:
 		return 0, errors.New("ttl " + quoteInput(s) + " is not a duration; use one such as 500ms or 24h, or none")
-	case d < minTTL || d > maxTTL:
+	case d < minTTL || d > MaxTTL:
 		return 0, errors.New("ttl " + quoteInput(s) + " is out of range; use 1ms to 87600h")
 	case d%time.Millisecond != 0:
 		return 0, errors.New("ttl " + quoteInput(s) + " is not a whole number of milliseconds")

@@ -170,12 +170,8 @@ func (req *keyRequest) forward(f *forwarder) (*replica.Answer, *problem) {
 	req.w.expectWait(req.deadline.Sub(now) + routing.DeadlineGrace)
 	o.op.Deadline, f.trace = req.deadline, req.trace
 	f.run(ctx, now)
-	if n := o.request.Attempts(); n > 1 {
-		g.metrics.retries.Add(float64(n - 1))
-	}
-	if req.route = routeForwarded; o.target == g.backend.Self() {
-		req.route = routePrimary
-	}
+	g.countRetries(o)
+	req.route = g.routeOf(o)
 	if ctx.Err() != nil && lostRight(ctx) == nil {
 		g.metrics.disconnects.Inc()
 	}

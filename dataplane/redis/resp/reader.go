@@ -1,0 +1,227 @@
+// Package resp reads the commands and writes the replies of the Redis serialization protocol, versions 2 and 3
+// (https://redis.io/docs/latest/develop/reference/protocol-spec/). Package redis uses it. It knows no command.
+package resp
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"strconv"
+)
+
+const (
+	// The buffer of a Reader grows and shrinks between these sizes, in bytes. A line must fit into it.
+	minBuffer, maxBuffer = 4 << 10, 32 << 10
+	// maxAnnounced is the longest argument that a client may announce, in bytes, as in Redis.
+	maxAnnounced = 512 << 20
+	// A client that is not authenticated may send so many arguments of so many bytes, as in Redis.
+	untrustedArguments, untrustedBytes = 10, 16 << 10
+	// ArgumentOverhead is what an argument counts beside its bytes: the server needs memory for each key.
+	ArgumentOverhead = 256
+)
+
+// After these errors, a Reader has skipped the command, and can read the next one.
+var (
+	ErrTooLarge = errors.New("the command is too large")
+	ErrNoMemory = errors.New("no memory for the command")
+)
+
+// ProtocolError means that the input is no command. The Reader cannot go on.
+type ProtocolError string
+
+// Error implements error, with the words of Redis.
+func (e ProtocolError) Error() string { return "Protocol error: " + string(e) }
+
+// Limits limit one command.
+type Limits struct {
+	ArgumentBytes int  // limits an argument
+	CommandBytes  int  // limits all arguments together, each with ArgumentOverhead
+	IsUntrusted   bool // more than 10 arguments, or one above 16 KiB, are a ProtocolError
+}
+
+// Reader reads commands. It is not safe for concurrent use.
+type Reader struct {
+	source     io.Reader
+	reserve    func(bytes int) bool
+	buffer     []byte
+	start, end int  // these bytes of the buffer are not parsed yet
+	lastRead   int  // the last read of the source returned so many bytes
+	isInside   bool // a part of a command has been read
+}
+
+// NewReader returns a Reader. Before a command takes more memory, the Reader calls reserve with the command's new
+// size. The size grows while the bytes arrive, so a client cannot hold memory by announcing an argument.
+func NewReader(source io.Reader, reserve func(bytes int) bool) *Reader {
+	return &Reader{source: source, reserve: reserve, buffer: make([]byte, minBuffer)}
+}
+
+// IsInsideCommand reports whether a part of a command has arrived. The source may call it.
+func (r *Reader) IsInsideCommand() bool { return r.isInside || r.start < r.end }
+
+// Read returns the arguments of the next command, at least one. They belong to the caller. Read reads from the
+// source only if no whole command is in the buffer. Errors of the source are returned as they are.
+func (r *Reader) Read(l Limits) (args [][]byte, err error) {
+	for len(args) == 0 && err == nil {
+		r.isInside = false
+		var line []byte
+		if line, err = r.line(); err != nil {
+			return nil, err
+		}
+		if r.isInside = true; len(line) > 0 && line[0] == '*' {
+			args, err = r.array(line[1:], l)
+		} else {
+			args, err = r.inline(line, l)
+		}
+	}
+	r.isInside = false
+	return args, err
+}
+
+// array reads a command in the form that client libraries send.
+func (r *Reader) array(length []byte, l Limits) ([][]byte, error) {
+	count, ok := ParseInt(length)
+	switch {
+	case !ok || count > math.MaxInt32:
+		return nil, ProtocolError("invalid multibulk length")
+	case l.IsUntrusted && count > untrustedArguments:
+		return nil, ProtocolError("unauthenticated multibulk length")
+	}
+	args, total := make([][]byte, 0, max(0, min(count, 8))), 0
+	var skipped error
+	for range count {
+		size, err := r.argumentSize(l)
+		if err != nil {
+			return nil, err
+		}
+		if skipped == nil && (size > l.ArgumentBytes || total+ArgumentOverhead+size > l.CommandBytes) {
+			skipped = ErrTooLarge
+		}
+		var arg []byte
+		if skipped == nil {
+			if arg, err = r.argument(size, total+ArgumentOverhead); err != nil {
+				return nil, err
+			}
+			if args, total = append(args, arg), total+ArgumentOverhead+size; arg == nil || len(arg) < size {
+				skipped = ErrNoMemory
+			}
+		}
+		rest := size - len(arg)
+		if skipped != nil {
+			args = nil
+			r.reserve(0)
+		}
+		if err = r.endArgument(rest); err != nil {
+			return nil, err
+		}
+	}
+	return args, skipped
+}
+
+func (r *Reader) argumentSize(l Limits) (int, error) {
+	line, err := r.line()
+	if err != nil {
+		return 0, err
+	}
+	if len(line) == 0 || line[0] != '$' {
+		return 0, ProtocolError(fmt.Sprintf("expected '$', got '%.1s'", line))
+	}
+	switch size, ok := ParseInt(line[1:]); {
+	case !ok || size < 0 || size > maxAnnounced:
+		return 0, ProtocolError("invalid bulk length")
+	case l.IsUntrusted && size > untrustedBytes:
+		return 0, ProtocolError("unauthenticated bulk length")
+	default:
+		return int(size), nil
+	}
+}
+
+// argument reads an argument of a command that holds some bytes already. If memory is refused, argument returns the
+// part that it has read, or nil.
+func (r *Reader) argument(size, held int) (arg []byte, err error) {
+	for arg == nil || len(arg) < size {
+		if len(arg) == cap(arg) {
+			room := min(size, max(4*len(arg), 16<<10))
+			if !r.reserve(held + room) {
+				return arg, nil
+			}
+			arg = append(make([]byte, 0, room), arg...)
+		}
+		free, n := arg[len(arg):cap(arg)], 0
+		switch {
+		case r.start < r.end || len(free) == 0:
+			n = copy(free, r.buffer[r.start:r.end])
+			r.start += n
+		case len(free) >= maxBuffer:
+			n, err = r.source.Read(free)
+		default:
+			err = r.fill()
+		}
+		if arg = arg[:len(arg)+n]; err != nil && n == 0 {
+			return nil, err
+		}
+	}
+	return arg, nil
+}
+
+// endArgument skips the rest of an argument, and reads the end of its line.
+func (r *Reader) endArgument(rest int) error {
+	for {
+		n := min(rest, r.end-r.start)
+		if r.start, rest = r.start+n, rest-n; r.end-r.start >= 2 {
+			break
+		}
+		if err := r.fill(); err != nil {
+			return err
+		}
+	}
+	if r.start += 2; r.buffer[r.start-2] != '\r' || r.buffer[r.start-1] != '\n' {
+		return ProtocolError("an argument is longer than its length says")
+	}
+	return nil
+}
+
+// line returns the next line without its end. The result is valid until the next read.
+func (r *Reader) line() ([]byte, error) {
+	for searched := 0; ; {
+		unread := r.buffer[r.start:r.end]
+		if n := bytes.IndexByte(unread[searched:], '\n'); n >= 0 {
+			r.start += searched + n + 1
+			return bytes.TrimSuffix(unread[:searched+n], []byte{'\r'}), nil
+		}
+		if searched = len(unread); searched == maxBuffer {
+			return nil, ProtocolError("too big inline request")
+		}
+		if err := r.fill(); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// fill reads from the source once. The buffer follows the size of the client's pipelines.
+func (r *Reader) fill() error {
+	unread := r.buffer[r.start:r.end]
+	switch size := len(r.buffer); {
+	case r.end == size && size < maxBuffer:
+		r.buffer = make([]byte, 2*size)
+	case size > minBuffer && max(r.lastRead, len(unread)) < size/8:
+		r.buffer = make([]byte, size/2)
+	}
+	r.start, r.end = 0, copy(r.buffer, unread)
+	n, err := r.source.Read(r.buffer[r.end:])
+	if r.end, r.lastRead = r.end+n, n; n > 0 {
+		return nil // the next read returns the error again
+	}
+	return err
+}
+
+// ParseInt parses a decimal number of 64 bits as Redis does: without a plus sign, spaces or leading zeros.
+func ParseInt(b []byte) (n int64, ok bool) {
+	digits := bytes.TrimPrefix(b, []byte{'-'})
+	if len(digits) == 0 || len(b) > 20 || digits[0] == '+' || digits[0] == '0' && len(b) > 1 {
+		return 0, false
+	}
+	n, err := strconv.ParseInt(string(b), 10, 64)
+	return n, err == nil
+}

@@ -1,0 +1,131 @@
+package resp
+
+import "strconv"
+
+// Version is a version of the protocol: 2 or 3.
+type Version int
+
+// Reply is a reply in either version of the protocol. The zero value is Null.
+type Reply struct {
+	kind    kind
+	integer int64
+	text    string
+	bytes   []byte
+	// Items are the elements of an array or a set, or the names and values of a map in turn.
+	Items []Reply
+}
+
+type kind uint8
+
+const (
+	kindNull kind = iota
+	kindNullArray
+	kindStatus
+	kindError
+	kindInteger
+	kindBulk
+	kindVerbatim
+	kindArray
+	kindSet
+	kindMap
+)
+
+// These replies have no arguments. Null stands for a missing value, and NullArray for a transaction that has not run.
+var (
+	OK        = Status("OK")
+	Null      = Reply{}
+	NullArray = Reply{kind: kindNullArray}
+)
+
+// Status returns a simple string.
+func Status(text string) Reply { return Reply{kind: kindStatus, text: text} }
+
+// Error returns an error. Clients decide by the first word of the text.
+func Error(text string) Reply { return Reply{kind: kindError, text: text} }
+
+// Int returns an integer.
+func Int[T int | int64](n T) Reply { return Reply{kind: kindInteger, integer: int64(n)} }
+
+// Bool returns the integer 1 or 0.
+func Bool(b bool) Reply {
+	if b {
+		return Int(1)
+	}
+	return Int(0)
+}
+
+// Bytes returns a bulk string. The reply keeps b.
+func Bytes(b []byte) Reply { return Reply{kind: kindBulk, bytes: b} }
+
+// Text returns a bulk string.
+func Text(text string) Reply { return Reply{kind: kindBulk, text: text} }
+
+// Verbatim returns a text that redis-cli prints without quotes.
+func Verbatim(text string) Reply { return Reply{kind: kindVerbatim, text: text} }
+
+// Array returns an array.
+func Array(items ...Reply) Reply { return Reply{kind: kindArray, Items: items} }
+
+// Set returns a set. Version 2 has an array for it.
+func Set(items ...Reply) Reply { return Reply{kind: kindSet, Items: items} }
+
+// Map returns a map of names and values in turn. Version 2 has an array for it.
+func Map(items ...Reply) Reply { return Reply{kind: kindMap, Items: items} }
+
+// IsError reports whether the reply is an error.
+func (r *Reply) IsError() bool { return r.kind == kindError }
+
+// Size returns at least the length of the reply's encoding, in bytes.
+func (r *Reply) Size() int {
+	size := 32 + len(r.text) + len(r.bytes)
+	for i := range r.Items {
+		size += r.Items[i].Size()
+	}
+	return size
+}
+
+// Append appends the encoding of the reply.
+func (r *Reply) Append(out []byte, v Version) []byte {
+	switch {
+	case r.kind <= kindNullArray && v == 3:
+		return append(out, "_\r\n"...)
+	case r.kind == kindNull:
+		return append(out, "$-1\r\n"...)
+	case r.kind == kindNullArray:
+		return append(out, "*-1\r\n"...)
+	case r.kind == kindStatus:
+		return appendLine(append(out, '+'), r.text)
+	case r.kind == kindError:
+		return appendLine(append(out, '-'), r.text)
+	case r.kind == kindInteger:
+		return appendNumber(out, ':', r.integer)
+	case r.kind == kindVerbatim && v == 3:
+		out = append(appendNumber(out, '=', int64(4+len(r.text))), "txt:"...)
+		return append(append(out, r.text...), "\r\n"...)
+	case r.kind == kindBulk, r.kind == kindVerbatim:
+		out = appendNumber(out, '$', int64(len(r.text)+len(r.bytes)))
+		return append(append(append(out, r.text...), r.bytes...), "\r\n"...)
+	case r.kind == kindMap && v == 3:
+		out = appendNumber(out, '%', int64(len(r.Items)/2))
+	case r.kind == kindSet && v == 3:
+		out = appendNumber(out, '~', int64(len(r.Items)))
+	default:
+		out = appendNumber(out, '*', int64(len(r.Items)))
+	}
+	for i := range r.Items {
+		out = r.Items[i].Append(out, v)
+	}
+	return out
+}
+
+func appendNumber(out []byte, prefix byte, n int64) []byte {
+	return append(strconv.AppendInt(append(out, prefix), n, 10), "\r\n"...)
+}
+
+// appendLine replaces control characters. An error may quote a client's input, which must not forge another reply.
+func appendLine(out []byte, text string) []byte {
+	for i := range len(text) {
+		out = append(out, max(text[i], ' '))
+	}
+	return append(out, "\r\n"...)
+}

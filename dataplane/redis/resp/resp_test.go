@@ -1,0 +1,107 @@
+package resp
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"testing"
+	"testing/iotest"
+)
+
+var roomy = Limits{ArgumentBytes: 100 << 10, CommandBytes: 150 << 10}
+
+func encode(args ...string) string {
+	items := make([]Reply, len(args))
+	for i := range args {
+		items[i] = Text(args[i])
+	}
+	command := Array(items...)
+	return string(command.Append(nil, 2))
+}
+
+// readAll returns a line for each command and each error. memory limits what a command may reserve.
+func readAll(t *testing.T, source io.Reader, l Limits, memory int) (lines []string) {
+	t.Helper()
+	reserved := 0
+	r := NewReader(source, func(n int) bool { reserved = n; return n <= memory })
+	for {
+		args, err := r.Read(l)
+		switch size := len(bytes.Join(args, nil)) + ArgumentOverhead*len(args); {
+		case err == nil && (len(args) == 0 || size != reserved || size > l.CommandBytes || len(r.buffer) > maxBuffer):
+			t.Fatalf("%d arguments take %d bytes, with %d reserved, and a buffer of %d", len(args), size, reserved, len(r.buffer))
+		case err == nil:
+			lines = append(lines, fmt.Sprintf("%q", args))
+		case errors.Is(err, io.EOF):
+			return lines
+		case errors.Is(err, ErrTooLarge), errors.Is(err, ErrNoMemory):
+			lines = append(lines, err.Error())
+		default:
+			return append(lines, err.Error())
+		}
+	}
+}
+
+func TestRead(t *testing.T) {
+	t.Parallel()
+	const ping = `["PING"]`
+	large, untrusted := strings.Repeat("x", 90<<10), Limits{ArgumentBytes: 1 << 20, CommandBytes: 1 << 20, IsUntrusted: true}
+	for _, c := range []struct {
+		name, input string
+		limits      Limits
+		memory      int
+		want        []string
+	}{
+		{"pipeline", encode("SET", "a\r\n", "") + "*0\r\n*-1\r\n\r\n" + encode("PING"), roomy, 1 << 20, []string{`["SET" "a\r\n" ""]`, ping}},
+		{"inline", "set  \"a b\\x41\\n\" 'c\\'d\\n' \"\"\nPING\r\n", roomy, 1 << 20, []string{`["set" "a bA\n" "c'd\\n" ""]`, ping}},
+		{"large", encode(large) + "PING\n", roomy, 1 << 20, []string{`["` + large + `"]`, ping}},
+		{"large argument", encode("SET", large+large, "x") + "PING\n", roomy, 1 << 20, []string{ErrTooLarge.Error(), ping}},
+		{"large command", encode(large, large) + "PING\n", roomy, 1 << 20, []string{ErrTooLarge.Error(), ping}},
+		{"no memory in an argument", encode(large, "x") + "PING\n", roomy, 70 << 10, []string{ErrNoMemory.Error(), ping}},
+		{"no memory for an empty argument", encode("a", "") + "PING\n", roomy, 300, []string{ErrNoMemory.Error(), ping}},
+		{"announced only", "*1\r\n$90000\r\nx", roomy, 17 << 10, nil},
+		{"quotes", "set \"a\"b\n", roomy, 1 << 20, []string{"Protocol error: unbalanced quotes in request"}},
+		{"long line", large, roomy, 1 << 20, []string{"Protocol error: too big inline request"}},
+		{"count", "*3000000000\r\n", roomy, 1 << 20, []string{"Protocol error: invalid multibulk length"}},
+		{"length", "*1\r\n$-1\r\n", roomy, 1 << 20, []string{"Protocol error: invalid bulk length"}},
+		{"type", "*1\r\nfoo\r\n", roomy, 1 << 20, []string{"Protocol error: expected '$', got 'f'"}},
+		{"wrong length", "*1\r\n$1\r\nab\r\n", roomy, 1 << 20, []string{"Protocol error: an argument is longer than its length says"}},
+		{"untrusted count", "*11\r\n", untrusted, 1 << 20, []string{"Protocol error: unauthenticated multibulk length"}},
+		{"untrusted length", "*1\r\n$16385\r\n", untrusted, 1 << 20, []string{"Protocol error: unauthenticated bulk length"}},
+	} {
+		for _, source := range []io.Reader{strings.NewReader(c.input), iotest.OneByteReader(strings.NewReader(c.input)), iotest.DataErrReader(strings.NewReader(c.input))} {
+			if got := readAll(t, source, c.limits, c.memory); !slices.Equal(got, c.want) {
+				t.Errorf("%s, %T: got %.200q, want %.200q", c.name, source, got, c.want)
+			}
+		}
+	}
+}
+
+func TestReplies(t *testing.T) {
+	t.Parallel()
+	r := Map(Text("a"), Set(Int(-1), Null, NullArray), Bytes(nil), Array(OK, Error("ERR a\r\n+OK"), Verbatim("v")))
+	for version, want := range map[Version]string{
+		2: "*4|$1|a|*3|:-1|$-1|*-1|$0||*3|+OK|-ERR a  +OK|$1|v|",
+		3: "%2|$1|a|~3|:-1|_|_|$0||*3|+OK|-ERR a  +OK|=5|txt:v|",
+	} {
+		got := r.Append(nil, version)
+		if text := strings.ReplaceAll(string(got), "\r\n", "|"); text != want || len(got) > r.Size() {
+			t.Errorf("version %d: got %s with a size of %d, want %s", version, text, r.Size(), want)
+		}
+	}
+}
+
+// The commands do not depend on how the bytes arrive, and each byte of them is reserved.
+func FuzzRead(f *testing.F) {
+	f.Add(encode("SET", "key", "value")+"get 'a b' \"\\x00\"\n", false)
+	f.Add(encode("SET", strings.Repeat("x", 100))+"*2\r\n$536870912\r\n", true)
+	f.Fuzz(func(t *testing.T, input string, isUntrusted bool) {
+		l := Limits{ArgumentBytes: 64, CommandBytes: 2000, IsUntrusted: isUntrusted}
+		whole, bytewise := readAll(t, strings.NewReader(input), l, 1500), readAll(t, iotest.OneByteReader(strings.NewReader(input)), l, 1500)
+		if !slices.Equal(whole, bytewise) {
+			t.Fatalf("at once: %q; byte by byte: %q", whole, bytewise)
+		}
+	})
+}

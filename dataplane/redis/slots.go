@@ -1,0 +1,150 @@
+package redis
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"net"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// mapSpreadTime is how long a new map may take to reach the other nodes.
+const mapSpreadTime = 50 * time.Millisecond
+
+// endpoint is a node to which the clients of a cluster can connect.
+type endpoint struct {
+	node   partition.NodeID
+	id     string // has 40 hexadecimal digits, as clients expect
+	host   string
+	port   int
+	isSelf bool
+	ranges [][2]int // has the first and the last slot of each range
+}
+
+// addr returns the address as Redis writes it: without brackets, also for IPv6.
+func (e *endpoint) addr() string { return e.host + ":" + strconv.Itoa(e.port) }
+
+func nodeName(m *partition.Map, node partition.NodeID) string {
+	sum := sha256.Sum256([]byte(m.ClusterID + "/" + string(node)))
+	return hex.EncodeToString(sum[:20])
+}
+
+// endpointOf returns nil if a node has no cluster port, or if this node cannot reach it.
+func (s *Server) endpointOf(m *partition.Map, id partition.NodeID) *endpoint {
+	node, ok := m.Node(id)
+	if !ok || s.backend.NodeState(id) != "live" {
+		return nil
+	}
+	host, portText, _ := net.SplitHostPort(node.Services[ClusterService]) // after an error, the port is empty
+	port, err := strconv.Atoi(portText)
+	if err != nil {
+		return nil
+	}
+	return &endpoint{node: id, id: nodeName(m, id), host: host, port: port, isSelf: id == s.backend.Self()}
+}
+
+// slotTable says which node the clients of a cluster should ask for each slot.
+type slotTable struct {
+	endpoints []*endpoint
+	owners    []*endpoint // has an element for each partition, or none if there are no endpoints
+}
+
+// slotTable names the primary of each partition. If that is down, it names another replica, or else any node.
+func (s *Server) slotTable(m *partition.Map) (t slotTable) {
+	byNode := map[partition.NodeID]*endpoint{}
+	for i := range m.Nodes {
+		if e := s.endpointOf(m, m.Nodes[i].ID); e != nil {
+			byNode[e.node], t.endpoints = e, append(t.endpoints, e)
+		}
+	}
+	for id := 0; len(t.endpoints) > 0 && id < len(m.Partitions); id++ {
+		c := &m.Partitions[id]
+		e := byNode[c.Primary]
+		for i := 0; e == nil && i < len(c.Replicas); i++ {
+			e = byNode[c.Replicas[i].Node]
+		}
+		if e == nil {
+			e = t.endpoints[id%len(t.endpoints)]
+		}
+		width := partition.Slots / len(m.Partitions)
+		if id == 0 || t.owners[id-1] != e {
+			e.ranges = append(e.ranges, [2]int{id * width, 0})
+		}
+		e.ranges[len(e.ranges)-1][1], t.owners = (id+1)*width-1, append(t.owners, e)
+	}
+	return t
+}
+
+func (t *slotTable) isOwn(id partition.ID) bool {
+	return int(id) < len(t.owners) && t.owners[id].isSelf
+}
+
+// configurationOf returns the configuration of a slot's partition, in a map that has partitions.
+func configurationOf(m *partition.Map, slot int) *partition.Configuration {
+	return &m.Partitions[slot*len(m.Partitions)/partition.Slots]
+}
+
+func moved(slot int, addr string) replyError {
+	return replyError("MOVED " + strconv.Itoa(slot) + " " + addr)
+}
+
+// redirect returns MOVED if another node is the primary of a slot. If that node is down, this one forwards.
+func (s *Server) redirect(slot int) error {
+	for hasWaited := false; ; hasWaited = true {
+		m := s.backend.Map()
+		if m == nil || !m.Placed() || configurationOf(m, slot).Primary == s.backend.Self() {
+			return nil
+		}
+		primary := s.endpointOf(m, configurationOf(m, slot).Primary)
+		if primary == nil {
+			return nil
+		}
+		// A primary without this map would send the client back, and clients give up after a few redirections.
+		left := mapSpreadTime - s.newestMap.age(m.Version)
+		if left <= 0 || hasWaited {
+			return moved(slot, primary.addr())
+		}
+		wait(s.ctx, left)
+	}
+}
+
+// otherAddr returns the address of another live node for a slot, or "". It prefers the slot's primary, and then
+// other primaries: a node that is stuck, or about to stop, may look live, but soon is primary of nothing.
+func (s *Server) otherAddr(slot int) string {
+	m := s.backend.Map()
+	if m == nil || !m.Placed() {
+		return ""
+	}
+	for i := range len(m.Partitions) + len(m.Nodes) {
+		id := m.Partitions[(int(configurationOf(m, slot).ID)+i)%len(m.Partitions)].Primary
+		if i >= len(m.Partitions) {
+			id = m.Nodes[i-len(m.Partitions)].ID
+		}
+		if id == s.backend.Self() {
+			continue
+		}
+		if e := s.endpointOf(m, id); e != nil {
+			return e.addr()
+		}
+	}
+	return ""
+}
+
+// mapAge knows when the server has first seen the newest map. It is safe for concurrent use.
+type mapAge struct {
+	mu      sync.Mutex
+	version uint64
+	seenAt  time.Time
+}
+
+func (a *mapAge) age(version uint64) time.Duration {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if version > a.version {
+		a.version, a.seenAt = version, time.Now()
+	}
+	return time.Since(a.seenAt)
+}
