@@ -428,6 +428,25 @@ linters:
             - github.com/holdfast-io/holdfast/partition
             - github.com/holdfast-io/holdfast/transport/memnet
             - github.com/holdfast-io/holdfast/dataplane/client$
+        redis:
+          list-mode: lax
+          files: ["**/dataplane/redis/*.go", "!$test"]
+          deny: *project
+          allow:
+            - github.com/holdfast-io/holdfast/partition$
+            - github.com/holdfast-io/holdfast/transport/access$
+            - github.com/holdfast-io/holdfast/transport/httpaccess$
+            - github.com/holdfast-io/holdfast/transport/httpguard$
+            - github.com/holdfast-io/holdfast/dataplane/entry$
+            - github.com/holdfast-io/holdfast/dataplane/gateway$
+            - github.com/holdfast-io/holdfast/dataplane/listing$
+            - github.com/holdfast-io/holdfast/dataplane/redis/resp$
+            - github.com/holdfast-io/holdfast/dataplane/replica$
+            - github.com/holdfast-io/holdfast/dataplane/transaction$
+        resp:
+          list-mode: lax
+          files: ["**/dataplane/redis/resp/*.go", "!$test"]
+          deny: *project
         dataplane:
           list-mode: lax
           files: ["**/dataplane/*.go", "!$test"]
