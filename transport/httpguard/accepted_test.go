@@ -1,0 +1,131 @@
+package httpguard
+
+import (
+	"crypto/tls"
+	"io"
+	"log/slog"
+	"net"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/holdfast-io/holdfast/transport/certs"
+	"github.com/holdfast-io/holdfast/transport/certs/authority"
+	"github.com/holdfast-io/holdfast/transport/memnet"
+)
+
+func noError(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func listenAt(t *testing.T, network *memnet.Network, addr string) net.Listener {
+	t.Helper()
+	l, err := network.Host("server").Listen(addr)
+	noError(t, err)
+	return l
+}
+
+func dialFrom(t *testing.T, network *memnet.Network, from string, l net.Listener) net.Conn {
+	t.Helper()
+	c, err := network.Host(from).Dial(t.Context(), l.Addr().String())
+	noError(t, err)
+	t.Cleanup(func() { c.Close() })
+	return c
+}
+
+func acceptFrom(t *testing.T, l net.Listener) net.Conn {
+	t.Helper()
+	c, err := l.Accept()
+	noError(t, err)
+	t.Cleanup(func() { c.Close() })
+	return c
+}
+
+func TestPortsShareSlotsButNotPauses(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		var paused atomic.Int64
+		network, steady, refused := memnet.New(), steadyClock(), 0
+		first := NewListener(listenAt(t, network, "server:80"), 2, func() time.Duration { return steady() + time.Duration(paused.Load()) }, slog.New(slog.DiscardHandler))
+		defer first.Close()
+		first.OnRefused = func() { refused++ }
+		second := first.Share(listenAt(t, network, "server:6379"), "Redis", time.Second/2)
+		defer second.Close()
+		connect := func(from string, l net.Listener) net.Conn {
+			dialFrom(t, network, from, l)
+			return acceptFrom(t, l)
+		}
+		patient, impatient := ConnOf(connect("a", first)), ConnOf(connect("b", second))
+		if patient.IsSpare() || impatient.IsSpare() || !ConnOf(connect("c", first)).IsSpare() || !ConnOf(connect("d", second)).IsSpare() {
+			t.Error("want a slot for the first two connections only")
+		}
+		if first.Open() != 2 || refused != 2 {
+			t.Errorf("got %d open and %d refused connections, want 2 and 2", first.Open(), refused)
+		}
+		<-time.After(time.Minute)
+		if impatient.WasPaused() {
+			t.Error("an idle process counts as paused")
+		}
+		paused.Add(int64(time.Second / 2))
+		if patient.WasPaused() || !impatient.WasPaused() {
+			t.Errorf("got paused: %v and %v, want only the second port", patient.WasPaused(), impatient.WasPaused())
+		}
+	})
+}
+
+type revokedAll struct{}
+
+func (revokedAll) Revoked(*certs.Peer) bool { return true }
+
+func TestCertificatesAtPortWithoutHTTP(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		a, err := authority.New("shop", 24*time.Hour)
+		noError(t, err)
+		serverDir, clientDir, log := t.TempDir(), t.TempDir(), slog.New(slog.DiscardHandler)
+		write := func(dir string, role certs.Role, name string) {
+			_, err := a.Write(dir, certs.Identity{Cluster: "shop", Role: role, Name: name}, nil, time.Hour, true)
+			noError(t, err)
+		}
+		write(serverDir, certs.Node, "n1")
+		write(clientDir, certs.Client, "ci")
+		store, err := certs.Open(certs.Config{Dir: serverDir, Cluster: "shop", Role: certs.Node})
+		noError(t, err)
+		defer store.Close()
+		own, err := tls.LoadX509KeyPair(clientDir+"/"+certs.ClientFile, clientDir+"/"+certs.ClientKeyFile)
+		noError(t, err)
+		network := memnet.New()
+		l := Secure(NewSlots(10, steadyClock(), log).Share(listenAt(t, network, "server:6379"), "Redis", time.Second),
+			SecureOptions{Certificates: store, Timeout: time.Minute, PlainReply: []byte("-ERR TLS\r\n"), Logger: log})
+		defer l.Close()
+
+		plain := dialFrom(t, network, "a", l)
+		_, _ = io.WriteString(plain, "PING\r\n")
+		if got, _ := io.ReadAll(plain); string(got) != "-ERR TLS\r\n" {
+			t.Errorf("without TLS: got %q", got)
+		}
+		client := tls.Client(dialFrom(t, network, "a", l), &tls.Config{InsecureSkipVerify: true, Certificates: []tls.Certificate{own}, NextProtos: []string{"h2"}})
+		noError(t, client.Handshake())
+		c := ConnOf(acceptFrom(t, l))
+		if got := client.ConnectionState().NegotiatedProtocol; got != "" || c.Certificate().Subject != "client/ci" || c.Err() != nil {
+			t.Errorf("got protocol %q, %+v, %v, want none and a valid certificate", got, c.Certificate(), c.Err())
+		}
+
+		var isOutdated atomic.Bool
+		c.OnOutdated(func() { isOutdated.Store(true) })
+		write(serverDir, certs.Node, "n1")
+		noError(t, store.Reload())
+		if <-time.After(10 * time.Second); !isOutdated.Load() {
+			t.Error("an idle connection does not learn of the server's new certificate")
+		}
+		store.SetRevocations(revokedAll{})
+		noError(t, client.SetReadDeadline(time.Now().Add(2*time.Second)))
+		if _, err := io.ReadAll(client); err != nil || c.Err() == nil {
+			t.Errorf("after the revocation: got %v at the client and %v at the server, want the end and a reason", err, c.Err())
+		}
+	})
+}
