@@ -18,7 +18,7 @@ COPY --from=build --chown=65532:65532 /src/bin/data /data
 ENV PATH=/bin
 USER 65532:65532
 WORKDIR /data
-EXPOSE 7070 7071 7080 7081
+EXPOSE 6379 16379 7070 7071 7080 7081
 # The check asks HOLDFAST_SERVER, by default a node at 127.0.0.1:7070. It depends on no other server.
 HEALTHCHECK --interval=5s --timeout=5s --start-period=5m CMD ["holdfast", "wait-ready", "--for=startup", "--timeout=2s"]
 ENTRYPOINT ["holdfast"]

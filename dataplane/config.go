@@ -25,6 +25,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/clock"
 	"github.com/holdfast-io/holdfast/dataplane/gateway"
 	"github.com/holdfast-io/holdfast/dataplane/peer"
+	"github.com/holdfast-io/holdfast/dataplane/redis"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport"
@@ -66,6 +67,13 @@ type Config struct {
 	HTTPAddr, PeerAddr string
 	// The advertised addresses are those that others connect to. Default: HTTPAddr and PeerAddr.
 	AdvertiseHTTPAddr, AdvertisePeerAddr string
+	// RedisAddr is the address to listen on for Redis clients. "" means that the node has no Redis ports.
+	RedisAddr string
+	// RedisClusterAddr is the same for clients of Redis Cluster. Default: RedisAddr, with a port 10000 higher unless that is 0.
+	RedisClusterAddr string
+	// AdvertiseRedisClusterAddr is the address that those clients connect to. Default: RedisClusterAddr. If that
+	// listens on every address, the default has the host of the advertised HTTP address.
+	AdvertiseRedisClusterAddr string
 	// Coordinators are peer addresses of coordinators. The node learns the other addresses from any
 	// coordinator that answers.
 	Coordinators []string
@@ -122,6 +130,8 @@ type Config struct {
 	Authorization httpaccess.Settings
 	// Limits limit the requests of HTTP clients.
 	Limits gateway.Limits
+	// Redis has the further limits of Redis clients.
+	Redis redis.Limits
 	// Executors is the number of goroutines that drive replicas, at most replica.Shards. Default: one
 	// for two processors, at most 4.
 	Executors int
@@ -138,7 +148,7 @@ type Config struct {
 	Insecure     bool
 	// Network makes the connections between processes. Default: transport.TCP.
 	Network transport.Network
-	// ListenHTTP opens HTTPAddr. Default: over TCP. Tests use a network in memory.
+	// ListenHTTP opens HTTPAddr and the Redis addresses. Default: over TCP. Tests use a network in memory.
 	ListenHTTP func(addr string) (net.Listener, error)
 	// DialHTTP connects to the HTTP addresses of other servers. Default: over TCP.
 	DialHTTP func(ctx context.Context, network, addr string) (net.Conn, error)
@@ -172,6 +182,7 @@ func (c Config) WithDefaults() Config {
 	setDefault(&c.DiskHeadroom, DefaultDiskHeadroom)
 	setDefault(&c.QuarantineLimit, DefaultQuarantineLimit)
 	c.Limits = c.Limits.WithDefaults()
+	c.setRedisDefaults()
 	// Fewer executors handle larger batches. The rest of the node needs several times the processor
 	// time of the executors.
 	setDefault(&c.Executors, min(max(runtime.GOMAXPROCS(0)/2, 1), maxDefaultExecutors))
@@ -223,7 +234,7 @@ func (c Config) Validate() error {
 	faults = append(faults,
 		checkAdvertised("http-addr", c.HTTPAddr, "advertise-http-addr", c.AdvertiseHTTPAddr),
 		checkAdvertised("peer-addr", c.PeerAddr, "advertise-peer-addr", c.AdvertisePeerAddr))
-	faults = append(faults, c.checkSecurity(), c.Backup.Validate())
+	faults = append(faults, c.checkRedis(), c.Redis.Validate(), c.checkSecurity(), c.Backup.Validate())
 	fault(c.MemtableSize < 0, "memtable-size: %d is negative", c.MemtableSize)
 	fault(c.LogRetention < 0, "log-retention: %d is negative", c.LogRetention)
 	fault(c.ExpiryRate < 0, "expiry-rate: %d is negative", c.ExpiryRate)
@@ -253,7 +264,7 @@ func (c *Config) checkSecurity() error {
 			return fmt.Errorf("certs-dir: %w", err)
 		}
 	}
-	exposed := []string{c.HTTPAddr, c.AdvertiseHTTPAddr}
+	exposed := []string{c.HTTPAddr, c.AdvertiseHTTPAddr, c.RedisAddr, c.RedisClusterAddr, c.AdvertiseRedisClusterAddr}
 	if transport.ReachesOtherMachines(c.Network) {
 		exposed = append(exposed, c.PeerAddr, c.AdvertisePeerAddr)
 	}

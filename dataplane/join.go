@@ -35,7 +35,7 @@ func (n *DataNode) join(ctx context.Context, join joinFunc) error {
 	config := mapclient.Config{
 		NodeID: n.cfg.NodeID, Coordinators: n.cfg.Coordinators, Application: n.cfg.Application, Zone: n.cfg.Zone,
 		CoordinatorsFile: filepath.Join(n.cfg.DataDir, "coordinators.json"),
-		HTTPAddr:         httpAddr, PeerAddr: peerAddr, AnswersAddressChecks: true,
+		HTTPAddr:         httpAddr, PeerAddr: peerAddr, Services: n.redis.services(), AnswersAddressChecks: true,
 		Store: identity.StoreID, Incarnation: identity.Incarnation,
 		AcceptedIncarnation: identity.Accepted, AcceptedMapVersion: identity.AcceptedMapVersion, LaterIncarnations: identity.LaterIncarnations,
 		OnAccepted: n.storage.AcceptIncarnation, ClusterID: identity.ClusterID, Settings: identity.Settings, StoredLevel: n.storage.Level,

@@ -49,6 +49,7 @@ type DataNode struct {
 	captures      *capture.Server // answers the requests of backups
 	gateway       *gateway.Gateway
 	http          net.Listener
+	redis         redisPorts
 	httpClient    *httprelay.Client // calls the HTTP ports of other servers
 
 	// startReplicas sets these fields before ready. They do not change afterwards.
@@ -142,6 +143,7 @@ func start(ctx context.Context, c Config, join joinFunc) (*DataNode, error) {
 		n.openStorage,
 		n.listen, // the node listens before it joins, because it registers its actual ports
 		n.serveHTTP,
+		n.serveRedis,
 		func(ctx context.Context) error { return n.join(ctx, join) },
 		n.startReplicas,
 	} {

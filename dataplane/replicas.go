@@ -59,6 +59,7 @@ func (n *DataNode) startReplicas(context.Context) error {
 	advertised, _ := advertisedAddr(n.cfg.HTTPAddr, n.cfg.AdvertiseHTTPAddr, n.HTTPAddr()) // join has checked the addresses
 	n.cfg.Logger.Info("node started", slog.String("node", string(n.cfg.NodeID)),
 		slog.String("addr", n.HTTPAddr()), slog.String("peer_addr", n.PeerAddr()), slog.String("console", console.URL(advertised, n.cfg.Certificates != nil)))
+	n.logRedis()
 	close(n.started)
 	return nil
 }

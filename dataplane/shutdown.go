@@ -51,7 +51,7 @@ func (n *DataNode) Withdraw(ctx context.Context, delay time.Duration) {
 //  1. The replicas end all read grants, as primaries and as secondaries.
 //  2. The coordinators make other replicas primary, and remove this node's replicas from the in-sync
 //     sets, in one change (L4). The node forwards requests that still arrive.
-//  3. The gateway accepts no more connections, and waits for the requests in progress.
+//  3. The gateway and the Redis ports accept no more connections, and wait for the requests in progress.
 //
 // Leave returns early if ctx ends, and at once if the node is fenced. Call Close afterwards. The
 // node may start again at any time.
@@ -81,7 +81,9 @@ func (n *DataNode) Leave(ctx context.Context) {
 	case <-ctx.Done():
 	case <-n.Done():
 	}
-	if err := n.gateway.Shutdown(ctx); err != nil {
+	redisEnded := make(chan error, 1)
+	go func() { redisEnded <- n.redis.shutdown(ctx) }()
+	if err := errors.Join(n.gateway.Shutdown(ctx), <-redisEnded); err != nil {
 		n.cfg.Logger.Warn("requests still in progress at the end of the shutdown; closing the node", slog.String("node", string(n.cfg.NodeID)), slog.Any("err", err))
 	}
 }
@@ -167,6 +169,9 @@ func (n *DataNode) close() error {
 		n.cfg.Logger.Info("node closing", slog.String("node", string(n.cfg.NodeID)))
 	}
 	n.leaving.begun.Store(true) // /readyz fails from now on, but the gateway still serves requests
+	if n.redis.server != nil {
+		n.redis.server.Close()
+	}
 	if n.gateway != nil {
 		note("gateway", n.gateway.Close())
 	}

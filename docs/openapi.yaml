@@ -2367,7 +2367,7 @@ components:
         membership: { $ref: "#/components/schemas/Membership" }
         weight: { type: integer, description: The node's share of the replicas. }
         highest_level: { type: integer, description: The highest level that the node's program knows. }
-        services: { type: object, additionalProperties: { type: string }, description: Addresses of your own servers. }
+        services: { type: object, additionalProperties: { type: string }, description: "Addresses of your own servers. A data node with Redis ports has `redis-cluster`." }
         metadata: { type: object, additionalProperties: { type: string }, description: Metadata of your own servers. }
         corrupt_replicas: { type: array, items: { $ref: "#/components/schemas/PartitionID" } }
         disk_free: { type: integer, format: int64, description: Free disk space in bytes. }

@@ -57,7 +57,7 @@ type Node struct {
 	Zone              string        `json:"zone"`
 	HTTPAddr          string        `json:"http_addr"`
 	PeerAddr          string        `json:"peer_addr"`
-	// Services are the addresses that a library user's server registered, by name.
+	// Services are the addresses that the server registered, by name. A data node may have "redis-cluster".
 	Services map[string]string `json:"services,omitempty"`
 	// Metadata describes the node to other programs, for example its version and role. It is no
 	// part of the node's identity. MetadataRevision counts its changes in this incarnation.

@@ -83,6 +83,7 @@ var groups = kong.ExplicitGroups([]kong.Group{
 	{Key: "other", Title: "Other:"},
 
 	{Key: "addresses", Title: "Addresses:"},
+	{Key: "redis", Title: "Redis clients:", Description: "Give all nodes --redis-addr, or none."},
 	{Key: "cluster", Title: "Cluster settings:", Description: "They count only when the cluster is created. Later, holdfast settings set changes the replication factor, min-in-sync and expect-nodes. A coordinator with another value of the others refuses to start."},
 	{Key: "failures", Title: "Failures:"},
 	{Key: "memory", Title: "Memory:", Description: "A node lowers the defaults to fit the memory limit of its cgroup."},

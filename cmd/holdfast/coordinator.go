@@ -53,7 +53,7 @@ func (c *coordinatorCommand) Run(ctx context.Context, t *terminal) error {
 	log, closeLog := c.open(t, func(l *commandLine) logFlags { return l.Coordinator.logFlags })
 	defer closeLog()
 	config := c.config(log)
-	certificates, closeCertificates, err := c.openCertificates(certs.Coordinator, c.ID, cmp.Or(c.AdvertiseHTTPAddr, c.HTTPAddr), log, config.Registerer)
+	certificates, closeCertificates, err := c.openCertificates(certs.Coordinator, c.ID, log, config.Registerer, cmp.Or(c.AdvertiseHTTPAddr, c.HTTPAddr))
 	if err != nil {
 		return err
 	}

@@ -6,9 +6,11 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"os"
 	"os/signal"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"time"
 
@@ -22,11 +24,12 @@ import (
 )
 
 type devCommand struct {
-	Nodes    int        `placeholder:"N" default:"3" limit:"at least 1" help:"Number of data nodes."`
-	DataDir  directory  `placeholder:"DIR" computed:"a temporary directory, which is deleted at the end" help:"Directory for the data. The next start continues the cluster in it."`
-	Secure   bool       `help:"Use TLS, with new certificates for all servers and for a client."`
-	Port     int        `hidden:"" env:"-" default:"7070" help:"First port to try."`
-	LogLevel slog.Level `placeholder:"LEVEL" default:"error" limit:"debug, info, warn or error" help:"Lowest level that is logged."`
+	Nodes     int        `placeholder:"N" default:"3" limit:"at least 1" help:"Number of data nodes."`
+	DataDir   directory  `placeholder:"DIR" computed:"a temporary directory, which is deleted at the end" help:"Directory for the data. The next start continues the cluster in it."`
+	Secure    bool       `help:"Use TLS, with new certificates for all servers and for a client."`
+	Port      int        `hidden:"" env:"-" default:"7070" help:"First port to try."`
+	RedisPort int        `hidden:"" env:"-" default:"6379" help:"First port to try for Redis clients."`
+	LogLevel  slog.Level `placeholder:"LEVEL" default:"error" limit:"debug, info, warn or error" help:"Lowest level that is logged."`
 }
 
 // Run runs the cluster until ctx ends or a node fails.
@@ -61,7 +64,7 @@ func (c *devCommand) Run(ctx context.Context, t *terminal) (err error) {
 	if n := len(layout.Nodes); n != c.Nodes {
 		return usageError(fmt.Errorf("--nodes %d: the cluster in %s has %d; use that number, or another --data-dir", c.Nodes, dir, n))
 	}
-	config := devcluster.Config{Dir: dir, Layout: layout, Logger: logs.Logger, NewRegistry: newRegistry, Secure: c.Secure}
+	config := devcluster.Config{Dir: dir, Layout: layout, Logger: logs.Logger, NewRegistry: newRegistry, Secure: c.Secure, Redis: true, RedisPort: c.RedisPort}
 	guide := devGuide{Layout: layout, dir: dir, isTemporary: isTemporary}
 	if c.Secure {
 		if guide.clientDir, err = devcluster.CreateCertificates(dir, layout); err != nil {
@@ -102,6 +105,7 @@ func runDevCluster(ctx context.Context, out io.Writer, config devcluster.Config,
 		err = waitUntilReady(running, config.Layout)
 	}
 	if err == nil {
+		guide.redis = c.RedisAddrs()
 		guide.print(out)
 		<-running.Done()
 		fmt.Fprintln(out, "\nStopping the cluster.")
@@ -152,18 +156,20 @@ type devGuide struct {
 	*devcluster.Layout
 	dir         string
 	isTemporary bool
-	clientDir   string // certificates for clients; "" without TLS
+	clientDir   string   // certificates for clients; "" without TLS
+	redis       []string // has an address for each node
 }
 
 // print prints the servers' addresses, and commands to try.
 func (g devGuide) print(w io.Writer) {
-	scheme, curl := "http", "curl"
+	scheme, curl, redisCLI := "http", "curl", "redis-cli"
 	if g.clientDir != "" {
 		scheme, curl = "https", "curl --cacert $c/"+certs.AuthoritiesFile+" --cert $c/"+certs.ClientFile+" --key $c/"+certs.ClientKeyFile
+		redisCLI += " --tls" + strings.TrimPrefix(curl, "curl") // both programs have these flags
 	}
 	fmt.Fprintf(w, "Holdfast is running: %d coordinators and %s in this process.\n\n", len(g.Coordinators), plural(len(g.Nodes), "node", "nodes"))
-	for _, a := range g.Nodes {
-		fmt.Fprintf(w, "  %-4s %s://%s\n", a.Name, scheme, a.HTTP)
+	for i, a := range g.Nodes {
+		fmt.Fprintf(w, "  %-4s %s://%s  %s://%s\n", a.Name, scheme, a.HTTP, strings.Replace(scheme, "http", "redis", 1), g.redis[i])
 	}
 	for _, a := range g.Coordinators {
 		fmt.Fprintf(w, "  %-4s %s://%s (coordinator)\n", a.Name, scheme, a.HTTP)
@@ -184,6 +190,8 @@ func (g devGuide) print(w io.Writer) {
 	fmt.Fprintf(w, "  %s -X PUT -d 'hello' %s/v1/kv/greeting\n", curl, node(0))
 	fmt.Fprintf(w, "  %s -i -H 'Holdfast-Explain: 1' %s/v1/kv/greeting\n", curl, node(1))
 	fmt.Fprintf(w, "  %s %s/v1/locate/greeting\n", curl, node(2))
+	_, port, _ := net.SplitHostPort(g.redis[0])
+	fmt.Fprintf(w, "  %s -p %s get greeting\n", redisCLI, port)
 	if g.clientDir != "" {
 		fmt.Fprintf(w, "\nFor holdfast commands in another terminal:\n\n  export HOLDFAST_CERTS_DIR=%s\n\nholdfast token create --role admin creates a token for other programs.\n", g.clientDir)
 	}

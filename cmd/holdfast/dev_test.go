@@ -16,6 +16,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/redis/redistest"
 )
 
 // watchedOutput closes shown when a text has been printed.
@@ -61,7 +63,13 @@ func freePorts(t *testing.T) (first int) {
 func TestDevClusterKeepsDataInItsDirectory(t *testing.T) {
 	t.Parallel()
 	dir := filepath.Join(t.TempDir(), "dev")
-	c := &devCommand{Nodes: 1, DataDir: directory(dir), Port: freePorts(t)}
+	taken, err := net.Listen("tcp", "127.0.0.1:0") // a Redis server has the first port
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer taken.Close()
+	c := &devCommand{Nodes: 1, DataDir: directory(dir), Port: freePorts(t), RedisPort: taken.Addr().(*net.TCPAddr).Port}
+	var redisPort string
 	start := func() (server string, stop func()) {
 		ctx, cancel := context.WithCancel(t.Context())
 		out := &watchedOutput{until: "Press Ctrl-C to stop.", shown: make(chan struct{})}
@@ -73,6 +81,7 @@ func TestDevClusterKeepsDataInItsDirectory(t *testing.T) {
 			t.Fatalf("the cluster ended: %v", err)
 		}
 		url := regexp.MustCompile(`n1 +(https?://\S+)`).FindStringSubmatch(out.text.String())
+		redisPort = regexp.MustCompile(`redis-cli .*-p (\d+)`).FindStringSubmatch(out.text.String())[1]
 		return url[1], func() {
 			cancel()
 			if err := <-ended; err != nil {
@@ -91,6 +100,17 @@ func TestDevClusterKeepsDataInItsDirectory(t *testing.T) {
 	if code, out, _ := overTCP("status", "--server", server); code != 0 {
 		t.Errorf("status: got exit code %d, want 0: %s", code, out)
 	}
+	conn, err := redistest.Dial(t.Context(), "127.0.0.1:"+redisPort)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if got, err := conn.Do("PING"); err != nil || got.String() != "+PONG" {
+		t.Errorf("PING: got %v, %v", got, err)
+	}
+	if got, err := conn.Do("CLUSTER", "SLOTS"); err != nil || len(got.Items) != 1 { // the coordinators have the cluster port
+		t.Errorf("CLUSTER SLOTS: got %v, %v, want one range", got, err)
+	}
+	conn.Close()
 	stop()
 	c.Secure = true
 	server, stop = start()

@@ -14,6 +14,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/backup"
 	"github.com/holdfast-io/holdfast/dataplane/gateway"
 	"github.com/holdfast-io/holdfast/dataplane/memlimit"
+	"github.com/holdfast-io/holdfast/dataplane/redis"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
@@ -27,6 +28,7 @@ type nodeCommand struct {
 	Zone         string    `placeholder:"NAME" limit:"at most 255 bytes" help:"Zone of this node, such as a rack. Replicas of a partition are kept in different zones."`
 
 	addressFlags       `group:"addresses"`
+	redisFlags         `group:"redis"`
 	securityFlags      `group:"security"`
 	authorizationFlags `group:"authorization"`
 	memoryFlags        `group:"memory"`
@@ -35,6 +37,14 @@ type nodeCommand struct {
 	scheduleFlags      `group:"schedule"`
 	shutdownFlags      `group:"shutdown"`
 	logFlags           `group:"logs"`
+}
+
+type redisFlags struct {
+	RedisAddr                 string        `placeholder:"HOST:PORT" computed:"off" help:"Address for Redis clients, such as 127.0.0.1:6379. It serves all keys of the cluster."`
+	RedisClusterAddr          string        `placeholder:"HOST:PORT" computed:"--redis-addr, with its port + 10000" help:"Address to which clients of Redis Cluster are sent. They learn it at --redis-addr."`
+	AdvertiseRedisClusterAddr string        `placeholder:"HOST:PORT" computed:"the address of --redis-cluster-addr; for all interfaces, the advertised HTTP host" help:"Address that clients of Redis Cluster use for this node. Each node needs its own."`
+	RedisTimeout              time.Duration `placeholder:"DURATION" default:"1.5s" limit:"10ms to 1m" help:"Time within which a command is answered. Keep it below the timeout of the clients, because many then send the command again."`
+	RedisMaxKeys              int           `placeholder:"N" default:"10000" limit:"above 0" help:"Most keys that KEYS returns. Above the limit, KEYS fails. SCAN has no limit."`
 }
 
 type memoryFlags struct {
@@ -78,7 +88,8 @@ type shutdownFlags struct {
 // Run runs the node until ctx ends, its disk fails, or the coordinators refuse it.
 func (c *nodeCommand) Run(ctx context.Context, t *terminal) error {
 	err := errors.Join(c.validate(c.HTTPAddr, c.PeerAddr), checkAboveZero("expiry-rate", c.ExpiryRate), checkAboveZero("hash-check-interval", c.HashCheckInterval),
-		checkAboveZero("max-watches", c.MaxWatches), checkAboveZero("max-initial-reads", c.MaxInitialReads))
+		checkAboveZero("max-watches", c.MaxWatches), checkAboveZero("max-initial-reads", c.MaxInitialReads),
+		checkAboveZero("redis-timeout", c.RedisTimeout), checkAboveZero("redis-max-keys", c.RedisMaxKeys))
 	if err != nil {
 		return usageError(err)
 	}
@@ -87,7 +98,7 @@ func (c *nodeCommand) Run(ctx context.Context, t *terminal) error {
 	log, closeLog := c.open(t, func(l *commandLine) logFlags { return l.Node.logFlags })
 	defer closeLog()
 	config := c.config(log, fail)
-	certificates, closeCertificates, err := c.openCertificates(certs.Node, c.ID, cmp.Or(c.AdvertiseHTTPAddr, c.HTTPAddr), log, config.Registerer)
+	certificates, closeCertificates, err := c.openCertificates(certs.Node, c.ID, log, config.Registerer, cmp.Or(c.AdvertiseHTTPAddr, c.HTTPAddr), config.AdvertiseRedisClusterAddr)
 	if err != nil {
 		return err
 	}
@@ -156,6 +167,8 @@ func (c *nodeCommand) config(log *slog.Logger, fail func(error)) dataplane.Confi
 	config := dataplane.Config{
 		NodeID: partition.NodeID(c.ID), DataDir: string(c.DataDir), HTTPAddr: c.HTTPAddr, PeerAddr: c.PeerAddr,
 		AdvertiseHTTPAddr: c.AdvertiseHTTPAddr, AdvertisePeerAddr: c.AdvertisePeerAddr,
+		RedisAddr: c.RedisAddr, RedisClusterAddr: c.RedisClusterAddr, AdvertiseRedisClusterAddr: c.AdvertiseRedisClusterAddr,
+		Redis:         redis.Limits{Timeout: c.RedisTimeout, MaxKeys: c.RedisMaxKeys},
 		Authorization: c.settings(), AllowedHosts: c.AllowedHosts, Insecure: c.Insecure, Coordinators: c.Coordinators, Zone: c.Zone,
 		MemtableSize: int64(c.MemtableSize), LogRetention: int64(c.LogRetention),
 		InboxBytes: int64(c.InboxMemory), WatchHistory: int64(c.WatchHistory),

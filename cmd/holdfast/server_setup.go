@@ -105,8 +105,8 @@ func warnInsecure(log *slog.Logger) {
 }
 
 // openCertificates opens the server's certificates, or returns nil if it has none. SIGHUP reads them
-// again. The caller closes them after the server.
-func (f securityFlags) openCertificates(role certs.Role, id, httpAddr string, log *slog.Logger, registry prometheus.Registerer) (store *certs.Store, closeStore func(), err error) {
+// again. The caller closes them after the server. They must have the hosts of the advertised addresses.
+func (f securityFlags) openCertificates(role certs.Role, id string, log *slog.Logger, registry prometheus.Registerer, advertised ...string) (store *certs.Store, closeStore func(), err error) {
 	switch {
 	case f.CertsDir == "" && f.ClusterName != "":
 		return nil, nil, usageError(errors.New("--cluster-name needs --certs-dir"))
@@ -120,12 +120,14 @@ func (f securityFlags) openCertificates(role certs.Role, id, httpAddr string, lo
 	case f.ClusterName == "":
 		return nil, nil, usageError(errors.New("--certs-dir needs --cluster-name, the name of the cluster in its certificates"))
 	}
-	host, _, err := net.SplitHostPort(httpAddr)
-	if err != nil {
-		return nil, nil, usageError(err)
+	var hosts []string
+	for _, address := range advertised {
+		if host, err := splitAddress(address); err == nil && !isUnspecified(host) { // the server's configuration reports a wrong address
+			hosts = append(hosts, host)
+		}
 	}
 	store, err = certs.Open(certs.Config{
-		Dir: string(f.CertsDir), Cluster: f.ClusterName, Role: role, Name: id, Hosts: []string{host}, Logger: log,
+		Dir: string(f.CertsDir), Cluster: f.ClusterName, Role: role, Name: id, Hosts: hosts, Logger: log,
 	})
 	if err != nil {
 		return nil, nil, usageError(fmt.Errorf("--certs-dir: %w", err))

@@ -30,6 +30,9 @@ func TestExposedServersNeedCertificates(t *testing.T) {
 		{node, []string{"--peer-addr", "n1.example:7071"}, "set --certs-dir, or --insecure"},
 		{node, []string{"--http-addr", "0.0.0.0:7070", "--advertise-http-addr", "127.0.0.1:7070"}, "0.0.0.0:7070: other machines"},
 		{node, []string{"--advertise-peer-addr", "[2001:db8::1]:7071"}, "other machines"},
+		{node, []string{"--redis-addr", "0.0.0.0:6379"}, "0.0.0.0:6379: other machines"},
+		{node, []string{"--redis-addr", "127.0.0.1:6379", "--redis-cluster-addr", ":7"}, ":7: other machines"},
+		{node, []string{"--redis-addr", "127.0.0.1:6379", "--advertise-redis-cluster-addr", "n1.example:7"}, "n1.example:7: other machines"},
 		{coordinator, []string{"--http-addr", "10.0.0.1:7080"}, "other machines"},
 		{coordinator, []string{"--initial-cluster", "c1=10.0.0.1:1"}, "other machines"},
 		{node, []string{"--insecure", "--certs-dir", dir}, "does not go together"},
@@ -39,6 +42,7 @@ func TestExposedServersNeedCertificates(t *testing.T) {
 		// The certificates have only localhost. Nothing can listen at 192.0.2.1.
 		{node, []string{"--certs-dir", ofNode, "--cluster-name", "shop", "--http-addr", "192.0.2.1:7070"}, "clients use the host 192.0.2.1, which is not in the certificate"},
 		{node, []string{"--certs-dir", ofNode, "--cluster-name", "shop", "--http-addr", "192.0.2.1:7070", "--advertise-http-addr", "n1.example:7070"}, "clients use the host n1.example"},
+		{node, []string{"--certs-dir", ofNode, "--cluster-name", "shop", "--redis-addr", "192.0.2.1:6379"}, "clients use the host 192.0.2.1"},
 		{coordinator, []string{"--certs-dir", ofCoordinator, "--cluster-name", "shop", "--http-addr", "192.0.2.1:7080", "--advertise-http-addr", "c1.example:7080"}, "clients use the host c1.example"},
 	} {
 		args := append(append([]string{}, c.server...), c.flags...)

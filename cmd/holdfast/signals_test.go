@@ -96,7 +96,7 @@ func TestServerOutlivesItsTerminal(t *testing.T) {
 
 func TestDevDeletesItsDirectoryWhenItsTerminalCloses(t *testing.T) {
 	t.Parallel()
-	dev, out, errOut := startProgram(t, "dev", "--nodes", "1", "--port", strconv.Itoa(freePorts(t)))
+	dev, out, errOut := startProgram(t, "dev", "--nodes", "1", "--redis-port", "0", "--port", strconv.Itoa(freePorts(t)))
 	readUntil(t, out, "Press Ctrl-C to stop.")
 	_, _ = out.Close(), errOut.Close()
 	if err := dev.Process.Signal(syscall.SIGHUP); err != nil {

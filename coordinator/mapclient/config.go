@@ -27,6 +27,8 @@ type Config struct {
 	Zone             string
 	HTTPAddr         string
 	PeerAddr         string
+	// Services are further addresses of this program, by name: see partition.Node.
+	Services map[string]string
 	// AnswersAddressChecks says that this program calls AnswerAddressCheck for connections
 	// to PeerAddr, and sends its node ID in the header Holdfast-Node from HTTPAddr. The
 	// coordinators then check new addresses. So they do not accept a node that other nodes

@@ -110,7 +110,7 @@ func (c *Client) registration(current *partition.Map, replicas []partition.Store
 	m := protocol.Register{
 		Node: partition.Node{
 			ID: o.NodeID, Store: o.Store, IncarnationNumber: o.Incarnation.Number, IncarnationID: o.Incarnation.ID,
-			Zone: o.Zone, HTTPAddr: o.HTTPAddr, PeerAddr: o.PeerAddr, HighestLevel: partition.HighestLevel(),
+			Zone: o.Zone, HTTPAddr: o.HTTPAddr, PeerAddr: o.PeerAddr, Services: o.Services, HighestLevel: partition.HighestLevel(),
 		},
 		ClusterID: c.ClusterID(), Application: o.Application, Replicas: replicas, Settings: o.Settings,
 		AcceptedIncarnation: o.AcceptedIncarnation, AcceptedMapVersion: o.AcceptedMapVersion, LaterIncarnations: o.LaterIncarnations,

@@ -161,7 +161,7 @@ func (d *diagnosis) insecureServers() (names []string) {
 	}
 	for i := range d.out.Nodes {
 		n := &d.out.Nodes[i]
-		add(string(n.ID), n.HTTPAddr, n.PeerAddr)
+		add(string(n.ID), n.HTTPAddr, n.PeerAddr, n.Services["redis-cluster"])
 	}
 	return names
 }

@@ -45,7 +45,7 @@ type Node struct {
 	Membership        partition.Membership    `json:"membership"`
 	Weight            uint32                  `json:"weight"`
 	HighestLevel      partition.Level         `json:"highest_level"` // the highest level that the node's program knows
-	// Services and Metadata are those that a library user's server registered.
+	// Services and Metadata are those that the server registered.
 	Services map[string]string `json:"services,omitempty"`
 	Metadata map[string]string `json:"metadata,omitempty"`
 	// CorruptReplicas are the partitions whose replicas on the node are corrupt, as its

@@ -40,16 +40,16 @@ services:
     volumes: [c3:/data]
   n1:
     <<: *server
-    command: [node, --insecure, --id=n1, --data-dir=/data/holdfast, --http-addr=0.0.0.0:7070, --advertise-http-addr=n1:7070, --peer-addr=n1:7071, "--coordinators=c1:7081,c2:7081,c3:7081"]
-    ports: ["127.0.0.1:7070:7070"]
+    command: [node, --insecure, --id=n1, --data-dir=/data/holdfast, --http-addr=0.0.0.0:7070, --advertise-http-addr=n1:7070, --redis-addr=0.0.0.0:6379, --peer-addr=n1:7071, "--coordinators=c1:7081,c2:7081,c3:7081"]
+    ports: ["127.0.0.1:7070:7070"] # add "127.0.0.1:6379:6379" for Redis clients on this machine
     volumes: [n1:/data]
   n2:
     <<: *server
-    command: [node, --insecure, --id=n2, --data-dir=/data/holdfast, --http-addr=0.0.0.0:7070, --advertise-http-addr=n2:7070, --peer-addr=n2:7071, "--coordinators=c1:7081,c2:7081,c3:7081"]
+    command: [node, --insecure, --id=n2, --data-dir=/data/holdfast, --http-addr=0.0.0.0:7070, --advertise-http-addr=n2:7070, --redis-addr=0.0.0.0:6379, --peer-addr=n2:7071, "--coordinators=c1:7081,c2:7081,c3:7081"]
     volumes: [n2:/data]
   n3:
     <<: *server
-    command: [node, --insecure, --id=n3, --data-dir=/data/holdfast, --http-addr=0.0.0.0:7070, --advertise-http-addr=n3:7070, --peer-addr=n3:7071, "--coordinators=c1:7081,c2:7081,c3:7081"]
+    command: [node, --insecure, --id=n3, --data-dir=/data/holdfast, --http-addr=0.0.0.0:7070, --advertise-http-addr=n3:7070, --redis-addr=0.0.0.0:6379, --peer-addr=n3:7071, "--coordinators=c1:7081,c2:7081,c3:7081"]
     volumes: [n3:/data]
 
 volumes: {c1: {}, c2: {}, c3: {}, n1: {}, n2: {}, n3: {}}

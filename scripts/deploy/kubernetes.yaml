@@ -15,6 +15,7 @@ spec:
   selector: {app: holdfast, part: node}
   ports:
     - {name: http, port: 7070}
+    - {name: redis, port: 6379}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -95,6 +96,7 @@ spec:
             - --data-dir=/data/holdfast
             - --http-addr=0.0.0.0:7070
             - --peer-addr=0.0.0.0:7071
+            - --redis-addr=0.0.0.0:6379
             - --insecure
             - --advertise-http-addr=$(POD).holdfast-peers:7070
             - --advertise-peer-addr=$(POD).holdfast-peers:7071

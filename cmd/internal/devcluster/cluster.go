@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"path/filepath"
 	"sync"
 
@@ -19,10 +20,11 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/memlimit"
 	"github.com/holdfast-io/holdfast/dataplane/storage"
 	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport"
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
-// Config configures a Cluster. All fields but Secure are required.
+// Config configures a Cluster. All fields before Secure are required.
 type Config struct {
 	Dir         string // the parent of the servers' data directories
 	Layout      *Layout
@@ -32,6 +34,9 @@ type Config struct {
 	// Failed is called when a node cannot go on. It may run on several goroutines at a time.
 	Failed func(node string, err error)
 	Secure bool // the servers use the certificates that CreateCertificates has made
+	// Redis gives each node its two Redis ports. The first node tries RedisPort, and the others the next ports. 0 means any.
+	Redis     bool
+	RedisPort int
 }
 
 // Cluster is the servers of a cluster. Start and Close are called from one goroutine.
@@ -40,6 +45,7 @@ type Cluster struct {
 	coordinators []server
 	nodes        []server
 	certificates []*certs.Store // the certificates of all servers
+	redisAddrs   []string
 }
 
 type server struct {
@@ -93,6 +99,9 @@ func (c *Cluster) startNodes(ctx context.Context, memoryLimit int64) error {
 	var starting sync.WaitGroup
 	for i, a := range all {
 		config := c.nodeConfig(a, memoryLimit)
+		if c.cfg.Redis {
+			c.addRedis(&config, i)
+		}
 		if config.Certificates, errs[i] = c.openCertificates(certs.Node, a.Name, config.Registerer); errs[i] != nil {
 			continue
 		}
@@ -107,10 +116,32 @@ func (c *Cluster) startNodes(ctx context.Context, memoryLimit int64) error {
 	for i, n := range nodes {
 		if n != nil {
 			c.nodes = append(c.nodes, server{all[i].Name, n.Close})
+			c.redisAddrs = append(c.redisAddrs, n.RedisAddr())
 		}
 	}
 	return errors.Join(errs...)
 }
+
+// addRedis gives the node with an index its Redis ports. The layout does not store them: a Redis server may
+// have taken a port since the last start. Clients learn the cluster port from the node, so any port will do.
+func (c *Cluster) addRedis(config *dataplane.Config, index int) {
+	port := c.cfg.RedisPort
+	if port != 0 {
+		port += index
+	}
+	wanted := loopback(port)
+	config.RedisAddr, config.RedisClusterAddr = wanted, loopback(0)
+	config.ListenHTTP = func(addr string) (net.Listener, error) {
+		if addr != wanted {
+			return transport.ListenTCP(addr)
+		}
+		l, _, err := listenFrom(port)
+		return l, err
+	}
+}
+
+// RedisAddrs returns the nodes' addresses for Redis clients, after Start has succeeded.
+func (c *Cluster) RedisAddrs() []string { return c.redisAddrs }
 
 // nodeAddressSpace is what each node divides among the memory maps of its files, in bytes. All
 // nodes share the addresses of one process.

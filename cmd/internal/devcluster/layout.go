@@ -11,6 +11,7 @@ import (
 	"strconv"
 
 	"github.com/holdfast-io/holdfast/coordinator/datadir"
+	"github.com/holdfast-io/holdfast/transport"
 )
 
 // coordinatorCount is how many coordinators a cluster has.
@@ -103,14 +104,23 @@ func newLayout(nodes, port int) (*Layout, error) {
 // freeAddress returns an address of 127.0.0.1 with the first free port, from the given one upwards.
 // next is the port after it.
 func freeAddress(port int) (address string, next int, err error) {
+	l, port, err := listenFrom(port)
+	if err != nil {
+		return "", port, err
+	}
+	_ = l.Close() // the listener only showed that the port is free
+	return loopback(port), port + 1, nil
+}
+
+// listenFrom listens on the first free port of 127.0.0.1, from the given one upwards.
+func listenFrom(first int) (l net.Listener, port int, err error) {
 	err = errors.New("no port left")
-	for ; port < 65536; port++ {
-		address = net.JoinHostPort("127.0.0.1", strconv.Itoa(port))
-		var l net.Listener
-		if l, err = net.Listen("tcp", address); err == nil { //nolint:noctx // a local listener does not block
-			_ = l.Close() // the listener only showed that the port is free
-			return address, port + 1, nil
+	for port = first; port < 65536; port++ {
+		if l, err = transport.ListenTCP(loopback(port)); err == nil {
+			return l, port, nil
 		}
 	}
-	return "", port, fmt.Errorf("no free port for a server: %w", err)
+	return nil, port, fmt.Errorf("no free port for a server: %w", err)
 }
+
+func loopback(port int) string { return net.JoinHostPort("127.0.0.1", strconv.Itoa(port)) }

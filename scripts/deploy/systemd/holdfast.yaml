@@ -18,6 +18,7 @@ node:
   id: n1
   http-addr: 10.0.0.1:7070
   peer-addr: 10.0.0.1:7071
+  # redis-addr: 10.0.0.1:6379
   coordinators: [10.0.0.1:7081, 10.0.0.2:7081, 10.0.0.3:7081]
   cluster-name: shop
   certs-dir: /etc/holdfast/node

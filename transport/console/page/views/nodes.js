@@ -92,6 +92,7 @@ function Details({ status, n, button }) {
         ['Disk', part(f?.disk_used, f?.disk_total, bytes)],
         ['Memory', part(f?.memory_used, f?.memory_limit, bytes)],
         ['Connections', part(f?.connections, f?.max_connections, count)],
+        Boolean(n.services?.['redis-cluster']) && ['Redis cluster port', n.services['redis-cluster']],
       ] : Object.entries(n.services ?? {})),
       status.cluster.security === 'tls' && hasKeys(status) && ['Certificate', known(f?.certificate_expires, (t) => `ends ${day(t)}`)],
     ]} />

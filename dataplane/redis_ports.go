@@ -1,0 +1,133 @@
+package dataplane
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math"
+	"net"
+	"strconv"
+
+	"github.com/holdfast-io/holdfast/dataplane/redis"
+)
+
+// redisClusterOffset is the distance between the two Redis ports, unless both are set.
+const redisClusterOffset = 10000
+
+// redisPorts is the node's server of the Redis protocol. The zero value means that the node has none.
+type redisPorts struct {
+	server            *redis.Server
+	addr, clusterAddr string // the listeners have these addresses
+	advertised        string // the other nodes name this address to cluster clients
+}
+
+// RedisAddr returns the address for Redis clients, with its actual port, or "" without Config.RedisAddr.
+func (n *DataNode) RedisAddr() string { return n.redis.addr }
+
+// RedisClusterAddr returns the address for clients of Redis Cluster, with its actual port, or "" without Config.RedisAddr.
+func (n *DataNode) RedisClusterAddr() string { return n.redis.clusterAddr }
+
+// setRedisDefaults derives the addresses of the cluster port. It leaves faults to checkRedis.
+func (c *Config) setRedisDefaults() {
+	c.Redis = c.Redis.WithDefaults()
+	host, text, _ := net.SplitHostPort(c.RedisAddr)
+	port, err := strconv.ParseUint(text, 10, 16)
+	if err != nil {
+		return
+	}
+	if port != 0 {
+		port += redisClusterOffset
+	}
+	if port <= math.MaxUint16 {
+		setDefault(&c.RedisClusterAddr, net.JoinHostPort(host, strconv.FormatUint(port, 10)))
+	}
+	if checkAddress(c.RedisClusterAddr) != nil {
+		return
+	}
+	if host, text, _ = net.SplitHostPort(c.RedisClusterAddr); isUnspecified(c.RedisClusterAddr) {
+		host, _, _ = net.SplitHostPort(cmp.Or(c.AdvertiseHTTPAddr, c.HTTPAddr))
+	}
+	setDefault(&c.AdvertiseRedisClusterAddr, net.JoinHostPort(host, text))
+}
+
+// checkRedis returns the first fault of the Redis addresses.
+func (c *Config) checkRedis() error {
+	switch err := checkAddress(c.RedisAddr); {
+	case c.RedisAddr == "" && c.RedisClusterAddr == "" && c.AdvertiseRedisClusterAddr == "":
+		return nil
+	case c.RedisAddr == "":
+		return errors.New("redis-addr: not set; --redis-cluster-addr and --advertise-redis-cluster-addr need it")
+	case err != nil:
+		return fmt.Errorf("redis-addr: %w", err)
+	case c.RedisClusterAddr == "":
+		return fmt.Errorf("redis-cluster-addr: not set, and no port is %d above that of %s", redisClusterOffset, c.RedisAddr)
+	}
+	return checkAdvertised("redis-cluster-addr", c.RedisClusterAddr, "advertise-redis-cluster-addr", c.AdvertiseRedisClusterAddr)
+}
+
+// serveRedis opens the Redis ports, if the node has them. Like the gateway, they refuse commands until the node is ready.
+func (n *DataNode) serveRedis(context.Context) (err error) {
+	if n.cfg.RedisAddr == "" {
+		return nil
+	}
+	r := &n.redis
+	r.server = redis.NewServer(redis.Options{Gateway: n.gateway, Limits: n.cfg.Redis, Version: n.cfg.Version, Logger: n.cfg.Logger})
+	if r.addr, err = n.serveRedisPort(n.cfg.RedisAddr, redis.PlainPort); err != nil {
+		return err
+	}
+	if r.clusterAddr, err = n.serveRedisPort(n.cfg.RedisClusterAddr, redis.ClusterPort); err != nil {
+		return err
+	}
+	r.advertised, err = advertisedAddr(n.cfg.RedisClusterAddr, n.cfg.AdvertiseRedisClusterAddr, r.clusterAddr)
+	return err
+}
+
+func (n *DataNode) serveRedisPort(addr string, port redis.Port) (bound string, err error) {
+	l, err := n.cfg.ListenHTTP(addr)
+	if err != nil {
+		return "", fmt.Errorf("listen on Redis address %s: %w", addr, err)
+	}
+	n.background.Go(func() {
+		if err := n.redis.server.Serve(l, port); err != nil {
+			n.fail(err)
+		}
+	})
+	return l.Addr().String(), nil
+}
+
+// services returns what the node registers as partition.Node.Services.
+func (r *redisPorts) services() map[string]string {
+	if r.server == nil {
+		return nil
+	}
+	return map[string]string{redis.ClusterService: r.advertised}
+}
+
+// logRedis logs the Redis addresses. The coordinators accept two nodes with the same one, because that harms only
+// cluster clients: each node may serve the programs of its own machine at a loopback address.
+func (n *DataNode) logRedis() {
+	r := &n.redis
+	if r.server == nil {
+		return
+	}
+	log := n.cfg.Logger.With(slog.String("node", string(n.cfg.NodeID)), slog.String("redis_cluster_addr", r.advertised))
+	log.Info("Redis ports open", slog.String("addr", r.addr))
+	nodes := n.cluster.Map().Nodes
+	for i := range nodes {
+		if other := &nodes[i]; other.ID != n.cfg.NodeID && other.Services[redis.ClusterService] == r.advertised {
+			log.Warn("another node has the same address for clients of Redis Cluster, so these cannot reach both: set --advertise-redis-cluster-addr",
+				slog.String("peer", string(other.ID)))
+			return
+		}
+	}
+}
+
+// shutdown ends the connections after the answers to their commands.
+func (r *redisPorts) shutdown(ctx context.Context) error {
+	if r.server == nil {
+		return nil
+	}
+	return r.server.Shutdown(ctx)
+}
