@@ -11,7 +11,7 @@ func TestCompletionOfCommandsAndFlags(t *testing.T) {
 	for line, want := range map[string][]string{
 		"holdfast sta":              {"status"},
 		"holdfast --config x un":    {"undrain", "unsafe-recover"},
-		"holdfast node --advertise": {"--advertise-http-addr", "--advertise-peer-addr"},
+		"holdfast node --advertise": {"--advertise-http-addr", "--advertise-peer-addr", "--advertise-redis-cluster-addr"},
 		"holdfast node --ver":       {"--version"},
 		"holdfast get key":          nil,
 		"holdfast comp":             {"compact", "completion"},
