@@ -60,6 +60,7 @@ func (c *conn) addForKeys(cmd *command, args [][]byte) error {
 	}
 	p, err := c.plan(cmd, args, keys)
 	if err == nil {
+		c.multi.observe(&p)
 		c.pipeline.add(job{plan: p, slot: slot})
 	}
 	return err

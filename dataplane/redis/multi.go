@@ -1,6 +1,9 @@
 package redis
 
 import (
+	"bytes"
+	"slices"
+
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/dataplane/redis/resp"
 	"github.com/holdfast-io/holdfast/dataplane/transaction"
@@ -23,6 +26,9 @@ type multi struct {
 type watchedKey struct {
 	key  []byte
 	etag entry.ETag
+	// hasChanged means that a later command of the connection has seen another ETag. Only the command that runs for
+	// the key may use the field.
+	hasChanged bool
 }
 
 type queuedCommand struct {
@@ -77,7 +83,7 @@ func (c *conn) watch(args [][]byte) resp.Reply {
 		return c.errorReply(err, j.slot)
 	}
 	for _, v := range added {
-		c.multi.watched, c.multi.bytes = append(c.multi.watched, watchedKey{v.key, v.etag}), c.multi.bytes+len(v.key)
+		c.multi.watched, c.multi.bytes = append(c.multi.watched, watchedKey{key: v.key, etag: v.etag}), c.multi.bytes+len(v.key)
 	}
 	return resp.OK
 }
@@ -87,6 +93,23 @@ func (m *multi) watchedKeys() (keys [][]byte) {
 		keys = append(keys, w.key)
 	}
 	return keys
+}
+
+// observe makes a plan note changes of watched keys. A missing key has no ETag: if it is set and deleted again, EXEC
+// sees no change. But the client may have read the value in between, and acted on it.
+func (m *multi) observe(p *plan) {
+	watched, run := m.watched, p.onCopies
+	if len(watched) == 0 || run == nil {
+		return
+	}
+	p.onCopies = func(values []*value) resp.Reply {
+		for _, v := range values {
+			if i := slices.IndexFunc(watched, func(w watchedKey) bool { return bytes.Equal(w.key, v.key) }); i >= 0 && v.etag != watched[i].etag {
+				watched[i].hasChanged = true
+			}
+		}
+		return run(values)
+	}
 }
 
 // queue adds a command to the transaction. As in Redis, its options are judged only by EXEC.
@@ -164,7 +187,7 @@ func (c *conn) transactionJob(m *multi) (job, error) {
 // each plan.
 func (m *multi) run(plans []plan, replies []resp.Reply, values []*value) resp.Reply {
 	for i, w := range m.watched {
-		if values[i].etag != w.etag {
+		if w.hasChanged || values[i].etag != w.etag {
 			return resp.NullArray
 		}
 	}
