@@ -34,6 +34,11 @@ var faultDefects = []defect{
 		"return counts == nil || counts[counterOf(key)].Load() == 0", "return counts == nil || len(key) >= 0")},
 	{name: "expired-grants", noticedBy: "isolate", edits: edit("dataplane/replica/read.go",
 		"return v != nil && now < v.GrantUntil()", "return v != nil && v.GrantUntil() != 0")},
+	{name: "redis-unchecked-write", noticedBy: "restart node", edits: edit("dataplane/redis/plan.go",
+		"t.Checks = append(t.Checks, check)", "_ = check")},
+	{name: "redis-unknown-as-refused", noticedBy: "pause node", edits: edit("dataplane/redis/failure.go", `"OUTCOMEUNKNOWN "`, `"TRYAGAIN "`)},
+	{name: "redis-one-wave", noticedBy: "restart node", edits: edit("dataplane/redis/pipeline.go",
+		"j.wave = max(j.wave, p.lastWave[maphash.Bytes(keySeed, key)]+1)", "j.wave = min(1, len(key))")},
 	{name: "data-race", noticedBy: "kill everything", isRace: true, edits: edit("cmd/holdfast/node.go",
 		"	config := dataplane.Config{\n", "	go func() { c.Zone = \"\" }()\n	config := dataplane.Config{\n")},
 	// The fault shows only if a whole write fits between the answers of two nodes, so one node is slow.

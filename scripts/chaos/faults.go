@@ -26,6 +26,7 @@ type faultsCommand struct {
 	Clients    int           `default:"24" help:"Clients, each with one request at a time."`
 	Readers    int           `default:"1" help:"Further clients for each node, which only read there, also while the node is paused or cut off."`
 	Lists      int           `default:"6" help:"Further clients, which list, and send batches and transactions."`
+	Redis      int           `default:"4" help:"Further clients, which send Redis commands for the same keys, to both Redis ports."`
 	Watches    int           `default:"8" help:"Clients that watch keys, and continue at other nodes."`
 	Backups    int           `help:"Make one backup after another, and check that each is of one instant. The faults go on until there are this many backups."`
 	Keys       int           `default:"24" help:"Keys in use at a time."`
@@ -103,7 +104,7 @@ func (c *faultsCommand) newTrial(only *kind) trial {
 		if c.Secure && only.isLong {
 			return nil, errors.New("-secure: long kinds run without certificates")
 		}
-		o.Nodes, o.Partitions, o.Secure = c.Nodes, c.Partitions, c.Secure
+		o.Nodes, o.Partitions, o.Secure, o.Redis = c.Nodes, c.Partitions, c.Secure, c.Redis > 0
 		o.NodeFlags = []string{"--hash-check-interval", "2s", "--shutdown-delay", "0s"}
 		if c.Small {
 			o.NodeFlags = append(o.NodeFlags, "--memtable-size", "256KiB", "--log-retention", "256KiB")
@@ -123,6 +124,7 @@ const (
 	nemesisWriter    = 4001
 	firstReader      = 5001
 	numberWriter     = 6001
+	firstRedis       = 7001
 )
 
 // faultsTest injects faults under load, and checks the whole history at the end.
@@ -137,7 +139,7 @@ func (t *faultsTest) run(ctx context.Context) error {
 	f := t.flags
 	t.workload = &workload.Workload{
 		Nodes: t.cluster.Nodes, Start: t.start, History: t.history, Prefix: "chaos", Keys: f.Keys, Pause: f.Pause,
-		IsReachable: t.isReachable, Certificates: t.cluster.Client,
+		HasGroups: true, IsReachable: t.isReachable, Certificates: t.cluster.Client,
 	}
 	if !t.only.isLong { // large values would change the disks' free space, and cause failovers on a busy machine
 		t.workload.LargeOneIn = f.Large
@@ -184,6 +186,9 @@ func (t *faultsTest) injectUnderLoad(ctx context.Context) (err error) {
 		load.Go(func() error {
 			return workload.NewSeveralKeys(t.workload, firstSeveralKeys+i, t.flags.Seed).Run(loading)
 		})
+	}
+	for i := range t.flags.Redis {
+		load.Go(func() error { return t.workload.RunRedisClient(loading, firstRedis+i, t.flags.Seed) })
 	}
 	load.Go(func() error { t.watchRecovery(loading); return nil })
 	load.Go(func() error { t.starved = t.watchStarvation(loading); return nil })
@@ -257,7 +262,7 @@ func (t *faultsTest) checkService(ctx context.Context, watching *workload.Watchi
 }
 
 // checkEnough returns an error if too little happened: fewer than 1000 acknowledged writes, or
-// fewer than five faults a minute, or hardly any lists, transactions or watches. A long kind is one fault.
+// fewer than five faults a minute, or hardly any lists, transactions, Redis commands or watches. A long kind is one fault.
 func (t *faultsTest) checkEnough(acknowledged int, f *workload.Findings) error {
 	wantWrites, wantFaults := 1000, max(2, int(t.flags.Duration/(12*time.Second)))
 	if t.only.isLong {
@@ -270,6 +275,8 @@ func (t *faultsTest) checkEnough(acknowledged int, f *workload.Findings) error {
 	case t.flags.Lists > 0 && min(f.Pages, f.GroupReads, f.Transactions, f.BatchOperations) < want:
 		return inconclusive("%d pages of lists, %d reads of keys that are written together, %d transactions and %d operations in batches, want at least %d of each",
 			f.Pages, f.GroupReads, f.Transactions, f.BatchOperations, want)
+	case t.flags.Redis > 0 && min(f.RedisTransactions, f.Pipelined) < want:
+		return inconclusive("%d Redis transactions and %d Redis commands in pipelines, want at least %d of each", f.RedisTransactions, f.Pipelined, want)
 	case f.Watches.Resumed < t.flags.Watches:
 		return inconclusive("%d continued watches, want at least %d", f.Watches.Resumed, t.flags.Watches)
 	}

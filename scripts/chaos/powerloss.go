@@ -41,7 +41,7 @@ func (c *powerLossCommand) Run(ctx context.Context) error {
 
 func (c *powerLossCommand) newTrial(restoreEvery int) trial {
 	return trial{name: "power losses", needs: failingDisks, prepare: func(n *nemesis, o *cluster.Options) (func(context.Context) error, error) {
-		o.Nodes, o.Partitions, n.power.restoreEvery = c.Nodes, c.Partitions, restoreEvery
+		o.Nodes, o.Partitions, o.Redis, n.power.restoreEvery = c.Nodes, c.Partitions, true, restoreEvery
 		// With small limits, the nodes flush memtables and remove files of the log all the time.
 		o.NodeFlags = []string{"--hash-check-interval", "500ms", "--memtable-size", "1MiB", "--log-retention", "4MiB", "--shutdown-timeout", "1s"}
 		return (&powerLossTest{flags: c, nemesis: n}).run, nil
@@ -114,10 +114,13 @@ func (t *powerLossTest) cutPowerUnderLoad(ctx context.Context) error {
 	loading, stop := context.WithCancel(ctx)
 	var load errgroup.Group
 	for _, w := range t.workloads {
-		for range 10 {
+		for i := range 12 {
 			t.clients++
-			number := t.clients
-			load.Go(func() error { return w.RunClient(loading, number, t.flags.Seed) })
+			number, run := t.clients, w.RunClient
+			if i < 2 {
+				run = w.RunRedisClient
+			}
+			load.Go(func() error { return run(loading, number, t.flags.Seed) })
 		}
 	}
 	admin := rand.New(rand.NewPCG(t.random.Uint64(), 0))

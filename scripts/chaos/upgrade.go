@@ -274,7 +274,8 @@ func hashFiles(dir string) (string, error) {
 	return string(h.Sum(nil)), err
 }
 
-// checkNoRequestFailed checks the requests of the clients that know all nodes. The others also ask nodes that are down.
+// checkNoRequestFailed checks the requests of the HTTP clients that know all nodes. The others also ask nodes that are
+// down, and the Redis clients repeat no command after a node has closed their connection.
 func checkNoRequestFailed(operations []history.Operation, clients int) error {
 	count := 0
 	for i := range operations {

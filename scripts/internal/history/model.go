@@ -11,8 +11,9 @@ type content struct {
 	exists  bool
 	value   string
 	etag    string        // the ETag, or unknownETag
-	touched bool          // a touch or an increment of unknown outcome has changed the ETag
+	touched bool          // a touch or an increment may have changed the ETag, and no answer names the new one
 	mayEnd  time.Duration // the time since the run began, or never
+	turn    int           // only for the pipelines of a client, in place of a key: the last Operation.Turn
 }
 
 const (
@@ -26,7 +27,9 @@ func (s content) matches(o *Operation) (matches, maybe bool) {
 	switch {
 	case !s.exists || s.value != o.Expected:
 		return false, false
-	case s.etag != unknownETag && o.IfMatch != "":
+	case o.IfMatch == "":
+		return true, false
+	case s.etag != unknownETag:
 		return s.etag == o.IfMatch, false
 	}
 	return true, s.touched
@@ -90,7 +93,7 @@ func (s content) step(o *Operation) (bool, content) {
 		case !s.exists:
 			return false, s
 		}
-		next := content{exists: true, value: s.value, etag: o.ETag, touched: !known, mayEnd: s.written(o).mayEnd}
+		next := content{exists: true, value: s.value, etag: o.ETag, touched: o.ETag == unknownETag, mayEnd: s.written(o).mayEnd}
 		if !known && s.mayEnd != never && (next.mayEnd == never || s.mayEnd < next.mayEnd) {
 			next.mayEnd = s.mayEnd // the touch may have come too late
 		}
@@ -118,7 +121,7 @@ func (s content) increment(o *Operation) (bool, content) {
 	}
 	sum := strconv.FormatInt(old+o.Delta, 10)
 	known := o.Outcome != Unknown
-	return !known || s.exists == o.Found && o.Read == sum, content{exists: true, value: sum, etag: o.ETag, touched: !known}
+	return !known || s.agrees(o) && o.Read == sum, content{exists: true, value: sum, etag: o.ETag, touched: o.ETag == unknownETag}
 }
 
 // conditional is the step of a conditional write. Both mayHold and mayFail are true if the

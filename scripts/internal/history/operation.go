@@ -44,21 +44,25 @@ type Operation struct {
 	Kind     Kind          `json:"kind"`
 	Key      string        `json:"key"`                // transact: the hash tag of its keys, with its braces
 	Value    string        `json:"value,omitempty"`    // the written value
-	Size     int           `json:"size,omitempty"`     // the value was padded to this many bytes; 0: not padded
+	Size     int           `json:"size,omitempty"`     // the written value, or one that a Redis command has read, was padded to this many bytes; 0: not padded
 	TTL      time.Duration `json:"ttl,omitempty"`      // the TTL of the written or touched value, if it has one
 	KeepTTL  bool          `json:"keep_ttl,omitempty"` // put and swap: the value expires when the replaced one would have
 	Expected string        `json:"expected,omitempty"` // swap: the value that the key must have
-	IfMatch  string        `json:"if_match,omitempty"` // swap: the ETag of that value, as the client knows it
+	IfMatch  string        `json:"if_match,omitempty"` // swap: the ETag of that value, as the client knows it; empty: only the value counts
 	Call     time.Duration `json:"call"`               // the times count from the start of the run
 	Return   time.Duration `json:"return"`
 	Outcome  Outcome       `json:"outcome"`
 	Found    bool          `json:"found,omitempty"`    // get and touch: the key has a value; put and delete: the key had one before
 	Read     string        `json:"read,omitempty"`     // get: the value; increment: the new value
-	Blind    bool          `json:"blind,omitempty"`    // get: the answer lacks the value; put and delete: the answer does not say whether there was one
+	Blind    bool          `json:"blind,omitempty"`    // get: the answer lacks the value; put, delete and increment: the answer does not say whether there was one
 	ETag     string        `json:"etag,omitempty"`     // the ETag of the value that was read or written
 	Detail   string        `json:"detail,omitempty"`   // the error's text
 	Delta    int64         `json:"delta,omitempty"`    // increment: what is added
 	IsBatch  bool          `json:"is_batch,omitempty"` // the operation was part of a batch
+	IsRedis  bool          `json:"is_redis,omitempty"` // the operation was a command of the Redis protocol, so it has no ETag
+	// Turn orders the commands of pipelines, which overlap in time. It counts, from 1, the client's commands in
+	// pipelines on this key that were applied or failed their condition. 0: the operation has no such order.
+	Turn int `json:"turn,omitempty"`
 
 	Page        *Page        `json:"page,omitempty"`        // only a list has a page
 	Transaction *Transaction `json:"transaction,omitempty"` // only the kind Transact has a transaction

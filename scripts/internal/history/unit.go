@@ -14,8 +14,15 @@ import (
 // unit has the operations that are checked together: those on the keys with one hash tag, or on a single
 // key without a tag.
 type unit struct {
-	keys       map[string]int // the place of each key in the state
+	keys       map[string]int   // the place of each key in the state
+	pipelines  map[pipeline]int // the places behind those of the keys
 	operations []porcupine.Operation
+}
+
+// pipeline names the commands that have turns: see Operation.Turn.
+type pipeline struct {
+	client int
+	key    string
 }
 
 // input is what an operation does to the keys of a unit.
@@ -42,7 +49,7 @@ func collect(operations []Operation) map[string]*unit {
 		for _, key := range operations[i].Keys() {
 			u := units[unitOf(key)]
 			if u == nil {
-				u = &unit{keys: map[string]int{}}
+				u = &unit{keys: map[string]int{}, pipelines: map[pipeline]int{}}
 				units[unitOf(key)] = u
 			}
 			if _, ok := u.keys[key]; !ok {
@@ -84,6 +91,9 @@ func collect(operations []Operation) map[string]*unit {
 
 // add adds an operation to the history of the unit.
 func (u *unit) add(in *input) {
+	if in.Turn == 1 {
+		u.pipelines[pipeline{in.Client, in.Key}] = len(u.keys) + len(u.pipelines)
+	}
 	u.operations = append(u.operations, porcupine.Operation{ClientId: in.Client, Input: in, Call: int64(in.Call), Return: int64(in.Return)})
 }
 
@@ -128,7 +138,7 @@ func (u *unit) joinReads() []porcupine.Operation {
 	byCall := func(a, b porcupine.Operation) int { return cmp.Compare(a.Call, b.Call) }
 	for _, o := range slices.SortedStableFunc(slices.Values(u.operations), byCall) {
 		in := o.Input.(*input)
-		if in.Kind != Get && in.Page == nil {
+		if in.Kind != Get && in.Page == nil || in.Turn > 0 {
 			out = append(out, o)
 			continue
 		}
@@ -163,9 +173,17 @@ func (in *input) answer() string {
 // model returns the unit as a client sees it: the contents of its keys.
 func (u *unit) model() porcupine.Model {
 	return porcupine.Model{
-		Init: func() any { return make([]content, len(u.keys)) },
+		Init: func() any { return make([]content, len(u.keys)+len(u.pipelines)) },
 		Step: func(state, in, _ any) (bool, any) {
 			s, i := state.([]content), in.(*input)
+			if i.Turn > 0 {
+				place := u.pipelines[pipeline{i.Client, i.Key}]
+				if s[place].turn != i.Turn-1 {
+					return false, s
+				}
+				s = slices.Clone(s) // states are immutable
+				s[place].turn = i.Turn
+			}
 			switch {
 			case i.Transaction != nil:
 				return u.transact(s, i.Operation)

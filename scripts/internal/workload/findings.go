@@ -3,6 +3,7 @@ package workload
 import (
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/history"
@@ -14,12 +15,13 @@ type Findings struct {
 	Verdict history.Verdict // porcupine judges each key, or all keys with one hash tag
 	Faults  []string        // what is wrong according to the other checks
 
-	Pages, Items    int // the pages of lists, and their keys
-	Transactions    int // transactions that were acknowledged, or only read
-	BatchOperations int
-	GroupReads      int // lists and transactions that showed keys that are written together
-	Ordered         int // answers that were ordered by the sequences of their partitions
-	Watches         partitionlog.WatchSummary
+	Pages, Items                                int // the pages of lists, and their keys
+	Transactions                                int // transactions that were acknowledged, or only read
+	BatchOperations                             int
+	RedisCommands, RedisTransactions, Pipelined int // answered commands; those on groups of keys; those in pipelines
+	GroupReads                                  int // lists and transactions that showed keys that are written together
+	Ordered                                     int // answers that were ordered by the sequences of their partitions
+	Watches                                     partitionlog.WatchSummary
 }
 
 // Check checks what the clients of a cluster with that many partitions have recorded. timeout and picture
@@ -30,6 +32,11 @@ func Check(operations []history.Operation, streams []*partitionlog.Stream, parti
 		o := &operations[i]
 		switch {
 		case o.Outcome != history.Applied:
+		case o.IsRedis:
+			f.RedisCommands, f.Pipelined = f.RedisCommands+1, f.Pipelined+min(1, o.Turn)
+			if o.Transaction != nil && strings.HasPrefix(o.Key, "{") {
+				f.RedisTransactions++
+			}
 		case o.Page != nil:
 			f.Pages, f.Items = f.Pages+1, f.Items+len(o.Page.Items)
 		case o.Transaction != nil:
@@ -57,6 +64,7 @@ const maxPrinted = 20
 func (f *Findings) Print(w io.Writer) {
 	fmt.Fprintf(w, "%d pages of lists with %d keys, %d transactions, %d operations in batches; %d reads of keys that are written together\n",
 		f.Pages, f.Items, f.Transactions, f.BatchOperations, f.GroupReads)
+	fmt.Fprintf(w, "%d Redis commands, of which %d were transactions, and %d in pipelines\n", f.RedisCommands, f.RedisTransactions, f.Pipelined)
 	fmt.Fprintf(w, "%d answers were ordered by the sequences of their partitions\n", f.Ordered)
 	if s := &f.Watches; s.Streams > 0 {
 		fmt.Fprintf(w, "%d watches showed %d changes; %d continued at a cursor, %d had to begin again\n", s.Streams, s.Changes, s.Resumed, s.Restarted)

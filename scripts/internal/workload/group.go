@@ -25,6 +25,9 @@ const (
 
 func account(i int) string { return "account-" + strconv.Itoa(i) }
 
+// tag returns the group's hash tag, with its braces.
+func (g group) tag() string { return string(g[strings.IndexByte(string(g), '{'):]) }
+
 // groupOf returns the group of a key, and the rest of its name.
 func groupOf(key string) (g group, name string, ok bool) {
 	end := strings.IndexByte(key, '}')

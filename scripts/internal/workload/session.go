@@ -26,7 +26,10 @@ type Session struct {
 	seen map[string]seenValue // each key's value after the session's last operation on the key
 }
 
-type seenValue struct{ value, etag string }
+type seenValue struct {
+	value, etag string
+	size        int // see history.Operation.Size
+}
 
 // Choose returns a random operation on a key.
 func (s *Session) Choose(key string) history.Operation {
@@ -96,9 +99,9 @@ func (s *Session) remember(o *history.Operation) {
 	switch {
 	case o.Outcome != history.Applied:
 	case o.Kind == history.Get && o.Found:
-		s.seen[o.Key] = seenValue{o.Read, o.ETag}
+		s.seen[o.Key] = seenValue{o.Read, o.ETag, o.Size}
 	case o.WritesValue():
-		s.seen[o.Key] = seenValue{o.Value, o.ETag}
+		s.seen[o.Key] = seenValue{o.Value, o.ETag, o.Size}
 	default:
 		delete(s.seen, o.Key)
 	}

@@ -42,9 +42,14 @@ func newJSONTransaction(t *history.Transaction) (out jsonTransaction) {
 	return out
 }
 
+// transaction returns the operation of a transaction on a single key, or on the keys with a hash tag.
+func transaction(keyOrTag string, t *history.Transaction) history.Operation {
+	return history.Operation{Kind: history.Transact, Key: keyOrTag, Transaction: t}
+}
+
 // drawTransaction returns a random transaction on a group of keys. The transaction keeps the group's promises. If a
 // key with a TTL is checked, Else writes nothing: see package history.
-func (c *SeveralKeys) drawTransaction(g group) *history.Transaction {
+func (s *Session) drawTransaction(g group) *history.Transaction {
 	operation := func(kind history.Kind, name string) history.Operation {
 		return history.Operation{Kind: kind, Key: string(g) + name}
 	}
@@ -53,27 +58,27 @@ func (c *SeveralKeys) drawTransaction(g group) *history.Transaction {
 		o.Delta = delta
 		return o
 	}
-	value := c.NewValue()
+	value := s.NewValue()
 	put := func(name string) history.Operation {
 		o := operation(history.Put, name)
 		o.Value = value
 		return o
 	}
 	leased := put(lease)
-	leased.TTL = Between(c.Random, 50*time.Millisecond, 2*time.Second)
+	leased.TTL = Between(s.Random, 50*time.Millisecond, 2*time.Second)
 	both := []history.Operation{put(left), put(right)}
 	t := &history.Transaction{Then: both}
-	switch p := c.Random.IntN(100); {
+	switch p := s.Random.IntN(100); {
 	case p < 30:
-		from := c.Random.IntN(accounts)
-		amount := 1 + c.Random.Int64N(1e6) // different amounts tell unknown transfers apart
-		t.Then = []history.Operation{add(account(from), -amount), add(account((from+1+c.Random.IntN(accounts-1))%accounts), amount)}
+		from := s.Random.IntN(accounts)
+		amount := 1 + s.Random.Int64N(1e6) // different amounts tell unknown transfers apart
+		t.Then = []history.Operation{add(account(from), -amount), add(account((from+1+s.Random.IntN(accounts-1))%accounts), amount)}
 	case p < 40:
 		t.Then = append(both, add(count, 1))
 	case p < 55:
-		if last, ok := c.seen[string(g)+left]; ok {
+		if last, ok := s.seen[string(g)+left]; ok {
 			t.Checks = []history.Condition{{Key: string(g) + left, Value: last.value}}
-			if c.Random.IntN(2) == 0 {
+			if s.Random.IntN(2) == 0 {
 				t.Checks[0].ETag = last.etag
 			}
 			t.Else = []history.Operation{operation(history.Get, left), operation(history.Get, right)}
@@ -102,8 +107,7 @@ func (c *SeveralKeys) drawTransaction(g group) *history.Transaction {
 // transact runs a transaction. After an unknown outcome it often asks again what has happened, and after a
 // known one it sometimes does, with the same Idempotency-Key.
 func (c *SeveralKeys) transact(ctx context.Context, g group) error {
-	end := bytes.IndexByte([]byte(g), '{')
-	o := history.Operation{Kind: history.Transact, Key: string(g[end:]), Transaction: c.drawTransaction(g)}
+	o := transaction(g.tag(), c.drawTransaction(g))
 	body, name := newJSONTransaction(o.Transaction), fmt.Sprintf("%d-%s-%d", c.Number, g, c.Values.Add(1))
 	first, err := c.sendTransaction(&o, body, name)
 	for tries := 0; err == nil && tries < 4 && c.Random.IntN(4) > 0 && o.Outcome == history.Unknown && ctx.Err() == nil; tries++ {

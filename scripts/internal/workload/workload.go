@@ -31,6 +31,7 @@ type Workload struct {
 	History     *history.Recorder
 	Prefix      string                     // all keys begin with Prefix
 	Keys        int                        // keys in use at a time
+	HasGroups   bool                       // Redis clients also use the keys of transactions
 	ValueSize   int                        // values are padded to this many bytes
 	LargeOneIn  int                        // one value in so many has up to 8 MiB; 0: none
 	Pause       time.Duration              // mean time between two operations of a client
@@ -149,11 +150,15 @@ func (w *Workload) chooseNode(random *rand.Rand) *cluster.Member {
 	first := random.IntN(len(w.Nodes))
 	for i := range w.Nodes {
 		m := w.Nodes[(first+i)%len(w.Nodes)]
-		if m.Running() && !m.Paused() && (w.IsReachable == nil || w.IsReachable(m)) {
+		if w.canAnswer(m) {
 			return m
 		}
 	}
 	return w.Nodes[first]
+}
+
+func (w *Workload) canAnswer(m *cluster.Member) bool {
+	return m.Running() && !m.Paused() && (w.IsReachable == nil || w.IsReachable(m))
 }
 
 // NewSeveralKeys returns a client that lists, and sends batches and transactions.

@@ -1,0 +1,225 @@
+package workload
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/redis/redistest"
+	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+	"github.com/holdfast-io/holdfast/scripts/internal/history"
+	"github.com/holdfast-io/holdfast/transport/wait"
+)
+
+// redisClient sends Redis commands for the keys of the HTTP clients. It repeats no command, not even after
+// MOVED: each attempt has a value of its own, so the checks notice a refused write that is applied.
+//
+// The maps have single keys, and the hash tags of groups.
+type redisClient struct {
+	*Session // Client is not used
+	w        *Workload
+	conns    map[*cluster.Member]*redistest.Conn
+	moved    map[string]*cluster.Member // the node that MOVED has named
+	turns    map[string]int             // the last history.Operation.Turn
+	// isInDoubt has the keys with a write of unknown outcome. The client only reads them from then on, because
+	// each such write may double the time of the check.
+	isInDoubt map[string]bool
+}
+
+func (w *Workload) newRedisClient(number int, seed uint64) *redisClient {
+	return &redisClient{
+		Session: w.newSession(number, seed), w: w, conns: map[*cluster.Member]*redistest.Conn{},
+		moved: map[string]*cluster.Member{}, turns: map[string]int{}, isInDoubt: map[string]bool{},
+	}
+}
+
+// RunRedisClient sends Redis commands until ctx ends. Clients with odd numbers use the cluster port, and half
+// of all clients RESP3. An error means that a reply contradicts the documentation.
+func (w *Workload) RunRedisClient(ctx context.Context, number int, seed uint64) (err error) {
+	c := w.newRedisClient(number, seed)
+	defer func() {
+		for m := range c.conns {
+			c.disconnect(m)
+		}
+	}()
+	for err == nil && wait.Sleep(ctx, Between(c.Random, 0, 2*w.Pause+time.Millisecond)) {
+		if keys := w.keys(time.Since(c.Start)); w.HasGroups && c.Random.IntN(3) == 0 {
+			err = c.useGroup(keys.group(c.Random.IntN(groupsPerSet)))
+		} else {
+			err = c.useKey(keys.Keys[c.Random.IntN(len(keys.Keys))])
+		}
+	}
+	return err
+}
+
+// useKey sends one command for a key, or a pipeline with up to two writes.
+func (c *redisClient) useKey(key string) error {
+	commands, writes := make([]redisCommand, max(1, c.Random.IntN(9)-4)), 0
+	for i := range commands {
+		o := c.Choose(key)
+		if c.isInDoubt[key] || writes == 2 {
+			o = history.Operation{Kind: history.Get, Key: key}
+		}
+		if o.IsWrite() {
+			writes, o.Size = writes+1, c.w.ValueSize
+		}
+		commands[i] = c.drawCommand(o)
+	}
+	return c.exchange(c.nodeOf(key), commands)
+}
+
+// useGroup runs a transaction. For a check, the client watches the key, reads it, and chooses the branch itself.
+func (c *redisClient) useGroup(g group) error {
+	t, m := c.drawTransaction(g), c.nodeOf(g.tag())
+	if c.Random.IntN(6) == 0 {
+		t = &history.Transaction{Then: []history.Operation{{Kind: history.Increment, Key: string(g) + count, Delta: 1}}}
+	}
+	if c.isInDoubt[g.tag()] {
+		t = &history.Transaction{Then: []history.Operation{{Kind: history.Get, Key: string(g) + left}, {Kind: history.Get, Key: string(g) + right}}}
+	}
+	if len(t.Checks) > 0 {
+		check := t.Checks[0]
+		read := []redisCommand{c.plainCommand(history.Operation{Kind: history.Get, Key: check.Key})}
+		read[0].queued = [][]string{{"WATCH", check.Key}}
+		if err := c.exchange(m, read); err != nil || read[0].Outcome != history.Applied {
+			c.disconnect(m) // the connection may still watch the key
+			return err
+		}
+		if read[0].Found == check.Absent {
+			t.Then = t.Else
+		}
+		t.Checks, t.Else = []history.Condition{{Key: check.Key, Absent: !read[0].Found, Value: read[0].Read}}, nil
+	}
+	return c.exchange(m, []redisCommand{c.groupCommand(g, t)})
+}
+
+// nodeOf returns the node that MOVED has named for a key, or any node that can answer.
+func (c *redisClient) nodeOf(keyOrTag string) *cluster.Member {
+	if m := c.moved[keyOrTag]; m != nil && c.w.canAnswer(m) {
+		return m
+	}
+	return c.w.chooseNode(c.Random)
+}
+
+// exchange sends commands for one key or group in a pipeline, and records them.
+func (c *redisClient) exchange(m *cluster.Member, commands []redisCommand) (contradictions error) {
+	call := time.Since(c.Start)
+	conn, broken := c.connect(m)
+	for i := 0; conn != nil && i < len(commands); i++ {
+		for _, words := range commands[i].queued {
+			conn.Send(words...)
+		}
+		conn.Send(commands[i].words...)
+	}
+	for i := range commands {
+		o := &commands[i]
+		o.Client, o.Node, o.Call, o.IsRedis, o.Outcome = c.Number, m.Name, call, true, history.NotApplied
+		if broken == nil {
+			var wrong error
+			broken, wrong = c.receive(conn, o)
+			contradictions = errors.Join(contradictions, wrong)
+		}
+		if o.Return = time.Since(c.Start); broken != nil {
+			if o.Detail = broken.Error(); conn != nil && o.IsWrite() {
+				o.Outcome = history.Unknown
+			}
+		}
+		c.record(&o.Operation, len(commands) > 1)
+	}
+	if broken != nil {
+		c.disconnect(m)
+	}
+	if errors.Is(broken, redistest.ErrMalformed) {
+		return contradiction(&commands[0].Operation, broken.Error())
+	}
+	return contradictions
+}
+
+// receive reads the replies for a command. broken is an error of the connection, and wrong a contradiction.
+func (c *redisClient) receive(conn *redistest.Conn, o *redisCommand) (broken, wrong error) {
+	var refusal redistest.Reply
+	for _, words := range o.queued {
+		r, err := conn.Receive()
+		switch {
+		case err != nil:
+			return err, wrong
+		case isRefusal(r):
+			refusal = r
+		case r.Type != '+':
+			wrong = unexpectedReply(&o.Operation, words, r)
+		}
+	}
+	r, err := conn.Receive()
+	if err != nil {
+		return err, wrong
+	}
+	if refusal.Code() != "" && (o.Kind == history.Get || r.Code() == "EXECABORT") {
+		r = refusal // the read is of no use without its WATCH
+	}
+	if r.Code() == "MOVED" {
+		i := slices.IndexFunc(c.w.Nodes, func(m *cluster.Member) bool { return strings.HasSuffix(r.Text, " "+m.RedisClusterAddr) })
+		if i < 0 || !c.usesClusterPort() {
+			return nil, unexpectedReply(&o.Operation, o.words, r)
+		}
+		c.moved[o.Key] = c.w.Nodes[i]
+	}
+	return nil, errors.Join(wrong, o.noteReply(r))
+}
+
+// record adds an operation to the history. A write of unknown outcome has no turn: it may be applied at any time.
+func (c *redisClient) record(o *history.Operation, isPipelined bool) {
+	switch {
+	case o.Outcome == history.Unknown:
+		c.isInDoubt[o.Key] = true
+	case o.Outcome != history.NotApplied && isPipelined:
+		c.turns[o.Key]++
+		o.Turn = c.turns[o.Key]
+	}
+	for _, p := range o.Parts() {
+		c.remember(&p)
+	}
+	c.w.History.Add(*o)
+}
+
+func (c *redisClient) usesClusterPort() bool { return c.Number%2 == 1 }
+
+// connect returns the client's connection to a node. It dials if there is none.
+func (c *redisClient) connect(m *cluster.Member) (*redistest.Conn, error) {
+	if conn := c.conns[m]; conn != nil {
+		return conn, nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), operationTimeout)
+	defer cancel()
+	address, dial := m.RedisAddr, new(net.Dialer).DialContext
+	if c.usesClusterPort() {
+		address = m.RedisClusterAddr
+	}
+	if c.w.Certificates != nil {
+		dial = c.w.Certificates.DialHTTP
+	}
+	raw, err := dial(ctx, "tcp", address)
+	if err != nil {
+		return nil, err
+	}
+	conn := redistest.NewConn(raw)
+	conn.Timeout = operationTimeout
+	if r, err := conn.Do("HELLO", strconv.Itoa(2+c.Number/2%2)); err != nil || r.Code() != "" {
+		raw.Close()
+		return nil, cmp.Or(err, fmt.Errorf("HELLO: %s", r))
+	}
+	c.conns[m] = conn
+	return conn, nil
+}
+
+func (c *redisClient) disconnect(m *cluster.Member) {
+	if conn := c.conns[m]; conn != nil {
+		conn.Close()
+		delete(c.conns, m)
+	}
+}

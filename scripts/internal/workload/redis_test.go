@@ -1,0 +1,62 @@
+package workload
+
+import (
+	"io"
+	"net"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/holdfast-io/holdfast/dataplane/redis/redistest"
+	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
+	"github.com/holdfast-io/holdfast/scripts/internal/history"
+)
+
+func TestRedisRepliesBecomeOutcomes(t *testing.T) {
+	t.Parallel()
+	type outcome struct {
+		history.Outcome
+		turn int
+	}
+	applied, refused, unknown := outcome{history.Applied, 1}, outcome{history.NotApplied, 0}, outcome{history.Unknown, 0}
+	for replies, test := range map[string]struct {
+		want    [3]outcome // of SET, SET NX and GET in one pipeline
+		isWrong bool
+	}{
+		"+OK\r\n_\r\n$1\r\nv\r\n":                   {want: [3]outcome{applied, {history.ConditionFailed, 2}, {history.Applied, 3}}},
+		"-TRYAGAIN a\r\n-OOM b\r\n-MOVED 1 h:2\r\n": {want: [3]outcome{refused, refused, refused}},
+		"-OUTCOMEUNKNOWN a\r\n+OK\r\n":              {want: [3]outcome{unknown, applied, refused}},
+		"":                                          {want: [3]outcome{unknown, unknown, refused}},
+		"+OK\r\n-TRYAGAIN a\r\n-OUTCOMEUNKNOWN a\r\n":   {want: [3]outcome{applied, refused, unknown}, isWrong: true},
+		"_\r\n-TRYAGAIN a\r\n-TRYAGAIN a\r\n":           {want: [3]outcome{unknown, refused, refused}, isWrong: true},
+		"-MOVED 1 h:3\r\n-ERR no\r\n-TRYAGAIN soon\r\n": {want: [3]outcome{refused, unknown, refused}, isWrong: true},
+	} {
+		recorder, err := history.NewRecorder(filepath.Join(t.TempDir(), "history"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		m := &cluster.Member{Process: &cluster.Process{}, RedisClusterAddr: "h:2"}
+		c := (&Workload{Nodes: []*cluster.Member{m}, Start: time.Now(), History: recorder}).newRedisClient(1, 1)
+		near, far := net.Pipe()
+		c.conns[m] = redistest.NewConn(near)
+		go func() {
+			defer far.Close()
+			far.Read(make([]byte, 1024))
+			io.WriteString(far, replies)
+		}()
+		var commands []redisCommand
+		for _, kind := range []history.Kind{history.Put, history.Create, history.Get} {
+			commands = append(commands, c.plainCommand(history.Operation{Kind: kind, Key: "k", Value: "v"}))
+		}
+		err = c.exchange(m, commands)
+		var got [3]outcome
+		for i, o := range recorder.Operations() {
+			got[i] = outcome{o.Outcome, o.Turn}
+		}
+		if got != test.want || (err != nil) != test.isWrong {
+			t.Errorf("%q: got %v, %v; want %v, error %t", replies, got, err, test.want, test.isWrong)
+		}
+		near.Close()
+		recorder.Close()
+	}
+}
