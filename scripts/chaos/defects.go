@@ -36,7 +36,10 @@ var faultDefects = []defect{
 		"return v != nil && now < v.GrantUntil()", "return v != nil && v.GrantUntil() != 0")},
 	{name: "redis-unchecked-write", noticedBy: "restart node", edits: edit("dataplane/redis/plan.go",
 		"t.Checks = append(t.Checks, check)", "_ = check")},
-	{name: "redis-unknown-as-refused", noticedBy: "pause node", edits: edit("dataplane/redis/failure.go", `"OUTCOMEUNKNOWN "`, `"TRYAGAIN "`)},
+	// Most failovers end within a command's timeout, so the timeout is shorter too.
+	{name: "redis-unknown-as-refused", noticedBy: "pause node", edits: append(
+		edit("dataplane/redis/failure.go", `"OUTCOMEUNKNOWN "`, `"TRYAGAIN "`),
+		edit("dataplane/gateway/call.go", "deadline: g.backend.Now().Add(timeout)", "deadline: g.backend.Now().Add(timeout / 5)")...)},
 	{name: "redis-one-wave", noticedBy: "restart node", edits: edit("dataplane/redis/pipeline.go",
 		"j.wave = max(j.wave, p.lastWave[maphash.Bytes(keySeed, key)]+1)", "j.wave = min(1, len(key))")},
 	{name: "data-race", noticedBy: "kill everything", isRace: true, edits: edit("cmd/holdfast/node.go",
