@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/dataplane/transaction"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -116,4 +117,51 @@ func TestCommitEvaluatesOnlyWritesThatFit(t *testing.T) {
 	if state.lookups > 2*writes {
 		t.Errorf("%d writes were evaluated %d times, want at most twice each", writes, state.lookups)
 	}
+}
+
+func TestAnswerCountsOtherInSyncReplicas(t *testing.T) { // W6
+	t.Parallel()
+	for others, inSync := range [][]partition.NodeID{{"n1"}, {"n1", "n2"}, {"n1", "n2", "n3"}} {
+		c := newCluster(t, 3)
+		c.waitUntilServing("n1")
+		c.acceptChanges = false // the removed replicas stay learners
+		c.setMinInSync(1)
+		c.setPrimary("n1", inSync...)
+		c.advance(2 * time.Second)
+		c.do("n1", c.keyedPut("put", 1, 1, 1))
+		c.do("n1", c.keyedPut("same request", 1, 1, 1))
+		c.do("n1", c.keyedPut("same Idempotency-Key", 2, 1, 1))
+		c.do("n1", c.transaction("transaction", transaction.Transaction{Then: []transaction.Op{{Action: transaction.Delete, Key: []byte("k")}}}))
+		c.do("n1", c.operation("nothing to delete", Delete, "k", ""))
+		for tag, want := range map[string]int{"put": others, "same request": others, "same Idempotency-Key": others, "transaction": others, "nothing to delete": 0} {
+			if got := c.want(tag, Done).Replicas; got != want {
+				t.Errorf("%s with %v in sync: got %d replicas, want %d", tag, inSync, got, want)
+			}
+		}
+	}
+}
+
+func TestRepeatedRequestCountsReplicasThatHaveEntry(t *testing.T) { // W6
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.waitUntilServing("n1")
+	put := func(tag string, at partition.NodeID, want int) {
+		t.Helper()
+		c.do(at, c.keyedPut(tag, 1, 1, 1))
+		if got := c.want(tag, Done).Replicas; got != want {
+			t.Errorf("%s: got %d replicas, want %d", tag, got, want)
+		}
+	}
+	put("first", "n1", 2)
+	c.hold = func(from partition.NodeID, e Envelope) bool { return from == "n3" && e.Message.Kind == Ack }
+	c.kill("n3")
+	c.restart("n3")
+	put("before a restarted replica has acknowledged", "n1", 1)
+	c.deliverHeld(anyMessage)
+	c.hold = nil
+	c.advance(100 * time.Millisecond)
+	put("after it has acknowledged", "n1", 2)
+	c.kill("n1")
+	c.failOver()
+	put("after a failover", "n2", 1)
 }

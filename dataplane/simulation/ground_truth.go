@@ -24,6 +24,7 @@ type groundTruth struct {
 	idempotent    map[entry.IdempotencyID][]*entry.Entry // the entries that were committed with each Idempotency-Key
 	notApplied    map[entry.RequestID]*call              // calls that were answered "not applied"
 	keys          map[string]*keyHistory
+	acknowledged  map[partition.NodeID][]acknowledgedCopy
 	lastSeen      uint64   // the newest sequence in an answer that reached a client
 	committedBy   *process // the process that committed an entry in this step; nil: none
 
@@ -61,7 +62,7 @@ const whenCommitted = "at a commit"
 func newGroundTruth(w *world, id partition.ID) *groundTruth {
 	return &groundTruth{
 		w: w, id: id, requests: map[entry.RequestID]uint64{}, idempotent: map[entry.IdempotencyID][]*entry.Entry{},
-		notApplied: map[entry.RequestID]*call{}, keys: map[string]*keyHistory{},
+		notApplied: map[entry.RequestID]*call{}, keys: map[string]*keyHistory{}, acknowledged: map[partition.NodeID][]acknowledgedCopy{},
 	}
 }
 
@@ -110,6 +111,7 @@ func (t *groundTruth) checkApplied(by *replicaState, e *entry.Entry) {
 	for i := range e.WriteCount() {
 		write := e.Write(i)
 		k := t.key(write.Key)
+		t.checkExisted(k, write)
 		t.checkRefreshed(k, write)
 		ttlFrom := t.checkKeptExpiry(k, write)
 		k.versions = append(k.versions, keyVersion{e.Sequence, write.Kind == entry.Put, write.Value, w.now, write, ttlFrom})

@@ -213,6 +213,7 @@ func (p *process) deliverAnswer(a replica.Answer) {
 	t := a.Tag.(*attempt)
 	w.coverage.countOutcome(a.Outcome)
 	w.truth[a.Partition].checkAnswer(t.q, a)
+	w.truth[a.Partition].checkReplicaCount(p, &a)
 	if t.q.p == p {
 		p.later(0, func() { t.q.handleAnswer(t, a) })
 		return

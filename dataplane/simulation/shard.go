@@ -110,6 +110,9 @@ func (s *shard) processOutput() {
 		if m.Kind == replica.BeaconMessage || m.Kind == replica.BeaconReplyMessage {
 			m.Partition = partition.ID(s.number)
 		}
+		if m.Kind == replica.Ack {
+			w.truth[m.Partition].recordAck(p, m.Epoch)
+		}
 		p.send(&out.Messages[i])
 	}
 	for _, a := range out.Answers {

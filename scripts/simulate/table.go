@@ -53,6 +53,8 @@ var nodeRules = []rule{
 		{replicaDir + "adopt.go", "		r.answer(Answer{Tag: w.tag, Outcome: Unknown})\n", "		if w.verdict != nil {\n			r.leaseWaiters = append(r.leaseWaiters, w)\n			continue\n		}\n		r.answer(Answer{Tag: w.tag, Outcome: Unknown})\n"},
 		{replicaDir + "replica.go", "primary{queue: r.queue, removals: r.removals}", "primary{queue: r.queue, removals: r.removals, leaseWaiters: r.leaseWaiters}"},
 	}},
+	{"W6 an answer counts replicas that lack the entry", []edit{{replicaDir + "commit.go",
+		"if pr.inSync && pr.match >= result.Sequence {", "if pr != nil {"}}},
 	{"C1 a proposal that was never sent withdraws one that may have been sent", []edit{{replicaDir + "change.go",
 		"if c.possiblySent--; c.possiblySent > 0 {", "if c.possiblySent--; false {"}}},
 	{"C2 a commit needs the replicas of the new set only", []edit{{replicaDir + "commit.go",
