@@ -1,14 +1,19 @@
 package dataplane
 
 import (
+	"context"
+	"fmt"
 	"io"
 	"math/rand/v2"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
+	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/listing"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -128,4 +133,95 @@ func TestConditionFailsAfterBrokenConnection(t *testing.T) {
 			})
 		})
 	}
+}
+
+// With five nodes, each node counts some partitions itself, and asks others for the rest.
+func TestCountAndPagesOfSomePartitions(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const partitions, keys = 8, 60
+		c := newCluster(t, 5, partitions)
+		c.putAll(0, keys, "n1", "n2")
+		c.putAll(0, 10, "n3")
+		c.do("n4", http.MethodDelete, "key-0", nil)
+		c.do("n4", http.MethodPut, "{tag}", nil)
+		tagged := partition.OfString("{tag}", partitions)
+		check := func(at partition.NodeID, prefix string, ids ...partition.ID) {
+			t.Helper()
+			all := []string{"{tag}"}
+			for i := 1; i < keys; i++ {
+				all = append(all, fmt.Sprintf("key-%d", i))
+			}
+			all = slices.DeleteFunc(all, func(key string) bool { return !slices.Contains(ids, partition.OfString(key, partitions)) })
+			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
+			defer cancel()
+			if got, err := listing.Count(ctx, backend{c.node(at)}, ids); err != nil || got != int64(len(all)) {
+				t.Errorf("count of %v at %s: got %d, %v, want %d", ids, at, got, err, len(all))
+			}
+			q := &listing.Query{Prefix: []byte(prefix), Limit: 100, MaxBytes: 1 << 20}
+			page, err := listing.GatherFrom(ctx, backend{c.node(at)}, q, ids, func(int) bool { return true })
+			var got []string
+			for _, i := range page.Items {
+				got = append(got, string(i.Name))
+			}
+			want := slices.DeleteFunc(all, func(key string) bool { return !strings.HasPrefix(key, prefix) })
+			if slices.Sort(want); err != nil || page.More || !slices.Equal(got, want) {
+				t.Errorf("keys %q of %v at %s: got %q, %v, want %q", prefix, ids, at, got, err, want)
+			}
+		}
+		for _, at := range []partition.NodeID{"n1", "n2", "n3", "n4", "n5"} {
+			check(at, "", 0, 1, 2, 3, 4, 5, 6, 7)
+			check(at, "", 6, 1, 6)
+			check(at, "")
+			check(at, "{tag}", (tagged+1)%partitions, tagged)
+			check(at, "{tag}", (tagged+1)%partitions)
+		}
+
+		// A count never lacks a partition: it fails, or waits for the next primary.
+		m := backend{c.node("n1")}.Map()
+		failed := m.Partitions[0].Primary
+		at := m.Nodes[slices.IndexFunc(m.Nodes, func(n partition.Node) bool { return !m.Partitions[0].Contains(n.ID) })].ID
+		c.stop(failed)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if got, err := listing.Count(ctx, backend{c.node(at)}, []partition.ID{0, 1}); err == nil || got != 0 {
+			t.Errorf("count without a primary: got %d, %v, want an error", got, err)
+		}
+		c.removeFromInSync(failed)
+		check(at, "", 0, 1, 2, 3, 4, 5, 6, 7)
+	})
+}
+
+// With one partition, two of five nodes have no replica, and get no beacons.
+func TestNodeStateOfNodesThatShareNoPartition(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, 5, 1)
+		time.Sleep(time.Minute) // idle connections stay
+		m := backend{c.node("n1")}.Map()
+		var idle []partition.NodeID
+		for _, n := range m.Nodes {
+			if !m.Partitions[0].Contains(n.ID) {
+				idle = append(idle, n.ID)
+			}
+		}
+		want := func(after time.Duration, at, of partition.NodeID, state string) {
+			t.Helper()
+			time.Sleep(after)
+			if got := (backend{c.node(at)}).NodeState(of); got != state {
+				t.Errorf("after %v, %s sees %s as %s, want %s", after, at, of, got, state)
+			}
+		}
+		for _, at := range m.Nodes {
+			for _, of := range m.Nodes {
+				want(0, at.ID, of.ID, "live")
+			}
+		}
+		c.network.CutBoth(string(idle[0]), string(idle[1]))
+		want(10100*time.Millisecond, idle[0], idle[1], "unreachable")
+		c.network.HealAll()
+		want(5*time.Second, idle[0], idle[1], "live")
+		c.stop(idle[1])
+		want(10*time.Millisecond, idle[0], idle[1], "unreachable")
+	})
 }

@@ -233,7 +233,7 @@ func (p Published) count(partitions []partition.ID, stale bool, now func() repli
 		keys          int64
 		before, after *publishedReplica
 	}
-	var readings []reading
+	readings := make([]reading, 0, len(partitions))
 	for _, id := range partitions {
 		at := p.listable(id, stale)
 		if at == nil {

@@ -219,3 +219,39 @@ func TestListScansEachPartitionOnceInOrder(t *testing.T) {
 		t.Errorf("got scans of %v, want %v", scanned, want)
 	}
 }
+
+func TestCountHasOnlyPartitionsThatMayBeRead(t *testing.T) {
+	t.Parallel()
+	engine, p := openStorage(t), make(Published, 7)
+	for id, view := range []*replica.View{
+		(&replica.View{Epoch: 3, Serving: true}).Until(101),
+		(&replica.View{Epoch: 3, DirtyKeys: &replica.DirtyKeys{}}).Until(101),
+		(&replica.View{Epoch: 3, Serving: true}).Until(100),                   // the lease has ended
+		(&replica.View{Epoch: 3, DirtyKeys: &replica.DirtyKeys{}}).Until(100), // the grant has ended
+		{Epoch: 3}, // a secondary without a grant
+		nil,
+	} {
+		state := engine.CreatePartition(partition.ID(id), 7)
+		for i := range uint64(1) << id { // so the sum shows which partitions it has
+			state.Apply([]*entry.Entry{{Position: entry.Position{Sequence: i + 1, Epoch: 3}, Kind: entry.Put, Key: []byte{byte(i)}}})
+		}
+		p.Install(partition.ID(id), state)
+		p.Publish(partition.ID(id), view)
+	}
+	page, others := p.List(&listing.Query{Count: true}, []partition.ID{0, 1, 1, 2, 3, 4, 5, 6}, func() replica.Time { return 100 })
+	if slices.Sort(others); page.Count != 1+2 || len(page.Items) != 0 || !slices.Equal(others, []partition.ID{2, 3, 4, 5, 6}) {
+		t.Errorf("got %+v without %v, want the 3 keys of partitions 0 and 1", page, others)
+	}
+}
+
+func BenchmarkCount(b *testing.B) {
+	p, all := make(Published, 16384), make([]partition.ID, 16384)
+	for id := range partition.ID(len(p)) {
+		all[id] = id
+		p.Install(id, &storage.Partition{})
+		p.Publish(id, &replica.View{Serving: true, SoleReplica: true})
+	}
+	for b.Loop() {
+		p.List(&listing.Query{Count: true}, all, func() replica.Time { return 1 })
+	}
+}

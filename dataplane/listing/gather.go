@@ -40,7 +40,7 @@ const largeItemOverhead = 4096
 
 // Gather returns a page of the whole cluster. It asks this node first, and then the primaries of the
 // other partitions. A partition that no node can serve yet is asked for again until ctx ends: a page never
-// lacks one. A large value comes alone.
+// lacks one. A large value comes alone. ctx must have a deadline.
 //
 // Gather calls hold whenever the memory that it needs changes, with the new total in bytes. It needs a whole
 // page for a node only while it asks that node. The last call is for the returned page.

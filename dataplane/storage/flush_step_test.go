@@ -31,7 +31,7 @@ func mixedEntries(last uint64) (entries []*entry.Entry) {
 			e.Idempotency = &entry.Idempotency{ID: entry.IdempotencyID{byte(s)}}
 		}
 		if s%11 == 0 {
-			e = transactionEntry(e, "other")
+			e = transactionEntry(e, "other", false)
 		}
 		entries = append(entries, e)
 	}

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"slices"
 	"testing"
 
 	"pgregory.net/rapid"
@@ -115,13 +116,15 @@ func (m *machine) append(rt *rapid.T) {
 				e.Expires = p.loggedTime + entry.LoggedTime(rapid.IntRange(1, 1000).Draw(rt, "expires"))
 			}
 		}
+		e.Existed = p.hasValue(string(e.Key), batch)
 		p.loggedTime += entry.LoggedTime(rapid.SampledFrom([]int{0, 1, 200, 100_000}).Draw(rt, "time"))
 		e.LoggedAt = p.loggedTime
 		if e.Kind != entry.Noop && rapid.IntRange(0, 3).Draw(rt, "keyed") == 0 {
 			e.Idempotency = &entry.Idempotency{ID: entry.IdempotencyID{byte(rapid.IntRange(0, 4).Draw(rt, "ID"))}, Fingerprint: entry.Fingerprint{byte(e.Sequence)}}
 		}
 		if rapid.IntRange(0, 4).Draw(rt, "transaction") == 0 {
-			e = transactionEntry(e, fmt.Sprintf("key-%d", rapid.IntRange(10, 12).Draw(rt, "other key")))
+			other := fmt.Sprintf("key-%d", rapid.IntRange(10, 12).Draw(rt, "other key"))
+			e = transactionEntry(e, other, p.hasValue(other, batch))
 		}
 		batch = append(batch, e)
 	}
@@ -129,11 +132,24 @@ func (m *machine) append(rt *rapid.T) {
 	p.pending = append(p.pending, batch...)
 }
 
+// hasValue reports whether a key has a value after the pending entries and the given ones.
+func (p *model) hasValue(key string, later []*entry.Entry) bool {
+	has := p.values[key] != nil
+	for _, e := range slices.Concat(p.pending, later) {
+		for i := range e.WriteCount() {
+			if w := e.Write(i); string(w.Key) == key {
+				has = w.Kind == entry.Put
+			}
+		}
+	}
+	return has
+}
+
 // transactionEntry returns a transaction with the write of e, and one of another key.
-func transactionEntry(e *entry.Entry, other string) *entry.Entry {
-	writes := []entry.Entry{{Kind: entry.Put, Key: []byte(other), Value: fmt.Appendf(nil, "%d", e.Sequence)}}
+func transactionEntry(e *entry.Entry, other string, otherExisted bool) *entry.Entry {
+	writes := []entry.Entry{{Kind: entry.Put, Key: []byte(other), Existed: otherExisted, Value: fmt.Appendf(nil, "%d", e.Sequence)}}
 	if e.Kind != entry.Noop {
-		writes = append(writes, entry.Entry{Kind: e.Kind, Key: e.Key, Value: e.Value, Expires: e.Expires})
+		writes = append(writes, entry.Entry{Kind: e.Kind, Key: e.Key, Existed: e.Existed, Value: e.Value, Expires: e.Expires})
 	}
 	t := entry.NewTransaction("details", writes)
 	t.Idempotency = e.Idempotency
@@ -151,6 +167,7 @@ func (m *machine) replace(rt *rapid.T) {
 	p.pending = p.pending[:rapid.IntRange(0, len(p.pending)-1).Draw(rt, "keep")]
 	id := p.state.id
 	e := inEpoch(p.epoch, put(p.applied.Sequence+uint64(len(p.pending))+1, "key-0", "replaced"))
+	e.Existed = p.hasValue("key-0", nil)
 	m.sync(append(records(id, e), entry.Record{Partition: id, Lineage: lineage, Adopted: p.epoch}))
 	p.pending = append(p.pending, e)
 }
@@ -297,6 +314,9 @@ func (m *machine) check(rt *rapid.T) {
 	for id, p := range m.models {
 		if at, _ := p.state.Applied(); at != p.applied {
 			rt.Fatalf("%s applied %v, want %v", id, at, p.applied)
+		}
+		if got := p.state.Size().Keys; got != int64(len(p.values)) {
+			rt.Fatalf("%s counts %d keys, want %d", id, got, len(p.values))
 		}
 		for id, want := range p.idempotency {
 			got, ok, err := p.state.IdempotencyResult(id)
