@@ -8,8 +8,10 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/redis/redistest"
 	"github.com/holdfast-io/holdfast/scripts/internal/bench"
 	"github.com/holdfast-io/holdfast/scripts/internal/cli"
+	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 )
 
 // redisCommand measures Holdfast's cluster port and Redis Cluster with the same clients, in alternating rounds.
@@ -75,12 +77,30 @@ func (c *redisCommand) Run(ctx context.Context) error {
 			if len(systems) < 2 {
 				return errors.New("there is nothing to compare Holdfast with")
 			}
+			systems[0].Ready = func(ctx context.Context) error { return waitForPorts(ctx, systems[0].Cluster) }
 			return c.printTable(ctx, [2]*redisSystem{
 				{systems[0], systems[0].Cluster.Nodes[0].RedisClusterAddr, map[int]bool{}},
 				{systems[1], systems[1].Targets[0], map[int]bool{}},
 			})
 		})
 	})
+}
+
+// waitForPorts waits until Holdfast is ready. After a pause, its Redis ports close new connections for a moment.
+func waitForPorts(ctx context.Context, c *cluster.Cluster) error {
+	return errors.Join(c.Wait(ctx, "all cluster ports answer", func(ctx context.Context) error {
+		for _, m := range c.Nodes {
+			conn, err := redistest.Dial(ctx, m.RedisClusterAddr)
+			if err == nil {
+				_, err = conn.Do("PING")
+				conn.Close()
+			}
+			if err != nil {
+				return err
+			}
+		}
+		return nil
+	}), c.WaitFullyReplicated(ctx))
 }
 
 func (c *redisCommand) printTable(ctx context.Context, systems [2]*redisSystem) error {
