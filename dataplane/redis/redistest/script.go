@@ -1,0 +1,62 @@
+package redistest
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+)
+
+// Step is a line of a script, such as `SET k "" -> +OK`.
+type Step struct {
+	Command []string // has the words before the arrow; "" stands for an empty one
+	Want    string   // is a reply as Reply.String returns it; with ... at its end, it is the beginning of one
+}
+
+// ParseScript returns the steps of a script. It skips empty lines, and those that begin with #.
+func ParseScript(script string) (steps []Step) {
+	for line := range strings.Lines(script) {
+		if line = strings.TrimSpace(line); line == "" || line[0] == '#' {
+			continue
+		}
+		command, want, _ := strings.Cut(line, " -> ")
+		step := Step{Want: strings.TrimSpace(want)}
+		for _, word := range strings.Fields(command) {
+			step.Command = append(step.Command, strings.ReplaceAll(word, `""`, ""))
+		}
+		steps = append(steps, step)
+	}
+	return steps
+}
+
+// Check returns an error unless a reply is the one that the step wants.
+func (s Step) Check(r Reply) error {
+	if prefix, isOpen := strings.CutSuffix(s.Want, "..."); r.String() == s.Want || isOpen && strings.HasPrefix(r.String(), prefix) {
+		return nil
+	}
+	return fmt.Errorf("%.200s: got %.300s, want %.300s", strings.Join(s.Command, " "), r, s.Want)
+}
+
+// Run sends the commands of a script one by one. The error has all replies that differ.
+func (c *Conn) Run(script string) (err error) {
+	for _, step := range ParseScript(script) {
+		err = errors.Join(err, c.runTogether(step))
+	}
+	return err
+}
+
+// RunPipeline is Run, but sends all commands at once.
+func (c *Conn) RunPipeline(script string) error { return c.runTogether(ParseScript(script)...) }
+
+func (c *Conn) runTogether(steps ...Step) (all error) {
+	for _, step := range steps {
+		c.Send(step.Command...)
+	}
+	for _, step := range steps {
+		reply, err := c.Receive()
+		if err != nil {
+			return errors.Join(all, fmt.Errorf("%.200s: %w", strings.Join(step.Command, " "), err))
+		}
+		all = errors.Join(all, step.Check(reply))
+	}
+	return all
+}
