@@ -12,6 +12,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/gateway"
 	"github.com/holdfast-io/holdfast/dataplane/redis/resp"
+	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/transport/httpguard"
 )
 
@@ -22,6 +23,11 @@ const (
 	memoryStep = 4 << 10
 	// lingerTime is how long a closing connection waits for the client to close its side.
 	lingerTime = 500 * time.Millisecond
+	// maxReplyDelay is how long replies are collected before the connection waits for the cluster again.
+	maxReplyDelay = 10 * time.Millisecond
+	// maxBareCommand is the size of a command that is read without reserved memory. If MULTI or EXEC were skipped, the
+	// client would be wrong about which of its later commands are queued.
+	maxBareCommand = resp.ArgumentOverhead + len("discard")
 )
 
 // The deadline aLongTimeAgo ends a read or a write at once.
@@ -38,11 +44,12 @@ type conn struct {
 	output output
 	closed chan struct{}
 
-	client   client
-	pipeline pipeline
-	multi    multi
-	isAsking bool // the last command was ASKING
-	isEnding bool // the connection closes after the replies so far
+	client    client
+	pipeline  pipeline
+	multi     multi
+	isAsking  bool         // the last command was ASKING
+	isEnding  bool         // the connection closes after the replies so far
+	flushedAt replica.Time // no unsent reply is older
 
 	memory       *gateway.Reservation // covers the pipeline, the transaction, and the command that is being read
 	commandBytes int                  // is the size of that command so far
@@ -104,6 +111,9 @@ func (c *conn) Read(b []byte) (int, error) {
 	c.output.flush()
 	c.pipeline.hasFailed, c.pipeline.moved = false, nil
 	c.memory.Shrink(c.heldBytes())
+	if !c.client.isTrusted() {
+		c.output.wait() // unread replies must not pile up before AUTH
+	}
 	var deadline time.Time // pools keep idle connections
 	switch limits := &c.server.httpLimits; {
 	case c.reader.IsInsideCommand():
@@ -116,6 +126,7 @@ func (c *conn) Read(b []byte) (int, error) {
 	}
 	n, err := c.socket.Read(b)
 	c.memory.AddProgress(n)
+	c.flushedAt = c.server.backend.Now()
 	return n, err
 }
 
@@ -130,6 +141,11 @@ func (c *conn) heldBytes() int { return c.pipeline.bytes + c.multi.bytes + c.com
 // reserve reserves memory for the command that is being read.
 func (c *conn) reserve(commandBytes int) bool {
 	c.commandBytes = commandBytes
+	return commandBytes <= maxBareCommand || c.reserveHeld()
+}
+
+// reserveHeld reserves memory for all commands that the connection holds.
+func (c *conn) reserveHeld() bool {
 	needed := (c.heldBytes() + memoryStep - 1) / memoryStep * memoryStep
 	if needed <= c.memory.Bytes() {
 		return true
@@ -143,10 +159,15 @@ func (c *conn) reserve(commandBytes int) bool {
 	return ok
 }
 
-// newCall begins a request to the cluster. After a pause of the process, the call has no time: the client may have
-// sent its commands to another node.
+// newCall begins a request to the cluster. It first sends the replies that have waited, because a client that hears
+// nothing repeats its commands. After a pause of the process, the call has no time: the client may have sent its
+// commands to another node.
 func (c *conn) newCall() gateway.Call {
 	s := c.server
+	if now := s.backend.Now(); now.Sub(c.flushedAt) >= maxReplyDelay {
+		c.flushedAt = now
+		c.output.flush()
+	}
 	call := s.gateway.NewCall(s.ctx, c.client.addr, s.limits.Timeout)
 	if c.guard.WasPaused() { // a later pause ends the call by its deadline
 		c.isEnding = true

@@ -42,6 +42,9 @@ func (c *conn) dispatch(args [][]byte) {
 		c.pipeline.addReply(cmd.run(c, args))
 	}
 	if err != nil {
+		if cmd != nil && cmd.name == "exec" && c.multi.isOpen { // the client takes the transaction for ended
+			c.multi = multi{}
+		}
 		c.refuse(err)
 	}
 	c.isAsking = err == nil && cmd.name == "asking" || c.isAsking && c.multi.isOpen

@@ -92,7 +92,8 @@ var errorCodes = map[int]string{
 // errorReply returns the reply for the error of a command for a slot. Not all clients of a cluster repeat a command
 // after TRYAGAIN, but all follow MOVED.
 func (c *conn) errorReply(err error, slot int) resp.Reply {
-	if c.port == ClusterPort && slot != severalSlots && isRetryable(err) {
+	c.pipeline.hasFailed = c.pipeline.hasFailed || isRetryable(err)
+	if c.port == ClusterPort && slot != severalSlots && isRetryable(err) && len(c.multi.watched) == 0 {
 		if addr := c.server.otherAddr(slot); addr != "" {
 			return moved(slot, addr).reply()
 		}

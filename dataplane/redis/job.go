@@ -77,6 +77,11 @@ func (j *job) run() {
 	switch {
 	case j.write == nil:
 		j.reply, j.err = j.runOnCopies()
+		// Other commands of the wave may wait for this memory. A reply of EXEC can be a part of a large value.
+		if j.reply.Size() <= minShare && j.reply.Items == nil {
+			j.memory.Release()
+			j.memory = nil
+		}
 	case len(j.write.Checks) == 0 && !j.isAtomic(len(j.write.Then)):
 		j.reply, j.err = j.writeEach()
 	default: // onlyOperation has refused it

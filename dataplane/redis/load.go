@@ -119,5 +119,6 @@ func (j *job) hold(bytes int) error {
 	return nil
 }
 
-// holdReply reserves memory for a reply, which may have one value many times.
-func (j *job) holdReply(reply *resp.Reply) error { return j.hold(max(0, reply.Size()-j.held)) }
+// holdReply reserves memory for a reply, which may have one value many times. The few bytes around a value do not
+// count: readers that have filled the budget would wait for each other.
+func (j *job) holdReply(reply *resp.Reply) error { return j.hold(max(0, reply.Size()-j.held-minShare)) }

@@ -119,6 +119,8 @@ func (c *conn) queue(cmd *command, args [][]byte) error {
 		return replyError("ERR Command not allowed inside a transaction")
 	case c.multi.bytes+c.commandBytes > maxCommandBytes:
 		return errTooLarge
+	case !c.reserveHeld():
+		return errNoMemory
 	case cmd.plan != nil:
 		keys, _, err := c.locate(cmd, args)
 		if err != nil {
@@ -169,14 +171,21 @@ func (c *conn) transactionJob(m *multi) (job, error) {
 			continue
 		}
 		plans[i], j.keys, j.growth = p, append(j.keys, p.keys...), j.growth+p.growth
+		j.hidesAbsence = j.hidesAbsence || p.hidesAbsence
 	}
 	if len(j.keys) > 0 {
 		j.slot = slotOf(j.keys)
 	}
 	j.complete = func(reply *resp.Reply) {
-		for i := range reply.Items { // there are none if the transaction has not run
-			if q := m.queued[i]; q.plan == nil {
+		room := m.bytes + maxUnreserved // a short command such as CLUSTER SLOTS may have a very long reply
+		for i := range reply.Items {    // there are none if the transaction has not run
+			switch q := m.queued[i]; {
+			case q.plan != nil:
+			case room < 0:
+				reply.Items[i] = resp.Error("ERR the replies of the transaction are too large; send this command outside MULTI")
+			default:
 				reply.Items[i] = q.run(c, q.args)
+				room -= reply.Items[i].Size()
 			}
 		}
 	}

@@ -61,6 +61,9 @@ func (o *output) flush() {
 		o.next = b
 		return
 	}
+	if !o.reserve(&b, len(b.data)) {
+		o.abort()
+	}
 	o.mu.Lock()
 	before := o.waiting
 	o.waiting = batch{}
@@ -73,9 +76,6 @@ func (o *output) flush() {
 			o.send(before)
 			o.wait()
 		}
-	}
-	if !o.reserve(&b, len(b.data)) {
-		o.abort()
 	}
 	o.send(b)
 }

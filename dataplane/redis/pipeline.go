@@ -75,16 +75,14 @@ func (p *pipeline) run() {
 		return
 	}
 	for wave := 1; wave <= p.waves && !p.conn.output.hasFailed.Load(); wave++ {
-		if wrote := p.runWave(wave); wrote && wave < p.waves {
-			p.conn.output.flush() // the next wave waits for the disks again
-		}
+		p.runWave(wave)
 	}
 	p.answer()
 	p.release()
 }
 
 // runWave sends the commands that are one operation together. Each other command gets a goroutine.
-func (p *pipeline) runWave(wave int) (wrote bool) {
+func (p *pipeline) runWave(wave int) {
 	call, share := p.conn.newCall(), max(minShare, maxUnreserved/len(p.jobs))
 	var others []*job
 	for i := p.answered; i < len(p.jobs); i++ {
@@ -92,7 +90,7 @@ func (p *pipeline) runWave(wave int) (wrote bool) {
 		if j.wave != wave {
 			continue
 		}
-		j.server, j.call, j.share, wrote = p.conn.server, call, share, wrote || !j.isRead()
+		j.server, j.call, j.share = p.conn.server, call, share
 		if p.hasFailed {
 			j.err, j.isDone = errBehindFailure, true
 		} else if op, ok := j.onlyOperation(); ok {
@@ -102,6 +100,7 @@ func (p *pipeline) runWave(wave int) (wrote bool) {
 		}
 	}
 	waitForOthers := p.start(others)
+	defer waitForOthers() // after a panic too, they must end before their memory is released
 	if p.results = slices.Grow(p.results, len(p.ops))[:len(p.ops)]; len(p.ops) > 0 {
 		call.Do(p.ops, p.results)
 	}
@@ -121,7 +120,6 @@ func (p *pipeline) runWave(wave int) (wrote bool) {
 	clear(p.ops)
 	clear(p.results)
 	p.singles, p.ops, p.results = p.singles[:0], p.ops[:0], p.results[:0]
-	return wrote
 }
 
 // start runs jobs in the background, and returns a function that waits for them.
