@@ -18,7 +18,7 @@ ETCD_VERSION := $(shell sed -n 's|.*go.etcd.io/etcd/server/v3 \(v[^ ]*\).*|\1|p'
 ETCD_SERVER  := bin/tools/etcd-$(ETCD_VERSION)-$(shell go env GOVERSION)
 COMPARE      := go build -C .ci/compare -o ../../bin/tools/compare . && bin/tools/compare
 
-.PHONY: build dist release upgrade install-test run test ci nightly soak fuzz-test process-test bench etcd redis-bench growth recovery batches listing watches consoles memory elastic routing largevalues idle failover chaos examples powerloss simulate rules lint vulncheck fmt clean
+.PHONY: build dist release upgrade install-test run test ci nightly soak fuzz-test process-test bench etcd redis-bench redis-clients growth recovery batches listing watches consoles memory elastic routing largevalues idle failover chaos examples powerloss simulate rules lint vulncheck fmt clean
 
 build: ## bin/holdfast
 	@mkdir -p bin
@@ -67,6 +67,10 @@ etcd: build $(ETCD_SERVER) ## transactions, ranges of keys and watches, compared
 
 redis-bench: build ## SET and GET on the Redis ports, compared with Redis Cluster
 	@$(COMPARE) redis $(REDIS_BENCH)
+
+redis-clients: build ## six Redis clients during restarts and kill -9, compared with Redis Cluster; needs redis-server, python3-redis and npm
+	@cd .ci/compare/clients && npm ci --silent
+	@$(COMPARE) clients $(REDIS_CLIENTS)
 
 $(ETCD_SERVER):
 	@echo "building etcd $(ETCD_VERSION); this takes a few minutes, once"

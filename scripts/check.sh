@@ -105,7 +105,7 @@ install_packages() {
     # shellcheck disable=SC2206 # a program may need several packages
     [[ -n "$(command -v "${need%%:*}")" ]] || missing+=(${need#*:})
   done
-  /usr/bin/python3 -c 'import requests' 2>/dev/null || missing+=(python3-requests)
+  /usr/bin/python3 -c 'import requests, redis' 2>/dev/null || missing+=(python3-requests python3-redis)
   ((${#missing[@]} > 0)) || return 0
   echo "installing ${missing[*]}"
   apt-get update -qq && DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends "${missing[@]}" >/dev/null
@@ -209,7 +209,7 @@ nightly() {
     exit 2
   fi
   export CI=true HOLDFAST_NIGHTLY=1
-  run_stage "packages" install_packages haproxy:haproxy mmdebstrap:mmdebstrap rpm:rpm || finish 1
+  run_stage "packages" install_packages haproxy:haproxy mmdebstrap:mmdebstrap rpm:rpm npm:npm redis-server:redis-server || finish 1
   source_checks stage 30 -race
   stage "unit tests" scripts/test.sh unit
   stage "race detector" scripts/test.sh race
@@ -220,6 +220,7 @@ nightly() {
   stage "process tests" scripts/test.sh process -skip "$alone"
   stage "process tests with certificates" env HOLDFAST_TEST_SECURE=1 HOLDFAST_BACKUP_KEYS=2000 SKIPPED= scripts/test.sh process -skip "$alone" # some have run without them
   stage "installation" make install-test
+  stage "Redis clients" make redis-clients
   stage "chaos" chaos -duration 6m
   stage "chaos with the race detector" full_chaos -duration 6m
   stage "chaos with certificates" chaos "${race_flags[@]}" -secure -duration 3m

@@ -1,5 +1,5 @@
 // Command compare measures Holdfast beside other systems. It is a module of its own, so that Holdfast does
-// not depend on their clients. make bench, make etcd and make redis-bench run it.
+// not depend on their clients. make bench, etcd, redis-bench and redis-clients run it.
 package main
 
 import "github.com/holdfast-io/holdfast/scripts/internal/cli"
@@ -9,6 +9,7 @@ func main() {
 		Bench       benchCommand       `cmd:"" help:"Compare PUT and GET with etcd, Redis Cluster and a bare HTTP handler."`
 		Etcd        etcdCommand        `cmd:"" help:"Compare transactions, ranges of keys and watches with etcd."`
 		Redis       redisCommand       `cmd:"" help:"Compare SET and GET on the Redis ports with Redis Cluster."`
+		Clients     clientsCommand     `cmd:"" help:"Compare what Redis clients see of faults with what they see in Redis Cluster."`
 		BareHandler bareHandlerCommand `cmd:"" hidden:"" help:"Serve the bare HTTP handler of bench."`
 	}{})
 }
