@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/redis"
 	"github.com/holdfast-io/holdfast/dataplane/redis/redistest"
@@ -111,5 +112,28 @@ func TestRedisWatchNoticesValueThatWasRead(t *testing.T) {
 				t.Fatalf("%s: got %v, %v, want %s", step.command, got, err, step.want)
 			}
 		}
+	})
+}
+
+// Only MOVED tells a client of Redis Cluster to use another node, so the port must outlast a slow handover.
+func TestLeavingNodeRedirectsRedisClients(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newConfiguredCluster(t, 3, 8, func(c *Config) { c.RedisAddr = "127.0.0.1:0" })
+		n := c.node("n1")
+		raw, err := memhttp.Dial(t.Context(), "tcp", n.RedisClusterAddr())
+		if err != nil {
+			t.Fatal(err)
+		}
+		conn := redistest.NewConn(raw)
+		defer conn.Close()
+		go n.Leave(t.Context())
+		time.Sleep(4 * leaveLinger)
+		c.removeFromInSync("n1")
+		time.Sleep(leaveLinger / 2)
+		if got, err := conn.Do("GET", "k"); err != nil || got.Code() != "MOVED" {
+			t.Errorf("after the handover: got %v, %v, want MOVED", got, err)
+		}
+		n.Leave(t.Context())
 	})
 }

@@ -76,6 +76,9 @@ func (n *DataNode) Leave(ctx context.Context) {
 	if !n.poll(ctx, n.isHandedOver) {
 		n.cfg.Logger.Warn("partitions not handed over in time; other nodes take them over after the node has ended", slog.String("node", string(n.cfg.NodeID)))
 	}
+	if n.redis.server != nil {
+		linger.Reset(leaveLinger) // clients of Redis Cluster notice only now, by MOVED
+	}
 	select {
 	case <-linger.C:
 	case <-ctx.Done():
