@@ -28,6 +28,10 @@ type clientsCommand struct {
 	Verbose   bool          `help:"Print each error that a program sees."`
 }
 
+// chanceErrors is how many more errors than with Redis a program may see. Whether a kill hits a request in
+// flight is chance with both stores, and so is the fate of the request that then waits for a connection.
+const chanceErrors = 2 * 3 // there are three kills
+
 // Run prints a line for each program, and fails if Holdfast has broken a promise.
 func (c *clientsCommand) Run(ctx context.Context) error {
 	logging.Disable() // go-redis logs each failed dial
@@ -126,7 +130,7 @@ func (c *clientsCommand) writeDuringFaults(ctx context.Context, s *store, users 
 			for !isOver.Load() {
 				err := u.write(ctx)
 				if err != nil {
-					u.errors = append(u.errors, err)
+					u.count(err, s)
 					if first, _, _ := strings.Cut(err.Error(), "\n"); c.Verbose {
 						note(u.String() + ": " + first)
 					}
@@ -169,19 +173,19 @@ func (c *clientsCommand) writeDuringFaults(ctx context.Context, s *store, users 
 
 // judge prints the results of each program with Holdfast and with Redis, and returns Holdfast's failures.
 func judge(ours, theirs []*user) error {
-	fmt.Println("\n| client | mode | repeats | requests: Holdfast; Redis | errors | writes lost | INCRs beyond those sent |\n|---|---|---|---|---|---|---|")
+	fmt.Println("\n| client | mode | repeats | requests: Holdfast; Redis | errors | refused at the only address | writes lost | INCRs beyond those sent |\n|---|---|---|---|---|---|---|---|")
 	var failures []error
 	for i, u := range ours {
 		r := theirs[i]
-		fmt.Printf("| %s | %s | %s | %d; %d | %d; %d | %d; %d | %d; %d |\n", u.library, u.mode(), u.repeats(),
-			u.requests, r.requests, len(u.errors), len(r.errors), len(u.lost), len(r.lost), u.twice, r.twice)
+		fmt.Printf("| %s | %s | %s | %d; %d | %d; %d | %d; %d | %d; %d | %d; %d |\n", u.library, u.mode(), u.repeats(),
+			u.requests, r.requests, len(u.errors), len(r.errors), u.refused, r.refused, len(u.lost), len(r.lost), u.twice, r.twice)
 		if len(u.lost) > 0 {
 			failures = append(failures, fmt.Errorf("%s has lost writes: %s", u, strings.Join(u.lost, "; ")))
 		}
 		if u.twice > 0 && !u.hasDefaults {
 			failures = append(failures, fmt.Errorf("%s: the counters have %d INCRs beyond those sent", u, u.twice))
 		}
-		if len(u.errors) > len(r.errors) && u.hasDefaults {
+		if len(u.errors) > len(r.errors)+chanceErrors && u.hasDefaults {
 			failures = append(failures, fmt.Errorf("%s saw %d errors, and %d with Redis:\n%w", u, len(u.errors), len(r.errors), errors.Join(u.errors...)))
 		}
 	}

@@ -25,6 +25,9 @@ import (
 // The reply is text: spaces separate the elements of an array, and null is "nil".
 type program func(ctx context.Context, request ...string) (string, error)
 
+// All programs log in. Neither store checks the password here, but the handshake differs with one.
+const userName, password = "default", "any"
+
 // settings say how a program uses its client.
 type settings struct {
 	library   string
@@ -97,7 +100,7 @@ func startScript(ctx context.Context, s settings, address, interpreter, script s
 func redisCLI(s settings, addresses []string) program {
 	command := func(ctx context.Context, address string, args ...string) *exec.Cmd {
 		host, port, _ := net.SplitHostPort(address)
-		flags := []string{"-h", host, "-p", port, "--raw"}
+		flags := []string{"-h", host, "-p", port, "--raw", "--user", userName, "--pass", password, "--no-auth-warning"}
 		if s.isCluster {
 			flags = append(flags, "-c")
 		}

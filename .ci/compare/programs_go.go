@@ -20,7 +20,7 @@ func replyText(reply any, err error) (string, error) {
 }
 
 func startGoRedis(ctx context.Context, s settings, address string) program {
-	options := &redis.UniversalOptions{Addrs: []string{address}, IsClusterMode: s.isCluster}
+	options := &redis.UniversalOptions{Addrs: []string{address}, IsClusterMode: s.isCluster, Username: userName, Password: password}
 	if !s.hasDefaults {
 		options.Protocol, options.MaxRetries, options.MaxRedirects = 2, -1, -1
 	}
@@ -88,7 +88,7 @@ func scanWithGoRedis(ctx context.Context, client redis.UniversalClient, pattern 
 func startRueidis(ctx context.Context, s settings, address string) (program, error) {
 	client, err := rueidis.NewClient(rueidis.ClientOption{
 		InitAddress: []string{address}, DisableCache: true, ForceSingleClient: !s.isCluster,
-		DisableRetry: !s.hasDefaults, AlwaysRESP2: !s.hasDefaults,
+		DisableRetry: !s.hasDefaults, AlwaysRESP2: !s.hasDefaults, Username: userName, Password: password,
 	})
 	if err != nil {
 		return nil, err

@@ -60,6 +60,7 @@ func withRedisStore(ctx context.Context, dir string, use func(*store) error) err
 	if system == nil {
 		return errors.Join(err, errors.New("the comparison needs redis-server"))
 	}
+	fmt.Println("  Only the warm-up sends WAIT: the programs are the same for both stores")
 	for _, p := range system.Processes {
 		p.Args = append(p.Args, "--cluster-node-timeout", "2000", "--cluster-require-full-coverage", "no")
 		if err := p.Start(); err != nil {

@@ -21,6 +21,7 @@ type user struct {
 
 	requests int
 	errors   []error
+	refused  int               // these errors are not compared
 	values   map[string]string // the acknowledged SETs; each has its own key
 	counters [counters]struct{ sent, answered, last int }
 	lost     []string // what was acknowledged, and was missing later
@@ -28,6 +29,18 @@ type user struct {
 }
 
 func (u *user) counterKey(i int) string { return u.prefix + "counter:" + strconv.Itoa(i) }
+
+// count notes an error of the load. While the only server that a program can use is down, the number of refused
+// connections says nothing about the store.
+func (u *user) count(err error, s *store) {
+	hasOneServer := !u.isCluster || u.library == "redis-cli" // redis-cli forgets the slots with each call
+	if text := err.Error(); hasOneServer && strings.Contains(text, "refused") &&
+		(strings.Contains(text, s.addresses[0]) || strings.Contains(text, s.clusterAddresses[0])) {
+		u.refused++
+	} else {
+		u.errors = append(u.errors, err)
+	}
+}
 
 // tryCommands goes once through the commands that most programs use. Each call has new keys.
 func (u *user) tryCommands(ctx context.Context) error {

@@ -5,10 +5,11 @@ const [library, mode, repeats, address] = process.argv.slice(2);
 const [host, port] = address.split(':');
 const isCluster = mode === 'cluster';
 const hasDefaults = repeats === 'default';
+const login = { username: 'default', password: 'any' };
 
 async function ioredis() {
   const Redis = require('ioredis');
-  const options = hasDefaults ? {} : { protocol: 2, autoResendUnfulfilledCommands: false };
+  const options = hasDefaults ? login : { ...login, protocol: 2, autoResendUnfulfilledCommands: false };
   const connect = () => (isCluster
     ? new Redis.Cluster([{ host, port }], { redisOptions: options, ...(hasDefaults ? {} : { retryDelayOnFailover: 0 }) })
     : new Redis({ host, port, ...options })).on('error', () => {});
@@ -33,8 +34,9 @@ async function nodeRedis() {
   const { createClient, createCluster, WatchError } = require('@redis/client');
   const url = `redis://${address}`;
   const options = hasDefaults ? {} : { RESP: 2 };
-  const connect = () => (isCluster ? createCluster({ rootNodes: [{ url }], ...options }) : createClient({ url, ...options }))
-    .on('error', () => {}).connect();
+  const connect = () => (isCluster
+    ? createCluster({ rootNodes: [{ url }], defaults: login, ...options })
+    : createClient({ url, ...login, ...options })).on('error', () => {}).connect();
   const client = await connect();
   return {
     call: (args) => (isCluster ? client.sendCommand(args[1], false, args) : client.sendCommand(args)),

@@ -7,14 +7,16 @@ import redis
 _, mode, repeats, address = sys.argv[1:]
 host, port = address.split(":")
 logging.disable()  # the cluster client logs a traceback for each MOVED
+sys.unraisablehook = lambda _: None  # and it prints one if it fails to read the slots again
 
+options = {"username": "default", "password": "any", "decode_responses": True}
 if mode != "cluster":
-    client = redis.Redis(host, port, decode_responses=True)
+    client = redis.Redis(host, port, **options)
 elif repeats == "default":
-    client = redis.RedisCluster(host, port, decode_responses=True)
+    client = redis.RedisCluster(host, port, **options)
 else:
     redis.RedisCluster.RedisClusterRequestTTL = 1
-    client = redis.RedisCluster(host, port, decode_responses=True, cluster_error_retry_attempts=1)
+    client = redis.RedisCluster(host, port, **options, cluster_error_retry_attempts=1)
 
 
 def pipeline(*keys):
