@@ -64,7 +64,7 @@ const maxPrinted = 20
 func (f *Findings) Print(w io.Writer) {
 	fmt.Fprintf(w, "%d pages of lists with %d keys, %d transactions, %d operations in batches; %d reads of keys that are written together\n",
 		f.Pages, f.Items, f.Transactions, f.BatchOperations, f.GroupReads)
-	fmt.Fprintf(w, "%d Redis commands, of which %d were transactions, and %d in pipelines\n", f.RedisCommands, f.RedisTransactions, f.Pipelined)
+	fmt.Fprintf(w, "%d Redis commands: %d were transactions, and %d in pipelines\n", f.RedisCommands, f.RedisTransactions, f.Pipelined)
 	fmt.Fprintf(w, "%d answers were ordered by the sequences of their partitions\n", f.Ordered)
 	if s := &f.Watches; s.Streams > 0 {
 		fmt.Fprintf(w, "%d watches showed %d changes; %d continued at a cursor, %d had to begin again\n", s.Streams, s.Changes, s.Resumed, s.Restarted)
