@@ -13,8 +13,8 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/redis"
 )
 
-// redisClusterOffset is the distance between the two Redis ports, unless both are set.
-const redisClusterOffset = 10000
+// RedisClusterPortOffset is the distance between the two Redis ports, unless both are set.
+const RedisClusterPortOffset = 10000
 
 // redisPorts is the node's server of the Redis protocol. The zero value means that the node has none.
 type redisPorts struct {
@@ -38,7 +38,7 @@ func (c *Config) setRedisDefaults() {
 		return
 	}
 	if port != 0 {
-		port += redisClusterOffset
+		port += RedisClusterPortOffset
 	}
 	if port <= math.MaxUint16 {
 		setDefault(&c.RedisClusterAddr, net.JoinHostPort(host, strconv.FormatUint(port, 10)))
@@ -62,7 +62,7 @@ func (c *Config) checkRedis() error {
 	case err != nil:
 		return fmt.Errorf("redis-addr: %w", err)
 	case c.RedisClusterAddr == "":
-		return fmt.Errorf("redis-cluster-addr: not set, and no port is %d above that of %s", redisClusterOffset, c.RedisAddr)
+		return fmt.Errorf("redis-cluster-addr: not set, and no port is %d above that of %s", RedisClusterPortOffset, c.RedisAddr)
 	}
 	return checkAdvertised("redis-cluster-addr", c.RedisClusterAddr, "advertise-redis-cluster-addr", c.AdvertiseRedisClusterAddr)
 }

@@ -64,6 +64,9 @@ func unknownCommand(words [][]byte, name string) replyError {
 	parent, _, _ := strings.Cut(name, "|")
 	for feature, names := range missingFeatures {
 		if list := strings.Fields(names); slices.Contains(list, name) || slices.Contains(list, parent) {
+			if feature == "scripts" {
+				feature += ", which the lock of a library may use"
+			}
 			return replyError("ERR unknown command '" + text + "': Holdfast has no " + feature + "; see " + page)
 		}
 	}

@@ -27,8 +27,9 @@ const (
 	errOverflow     replyError = "ERR increment or decrement would overflow"
 	errNotAFloat    replyError = "ERR value is not a valid float"
 	errEncoded      replyError = "ERR the value has a Content-Encoding, so it can only be replaced as a whole"
-	errCrossSlot    replyError = "CROSSSLOT Keys in request don't hash to the same slot; give them one {hash tag}. " +
-		"With redis-py, use pipeline(transaction=False) if you need no transaction"
+	errCrossSlot    replyError = "CROSSSLOT Keys in request don't hash to the same slot; give them one {hash tag}"
+	// pipelineHint follows errCrossSlot for a MULTI without WATCH, which is the default pipeline of redis-py.
+	pipelineHint   replyError = ". With redis-py, use pipeline(transaction=False) if you need no transaction"
 	errTooManyKeys replyError = "ERR an atomic command or a transaction may have 128 keys; nothing was applied"
 	errTooLarge    replyError = "ERR the values are too large for one command or transaction; use fewer keys. Nothing was applied"
 )

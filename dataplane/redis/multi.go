@@ -176,6 +176,9 @@ func (c *conn) transactionJob(m *multi) (job, error) {
 	if len(j.keys) > 0 {
 		j.slot = slotOf(j.keys)
 	}
+	if j.slot == severalSlots && !j.isWatched {
+		return job{}, errCrossSlot + pipelineHint
+	}
 	j.complete = func(reply *resp.Reply) {
 		room := m.bytes + maxUnreserved // a short command such as CLUSTER SLOTS may have a very long reply
 		for i := range reply.Items {    // there are none if the transaction has not run

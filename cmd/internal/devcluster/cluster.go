@@ -123,19 +123,20 @@ func (c *Cluster) startNodes(ctx context.Context, memoryLimit int64) error {
 }
 
 // addRedis gives the node with an index its Redis ports. The layout does not store them: a Redis server may
-// have taken a port since the last start. Clients learn the cluster port from the node, so any port will do.
+// have taken a port since the last start.
 func (c *Cluster) addRedis(config *dataplane.Config, index int) {
-	port := c.cfg.RedisPort
-	if port != 0 {
-		port += index
+	port, clusterPort := 0, 0
+	if c.cfg.RedisPort != 0 {
+		port, clusterPort = c.cfg.RedisPort+index, c.cfg.RedisPort+index+dataplane.RedisClusterPortOffset
 	}
-	wanted := loopback(port)
-	config.RedisAddr, config.RedisClusterAddr = wanted, loopback(0)
+	config.RedisAddr, config.RedisClusterAddr = loopback(port), loopback(clusterPort)
+	wanted := map[string]int{config.RedisAddr: port, config.RedisClusterAddr: clusterPort}
 	config.ListenHTTP = func(addr string) (net.Listener, error) {
-		if addr != wanted {
+		first, isRedis := wanted[addr]
+		if !isRedis {
 			return transport.ListenTCP(addr)
 		}
-		l, _, err := listenFrom(port)
+		l, _, err := listenFrom(first)
 		return l, err
 	}
 }
