@@ -3,6 +3,7 @@ package redis
 import (
 	"log/slog"
 	"strconv"
+	"strings"
 
 	"github.com/holdfast-io/holdfast/dataplane/gateway"
 	"github.com/holdfast-io/holdfast/dataplane/redis/resp"
@@ -28,6 +29,8 @@ func (c *conn) dispatch(args [][]byte) {
 		err = c.client.begin(cmd)
 	}
 	switch {
+	case cmd == nil && is(args[0], "exec"): // as in Redis, an EXEC with arguments ends the transaction
+		c.multi, err = multi{}, replyError("EXECABORT Transaction discarded because of: "+strings.TrimPrefix(err.Error(), "ERR "))
 	case err != nil:
 	case c.multi.isOpen && cmd.flags&neverQueued == 0:
 		err = c.queue(cmd, args)

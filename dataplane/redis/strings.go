@@ -295,13 +295,16 @@ func parseFloat(text []byte) (f *big.Float, ok bool) {
 	if len(text) >= 5<<10 { // as in Redis
 		return nil, false
 	}
-	if unsigned := bytes.TrimLeft(text, "+-"); len(text)-len(unsigned) <= 1 && (is(unsigned, "inf") || is(unsigned, "infinity")) {
+	unsigned, base := bytes.TrimLeft(text, "+-"), 10
+	if len(text)-len(unsigned) <= 1 && (is(unsigned, "inf") || is(unsigned, "infinity")) {
 		return new(big.Float).SetInf(false), true
 	}
-	if bytes.ContainsAny(text, "pP") { // package big takes a binary exponent also after a decimal number
+	if len(unsigned) > 2 && is(unsigned[:2], "0x") && !bytes.Contains(text, []byte("_")) {
+		base = 0 // the prefix decides
+	} else if bytes.ContainsAny(text, "pP") { // package big takes a binary exponent also after a decimal number
 		return nil, false
 	}
-	f, _, err := big.ParseFloat(string(text), 10, floatBits, big.ToNearestEven)
+	f, _, err := big.ParseFloat(string(text), base, floatBits, big.ToNearestEven)
 	return f, err == nil && !f.IsInf() && f.MantExp(nil) >= minFloatExponent && f.MantExp(nil) <= maxFloatExponent
 }
 
