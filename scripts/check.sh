@@ -101,7 +101,7 @@ install_packages() {
   [[ -e /dev/fuse ]] || mknod /dev/fuse c 10 229 || return
   [[ -n "$(command -v apt-get)" ]] || return 0
   local need missing=()
-  for need in "$cc:gcc libc6-dev" ip:iproute2 chromium-headless-shell:chromium-headless-shell promtool:prometheus node:nodejs systemd-analyze:systemd javac:default-jdk-headless "$@"; do
+  for need in "$cc:gcc libc6-dev" ip:iproute2 chromium-headless-shell:chromium-headless-shell promtool:prometheus node:nodejs systemd-analyze:systemd javac:default-jdk-headless redis-server:redis-server "$@"; do
     # shellcheck disable=SC2206 # a program may need several packages
     [[ -n "$(command -v "${need%%:*}")" ]] || missing+=(${need#*:})
   done
@@ -209,7 +209,7 @@ nightly() {
     exit 2
   fi
   export CI=true HOLDFAST_NIGHTLY=1
-  run_stage "packages" install_packages haproxy:haproxy mmdebstrap:mmdebstrap rpm:rpm npm:npm redis-server:redis-server || finish 1
+  run_stage "packages" install_packages haproxy:haproxy mmdebstrap:mmdebstrap rpm:rpm npm:npm || finish 1
   source_checks stage 30 -race
   stage "unit tests" scripts/test.sh unit
   stage "race detector" scripts/test.sh race
