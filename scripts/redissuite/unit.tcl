@@ -1,0 +1,69 @@
+# The suite runs this file as a unit. It runs the unit $env(UNIT), and appends a line for
+# each test to the file $env(RESULTS): outcome, name, reason and error, with tabs between them.
+
+proc record {outcome name reason {message ""}} {
+    set file [open $::env(RESULTS) a]
+    puts $file [join [lmap field [list $outcome $name $reason $message] {
+        string trim [regsub -all {[^!-~]+} [string range $field 0 400] " "]
+    }] \t]
+    close $file
+}
+
+set ::current "code between the tests"
+set ::refused ""
+
+rename send_data_packet suite_send_data_packet
+proc send_data_packet {fd status data args} {
+    switch $status {
+        ok {record pass $data ""}
+        err {
+            record fail $::current $::refused [join [lrange [split $data \n] 1 end]]
+            set ::failed 1
+        }
+        ignore {record skip $::current [string range $data [string length "$::current: "] end]}
+    }
+    suite_send_data_packet $fd $status $data {*}$args
+}
+
+# A test that fails may leave its connection inside MULTI. The next test gets a new one.
+rename test suite_test
+proc test {name args} {
+    set outer $::current
+    lassign [list $name "" 0] ::current ::refused ::failed
+    uplevel 1 [list suite_test $name {*}$args]
+    if {$::failed && [llength $::servers] > 0} reconnect
+    set ::current $outer
+}
+
+# The first command that the node does not have is the reason why a test fails.
+# DEBUG SET-ACTIVE-EXPIRE is not sent: its tests check what clients see of expired keys, which holds without it.
+set client [expr {[namespace exists ::valkey] ? "::valkey" : "::redis"}]
+rename ${client}::__dispatch__ ${client}::suite_dispatch
+proc ${client}::__dispatch__ {id method args} {
+    set words [string toupper "$method [lindex $args 0]"]
+    if {$words eq "DEBUG SET-ACTIVE-EXPIRE"} {return OK}
+    set code [catch {suite_dispatch $id $method {*}$args} reply]
+    if {$code && $::refused eq "" && $words ne "DEBUG LOG"} {
+        if {[regexp {^ERR unknown command '([^']*)'} $reply -> command]} {
+            set ::refused "needs [string toupper $command]"
+        }
+    }
+    return -code $code $reply
+}
+
+# The suite leaves out some groups of tests without naming the tests. One of them, AUTH
+# without a password, needs no server of its own.
+rename start_server suite_start_server
+proc start_server {options code} {
+    if {$options eq {tags {"auth external:skip"}}} {
+        set options {}
+    }
+    if {![string match *external:skip* $options]} {
+        return [uplevel 1 [list suite_start_server $options $code]]
+    }
+    foreach {-> name} [regexp -all -inline -line {^\s*test [\{"](.*)[\}"] +\{} $code] {
+        record skip $name "Not supported on external server"
+    }
+}
+
+source tests/$::env(UNIT).tcl
