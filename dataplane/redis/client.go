@@ -25,6 +25,7 @@ type client struct {
 	addr        string
 	connectedAt time.Time
 	session     *httpaccess.Session     // is nil without authorization, and until the caller is known
+	isRevoked   bool                    // the session's token had ended at the last command
 	lastCommand atomic.Pointer[command] // is nil before the first one
 
 	mu                            sync.Mutex
@@ -39,7 +40,7 @@ func (cl *client) init(c *conn) {
 
 // isTrusted reports whether the client may send large commands, and stay idle.
 func (cl *client) isTrusted() bool {
-	return cl.session != nil || cl.conn.server.gateway.Authorizer() == nil || cl.conn.guard.Certificate() != nil
+	return cl.session != nil && !cl.isRevoked || cl.conn.server.gateway.Authorizer() == nil || cl.conn.guard.Certificate() != nil
 }
 
 // begin judges the caller of a command by the newest access table.
@@ -59,7 +60,9 @@ func (cl *client) begin(cmd *command) error {
 func (cl *client) identify(command string) error {
 	if cl.session != nil {
 		cl.session.SetCommand(command)
-		return denied(cl.session.Renew())
+		err := denied(cl.session.Renew())
+		cl.isRevoked = statusOf(err) == http.StatusUnauthorized
+		return err
 	}
 	err := cl.open(httpaccess.Client{})
 	if errors.Is(err, httpaccess.ErrNoCredential) {
@@ -75,7 +78,7 @@ func (cl *client) open(who httpaccess.Client) error {
 	who.Addr, who.Protocol, who.Certificate = cl.addr, "redis", cl.conn.guard.Certificate()
 	session, err := s.gateway.Authorizer().Open(s.ctx, who)
 	if err == nil {
-		cl.session = session
+		cl.session, cl.isRevoked = session, false
 		cl.update(func() { cl.user = session.Name() })
 	}
 	return err

@@ -111,7 +111,7 @@ func TestRights(t *testing.T) {
 		n.changeAccess(access.SetRole{Role: access.Role{Name: "role0", Grants: []access.Grant{{Prefix: "{a}/", Verbs: access.Read}}}})
 		c.run("EXEC -> -NOPERM ...\n GET {a}/1 -> \"x\"\n MULTI -> +OK")
 		n.changeAccess(access.RevokeToken{ID: strings.Split(token, "_")[1]})
-		other.run("GET {a}/1 -> -NOAUTH ...")
+		other.run("GET {a}/1 -> -NOAUTH ...").write("*11\r\n").wantEnd("-ERR Protocol error: unauthenticated...")
 		c.run("EXEC -> -NOAUTH ...\n AUTH " + n.newToken(access.Read, "") + " -> +OK\n GET {a}/1 -> \"x\"")
 	})
 }

@@ -86,7 +86,7 @@ func TestCloseAbandonsCommands(t *testing.T) {
 // The clients have sent these commands to other nodes meanwhile.
 func TestCommandsDoNotRunAfterPause(t *testing.T) {
 	t.Parallel()
-	withNode(t, gateway.Options{}, func(t *testing.T, n *testNode) {
+	withNode(t, gateway.Options{}, func(_ *testing.T, n *testNode) {
 		unread, read := n.dial(PlainPort).run("PING -> +PONG"), n.dial(PlainPort).write("INCR slow\r\nINCR slow\r\nINCR slow\r\n")
 		n.paused.Add(int64(maxPause))
 		unread.write("INCR a\r\n").wantEnd()

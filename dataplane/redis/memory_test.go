@@ -54,7 +54,7 @@ func TestPipelineThatIsSentBeforeAnyRead(t *testing.T) {
 // Together these commands need more than the budget, so each must end without more memory, and release its part.
 func TestLargeValuesDoNotWaitForEachOther(t *testing.T) {
 	t.Parallel()
-	withNode(t, smallBudgets, func(_ *testing.T, n *testNode) {
+	withNode(t, smallBudgets, func(t *testing.T, n *testNode) {
 		n.latency.Store(int64(time.Millisecond))
 		var reads, writes string
 		var running sync.WaitGroup
@@ -100,7 +100,7 @@ func TestClientThatDoesNotRead(t *testing.T) {
 
 func TestSlowSendersLoseTheirMemory(t *testing.T) {
 	t.Parallel()
-	withNode(t, smallBudgets, func(t *testing.T, n *testNode) {
+	withNode(t, smallBudgets, func(_ *testing.T, n *testNode) {
 		slow := n.dial(PlainPort).run("MULTI -> +OK\n" + strings.Repeat("SET a "+strings.Repeat("v", largeSize)+" -> +QUEUED\n", 7))
 		<-time.After(time.Minute)
 		n.dial(PlainPort).run("SET b " + strings.Repeat("v", largeSize) + " -> +OK\n GET a -> nil")

@@ -44,7 +44,7 @@ func TestPorts(t *testing.T) {
 
 func TestSlots(t *testing.T) {
 	t.Parallel()
-	withNode(t, gateway.Options{}, func(t *testing.T, n *testNode) {
+	withNode(t, gateway.Options{}, func(_ *testing.T, n *testNode) {
 		m := n.Map()
 		ids := strings.NewReplacer("ID1", nodeName(m, "n1"), "ID2", nodeName(m, "n2"), "ID3", nodeName(m, "n3"))
 		for _, port := range []Port{PlainPort, ClusterPort} {
