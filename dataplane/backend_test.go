@@ -197,7 +197,7 @@ func TestNodeStateOfNodesThatShareNoPartition(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, 5, 1)
-		time.Sleep(time.Minute) // idle connections stay
+		<-time.After(time.Minute) // idle connections stay
 		m := backend{c.node("n1")}.Map()
 		var idle []partition.NodeID
 		for _, n := range m.Nodes {
@@ -207,7 +207,7 @@ func TestNodeStateOfNodesThatShareNoPartition(t *testing.T) {
 		}
 		want := func(after time.Duration, at, of partition.NodeID, state string) {
 			t.Helper()
-			time.Sleep(after)
+			<-time.After(after)
 			if got := (backend{c.node(at)}).NodeState(of); got != state {
 				t.Errorf("after %v, %s sees %s as %s, want %s", after, at, of, got, state)
 			}

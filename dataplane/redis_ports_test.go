@@ -128,9 +128,9 @@ func TestLeavingNodeRedirectsRedisClients(t *testing.T) {
 		conn := redistest.NewConn(raw)
 		defer conn.Close()
 		go n.Leave(t.Context())
-		time.Sleep(4 * leaveLinger)
+		<-time.After(4 * leaveLinger)
 		c.removeFromInSync("n1")
-		time.Sleep(leaveLinger / 2)
+		<-time.After(leaveLinger / 2)
 		if got, err := conn.Do("GET", "k"); err != nil || got.Code() != "MOVED" {
 			t.Errorf("after the handover: got %v, %v, want MOVED", got, err)
 		}

@@ -50,17 +50,14 @@ func (r *Reservation) Grow(ctx context.Context, bytes int, timeout time.Duration
 
 // Shrink releases what is reserved beyond so many bytes.
 func (r *Reservation) Shrink(bytes int) {
-	switch size := min(int64(bytes), r.bytes); {
-	case r.transfer == nil:
+	size := min(int64(bytes), r.bytes)
+	if r.transfer == nil {
 		r.budget.release(r.bytes - size)
-		r.bytes = size
-	default:
-		r.budget.shrink(r.transfer, size)
-		if r.bytes = size; size <= smallBodySize {
-			r.budget.remove(r.transfer)
-			r.transfer = nil
-		}
+	} else if r.budget.shrink(r.transfer, size); size <= smallBodySize {
+		r.budget.remove(r.transfer)
+		r.transfer = nil
 	}
+	r.bytes = size
 }
 
 // Release releases all bytes. The reservation may grow again.
