@@ -19,6 +19,7 @@ type redisCommand struct {
 	Operations  []string      `default:"set,get" enum:"set,get" help:"Commands: set, with WAIT 1 behind each pipeline, and get, which redis-benchmark sends."`
 	Connections []int         `default:"64,256" help:"Numbers of connections, spread over the primaries."`
 	Pipelines   []int         `default:"1,16" help:"Numbers of commands that a connection sends at once."`
+	WaitEach    bool          `help:"Send WAIT 1 behind each SET of a pipeline."`
 	Rounds      int           `default:"3" help:"Rounds of each measurement."`
 	Duration    time.Duration `default:"3s" help:"Duration of a round."`
 	WarmUp      time.Duration `default:"500ms" help:"Time of load before each round of SETs that is not measured."`

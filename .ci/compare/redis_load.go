@@ -53,26 +53,28 @@ func (s *redisSystem) readSlots(ctx context.Context) (primaries []primary, owner
 	return primaries, owners, nil
 }
 
-// setAndWait sends a SET for each key, and then WAIT 1, in one pipeline. It returns how many SETs got an error.
-func setAndWait(conn *redistest.Conn, keys []string, value string) (refused int64, err error) {
-	for _, key := range keys {
-		conn.Send("SET", key, value)
-	}
-	conn.Send("WAIT", "1", "10000")
-	for range keys {
-		r, err := conn.Receive()
-		if err != nil {
-			return 0, err
+// setAndWait sends a SET for each key, and WAIT 1 behind each group of so many, in one pipeline. It returns how many
+// SETs got an error.
+func setAndWait(conn *redistest.Conn, keys []string, group int, value string) (refused int64, err error) {
+	for some := range slices.Chunk(keys, group) {
+		for _, key := range some {
+			conn.Send("SET", key, value)
 		}
-		if r.Text != "OK" {
-			refused++
+		conn.Send("WAIT", "1", "10000")
+	}
+	for some := range slices.Chunk(keys, group) {
+		for i := range len(some) + 1 {
+			switch r, err := conn.Receive(); {
+			case err != nil:
+				return 0, err
+			case i < len(some) && r.Text != "OK":
+				refused++
+			case i == len(some) && refused == 0 && r.Int() < 1:
+				return 0, fmt.Errorf("WAIT 1 returned %s", r)
+			}
 		}
 	}
-	replicas, err := conn.Receive()
-	if err == nil && refused == 0 && replicas.Int() < 1 {
-		err = fmt.Errorf("WAIT 1 returned %s", replicas)
-	}
-	return refused, err
+	return refused, nil
 }
 
 // measureSets adds a round to the result. Each connection writes random keys of one primary.
@@ -87,6 +89,10 @@ func (c *redisCommand) measureSets(ctx context.Context, s *redisSystem, l redisL
 		owner := owners[int(partition.SlotOf([]byte(key)))]
 		keys[owner] = append(keys[owner], key)
 	}
+	group := l.pipeline
+	if c.WaitEach {
+		group = 1
+	}
 	var refused atomic.Int64
 	calls := make([]load.Call, l.connections)
 	for i := range calls {
@@ -100,7 +106,7 @@ func (c *redisCommand) measureSets(ctx context.Context, s *redisSystem, l redisL
 			for j := range drawn {
 				drawn[j] = own[rand.IntN(len(own))]
 			}
-			n, err := setAndWait(conn, drawn, value)
+			n, err := setAndWait(conn, drawn, group, value)
 			refused.Add(n)
 			return err
 		}
@@ -212,7 +218,7 @@ func (c *redisCommand) fillPrimary(ctx context.Context, p primary) error {
 		keys[i] = fmt.Sprintf("%s%012d", prefix, i)
 	}
 	for some := range slices.Chunk(keys, 250) {
-		if refused, err := setAndWait(conn, some, strings.Repeat("v", c.ValueSize)); err != nil || refused > 0 {
+		if refused, err := setAndWait(conn, some, len(some), strings.Repeat("v", c.ValueSize)); err != nil || refused > 0 {
 			return errors.Join(fmt.Errorf("fill %s: %d SETs got an error", p.address, refused), err)
 		}
 	}
