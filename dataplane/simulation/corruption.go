@@ -19,7 +19,7 @@ const scrubInterval = 2 * time.Second
 var errDamagedFile = errors.New("the file is damaged")
 
 func (c *diskCopy) isCorrupt() bool {
-	return c.hashCorruption != intactHash || c.unreadable || c.foreign != nil
+	return c.hashCorruption != intactHash || c.unreadable || c.isForeign
 }
 
 // pickIntactCopy returns a copy of the node that may become corrupt; nil if none may. One copy at a time is
@@ -73,7 +73,8 @@ func (p *process) hearCopy(m *partition.Map) {
 		foreign := c.Clone()
 		foreign.Primary, foreign.Replicas, foreign.Unavailable = "", nil, c.Replicas
 		sender, _ := m.Node(c.Primary)
-		n.hearsCopy, d.foreign, d.wasForeign = false, foreign, true
+		n.hearsCopy, d.isForeign, d.wasForeign = false, true, true
+		w.foreignConfigurations = append(w.foreignConfigurations, foreign)
 		w.coverage[faultForeignConfiguration]++
 		w.logf("%s hears from a copy of the cluster: %s", n.id, describeConfiguration(foreign))
 		p.shard(c.ID).input(func(g *replica.Shard, now replica.Time) {

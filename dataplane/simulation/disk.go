@@ -46,13 +46,13 @@ type diskCopy struct {
 	adopted partition.Epoch
 	// configuration is that of the adopted epoch.
 	configuration  *partition.Configuration
-	file           *replicaState            // the state never changes
-	log            []*entry.Entry           // the log has no gaps, and may begin before the end of file
-	matched        uint64                   // this copy is known to equal the committed log up to here
-	unreadable     bool                     // a part of the file is damaged: see damageFile
-	foreign        *partition.Configuration // a configuration that was adopted from a copy of the cluster, or nil
-	wasForeign     bool                     // foreign has been set, now or earlier
-	hashCorruption uint64                   // XOR with this value changes the rolling hash, unless the value is intactHash
+	file           *replicaState  // the state never changes
+	log            []*entry.Entry // the log has no gaps, and may begin before the end of file
+	matched        uint64         // this copy is known to equal the committed log up to here
+	unreadable     bool           // a part of the file is damaged: see damageFile
+	isForeign      bool           // the copy has adopted a configuration from a copy of the cluster
+	wasForeign     bool           // isForeign has been set, now or earlier
+	hashCorruption uint64         // XOR with this value changes the rolling hash, unless the value is intactHash
 }
 
 func (w *world) newDisk() *disk {
@@ -260,7 +260,7 @@ func (d *disk) write(r *pendingRecord) {
 	c.lineage = r.Lineage
 	// A foreign configuration is left out. If a crash made that configuration the last record, the next start would freeze
 	// the map, and only schedules with restored coordinators have an operator for that.
-	if r.Adopted > 0 && r.Adopted >= c.adopted && (c.foreign == nil || !c.foreign.Equal(r.Configuration)) {
+	if r.Adopted > 0 && r.Adopted >= c.adopted && !slices.ContainsFunc(d.w.foreignConfigurations, r.Configuration.Equal) {
 		c.adopted, c.configuration = r.Adopted, r.Configuration
 	}
 	if r.Entry != nil {

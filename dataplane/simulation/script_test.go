@@ -115,3 +115,13 @@ func TestConditionFailureIsNotAnsweredInNewEpoch(t *testing.T) {
 		t.Errorf("the steps happened in this order %d times, want at least 4", completed)
 	}
 }
+
+// A snapshot replaces the copy while the record of its foreign configuration waits for a sync. Then the node crashes.
+func TestForeignConfigurationNeverReachesDisk(t *testing.T) {
+	t.Parallel()
+	for _, seed := range []uint64{1420700471, 1798334722133005537} {
+		if r := Run(Options{Seed: seed}); r.Failure != "" {
+			t.Errorf("seed %d: %s", seed, r.Failure)
+		}
+	}
+}

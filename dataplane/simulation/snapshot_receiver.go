@@ -124,7 +124,7 @@ func (p *process) installSnapshot(meta replica.SnapshotMeta, image *replicaState
 	p.n.disk.neutralizeRecords(meta.Partition, meta.Lineage)
 	c.file = image
 	c.log = nil
-	c.hashCorruption, c.unreadable, c.foreign = intactHash, false, nil
+	c.hashCorruption, c.unreadable, c.isForeign = intactHash, false, false
 	c.matched = min(c.matched, meta.Applied.Sequence)
 	w.coverage[snapshotsInstalled]++
 	w.logf("%s installs a snapshot of %s at sequence %d epoch %d", p.n.id, meta.Partition, meta.Applied.Sequence, meta.Applied.Epoch)

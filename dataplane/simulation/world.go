@@ -79,9 +79,11 @@ type checkState struct {
 	truth         []*groundTruth        // the index is the partition
 	lostDisks     []*disk               // each lost disk, with its contents at the time of the loss
 	lostWrongHash map[partition.ID]bool // a copy with a wrong hash was deleted or replaced
-	corruptAt     []instant             // each partition's instant at which a copy was last found corrupt
-	configuredAt  []instant             // each partition's instant of the last change of its epoch
-	removals      map[removal]int       // how often each replica was removed from an in-sync set
+	// foreignConfigurations came from a copy of the cluster. Their records may wait for a sync longer than the copy exists.
+	foreignConfigurations []*partition.Configuration
+	corruptAt             []instant       // each partition's instant at which a copy was last found corrupt
+	configuredAt          []instant       // each partition's instant of the last change of its epoch
+	removals              map[removal]int // how often each replica was removed from an in-sync set
 	// mapNamesMissingProcess: the map names a process that does not exist in the schedule.
 	mapNamesMissingProcess bool
 	highestLevel           partition.Level // the highest level that the cluster has had, in any history
