@@ -74,10 +74,11 @@ func isDone(c *partition.Configuration, v *partition.Move) bool {
 	return !c.InSync(v.From) || len(c.Replicas)-1 >= c.MinInSync
 }
 
-// removesNeededReplica reports whether a move removes an intact replica without a replacement, although
-// corrupt replicas leave fewer than min-in-sync intact ones. It may be the only copy of some keys.
+// removesNeededReplica reports whether a move removes an intact replica, although corrupt replicas leave fewer than
+// min-in-sync intact ones, and no replacement is being copied. It may be the only copy of some keys.
 func removesNeededReplica(c *partition.Configuration, v *partition.Move, health NodeHealth) bool {
-	if v.From == "" || v.To != "" || health[v.From].IsCorrupt(c.ID) {
+	_, eligible := partition.FindReplica(c.Eligible, v.From)
+	if !c.InSync(v.From) && !eligible || isCopying(c, v) || health[v.From].IsCorrupt(c.ID) {
 		return false
 	}
 	intact, hasCorrupt := 0, false

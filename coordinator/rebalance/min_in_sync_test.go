@@ -119,3 +119,19 @@ func (w *testCluster) corruptAllBut(intact partition.NodeID) {
 		}
 	}
 }
+
+// Of the in-sync replicas n1, n2 and n3, only n1 is intact. n4 is a learner.
+func TestRemovesNeededReplica(t *testing.T) {
+	t.Parallel()
+	corrupt := liveness.Health{CorruptReplicas: []liveness.CorruptReplica{{Partition: 0}}}
+	health := NodeHealth{"n2": corrupt, "n3": corrupt}
+	c := &partition.Configuration{MinInSync: 2, Replicas: []partition.Replica{{Node: "n1"}, {Node: "n2"}, {Node: "n3"}}, Learners: []partition.Replica{{Node: "n4"}}}
+	for _, test := range []struct {
+		from, to partition.NodeID
+		want     bool
+	}{{"n1", "", true}, {"n1", "n2", true}, {"n1", "n4", false}, {"n2", "", false}, {"n4", "", false}} {
+		if got := removesNeededReplica(c, &partition.Move{From: test.from, To: test.to}, health); got != test.want {
+			t.Errorf("from %q to %q: got %v, want %v", test.from, test.to, got, test.want)
+		}
+	}
+}
