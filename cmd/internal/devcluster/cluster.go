@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"net"
 	"path/filepath"
 	"sync"
@@ -128,6 +129,9 @@ func (c *Cluster) addRedis(config *dataplane.Config, index int) {
 	port, clusterPort := 0, 0
 	if c.cfg.RedisPort != 0 {
 		port, clusterPort = c.cfg.RedisPort+index, c.cfg.RedisPort+index+dataplane.RedisClusterPortOffset
+	}
+	if clusterPort > math.MaxUint16 {
+		clusterPort = 0
 	}
 	config.RedisAddr, config.RedisClusterAddr = loopback(port), loopback(clusterPort)
 	wanted := map[string]int{config.RedisAddr: port, config.RedisClusterAddr: clusterPort}
