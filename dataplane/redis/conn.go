@@ -53,6 +53,7 @@ type conn struct {
 
 	memory       *gateway.Reservation // covers the pipeline, the transaction, and the command that is being read
 	commandBytes int                  // is the size of that command so far
+	memoryWait   time.Duration        // has been spent waiting for that memory; the next call has less time
 	isStopped    atomic.Bool          // nothing more is read from the socket
 }
 
@@ -109,7 +110,9 @@ func (c *conn) handleReadError(err error, limits resp.Limits) {
 func (c *conn) Read(b []byte) (int, error) {
 	c.pipeline.run()
 	c.output.flush()
-	c.pipeline.hasFailed, c.pipeline.moved = false, nil
+	if !c.reader.IsInsideCommand() { // otherwise the client's pipeline goes on
+		c.pipeline.hasFailed, c.pipeline.moved, c.memoryWait = false, nil, 0
+	}
 	c.memory.Shrink(c.heldBytes())
 	if !c.client.isTrusted() {
 		c.output.wait() // unread replies must not pile up before AUTH
@@ -150,11 +153,12 @@ func (c *conn) reserveHeld() bool {
 	if needed <= c.memory.Bytes() {
 		return true
 	}
-	timeout := c.server.limits.Timeout
+	began, timeout := time.Now(), c.server.limits.Timeout-c.memoryWait
 	if c.pipeline.hasFailed {
 		timeout = 0
 	}
 	ok := c.memory.Grow(c.server.ctx, needed, timeout)
+	c.memoryWait += time.Since(began)
 	c.pipeline.hasFailed = c.pipeline.hasFailed || !ok
 	return ok
 }
@@ -168,7 +172,8 @@ func (c *conn) newCall() gateway.Call {
 		c.flushedAt = now
 		c.output.flush()
 	}
-	call := s.gateway.NewCall(s.ctx, c.client.addr, s.limits.Timeout)
+	call := s.gateway.NewCall(s.ctx, c.client.addr, max(0, s.limits.Timeout-c.memoryWait))
+	c.memoryWait = 0
 	if c.guard.WasPaused() { // a later pause ends the call by its deadline
 		c.isEnding = true
 		return s.gateway.NewCall(s.ctx, c.client.addr, 0)

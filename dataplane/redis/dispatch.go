@@ -2,6 +2,7 @@ package redis
 
 import (
 	"log/slog"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -25,6 +26,8 @@ func (c *conn) dispatch(args [][]byte) {
 		c.isEnding = true
 		return
 	}
+	isExec := cmd != nil && cmd.name == "exec" && c.multi.isOpen
+	isWatchedExec := isExec && len(c.multi.watched) > 0
 	if err == nil {
 		err = c.client.begin(cmd)
 	}
@@ -44,10 +47,12 @@ func (c *conn) dispatch(args [][]byte) {
 		c.pipeline.run()
 		c.pipeline.addReply(cmd.run(c, args))
 	}
-	if err != nil {
-		if cmd != nil && cmd.name == "exec" && c.multi.isOpen { // the client takes the transaction for ended
-			c.multi = multi{}
-		}
+	if isExec { // also after an error, the client takes the transaction for ended
+		c.multi = multi{}
+	}
+	if isWatchedExec && isRetryable(err) {
+		c.pipeline.add(job{err: err, isWatched: true})
+	} else if err != nil {
 		c.refuse(err)
 	}
 	c.isAsking = err == nil && cmd.name == "asking" || c.isAsking && c.multi.isOpen
@@ -55,7 +60,9 @@ func (c *conn) dispatch(args [][]byte) {
 
 // refuse replies with an error. An open transaction will not run.
 func (c *conn) refuse(err error) {
-	c.multi.isAborted = c.multi.isOpen
+	if c.multi.isOpen {
+		c.multi.refusal = err
+	}
 	c.pipeline.addReply(c.errorReply(err, severalSlots))
 }
 
@@ -84,6 +91,8 @@ func (c *conn) locate(cmd *command, args [][]byte) (keys [][]byte, slot int, err
 	// A client may repeat a transaction at another node without its WATCH.
 	if slot = slotOf(keys); c.port == ClusterPort && slot != severalSlots && !c.isAsking && len(c.multi.watched) == 0 {
 		err = c.redirect(slot)
+	} else if moved := c.pipeline.moved; moved != nil && slices.ContainsFunc(keys, func(key []byte) bool { return moved[int(partition.SlotOf(key))] != nil }) {
+		err = errBehindFailure
 	}
 	return keys, slot, err
 }

@@ -112,16 +112,8 @@ func TestSlowSendersLoseTheirMemory(t *testing.T) {
 func TestNoMemoryForCommands(t *testing.T) {
 	t.Parallel()
 	withNode(t, smallBudgets, func(t *testing.T, n *testNode) {
-		c, taken := n.dial(PlainPort), n.server.gateway.RequestMemory()
-		exhaust := func() {
-			for taken.Grow(t.Context(), taken.Bytes()+1, 0) {
-				taken = n.server.gateway.RequestMemory()
-				t.Cleanup(taken.Release)
-				taken.Grow(t.Context(), memoryStep-1, 0)
-			}
-		}
-		t.Cleanup(taken.Release)
-		exhaust()
+		c := n.dial(PlainPort)
+		defer n.takeRequestMemory()()
 		if took := c.pipeline("SET a 1 -> -NOTAPPLIED ...\n SET a 2 -> -...\n SET a 3 -> -..."); took > timeout {
 			t.Errorf("got the replies after %v", took)
 		}
@@ -129,6 +121,48 @@ func TestNoMemoryForCommands(t *testing.T) {
 		if len(n.sent) > 0 {
 			t.Errorf("got %d operations, want none", len(n.sent))
 		}
+	})
+}
+
+// takeRequestMemory takes all memory for commands, in parts that no budget stops, and returns a function that frees it.
+func (n *testNode) takeRequestMemory() (release func()) {
+	var parts []*gateway.Reservation
+	for size := memoryStep; size > 0; size /= 2 {
+		for ok := true; ok; {
+			r := n.server.gateway.RequestMemory()
+			parts, ok = append(parts, r), r.Grow(n.t.Context(), size, 0)
+		}
+	}
+	return func() {
+		for _, r := range parts {
+			r.Release()
+		}
+	}
+}
+
+// After an error, a client may send MULTI and EXEC again without WATCH.
+func TestWatchedTransactionWithoutMemoryReturnsNull(t *testing.T) {
+	t.Parallel()
+	withNode(t, smallBudgets, func(_ *testing.T, n *testNode) {
+		c := n.dial(PlainPort).run("WATCH a -> +OK")
+		defer n.takeRequestMemory()()
+		c.run("MULTI -> +OK\n SET a 1 -> -TRYAGAIN ...\n EXEC -> nil")
+	})
+}
+
+func TestAllWaitsOfCommandShareTimeout(t *testing.T) {
+	t.Parallel()
+	withNode(t, smallBudgets, func(t *testing.T, n *testNode) {
+		time.AfterFunc(timeout/2, n.takeRequestMemory())
+		if took := n.dial(PlainPort).pipeline("SET stuck 1 -> -OUTCOMEUNKNOWN ..."); took > timeout {
+			t.Errorf("got the reply after %v, with a wait for memory", took)
+		}
+		n.put("a", make([]byte, largeSize))
+		n.latency.Store(int64(timeout * 2 / 3))
+		if took := n.dial(PlainPort).pipeline("GET a -> -TRYAGAIN ..."); took > timeout {
+			t.Errorf("got the reply after %v, with two reads", took)
+		}
+		<-time.After(timeout) // the fake cluster answers the abandoned read
 	})
 }
 

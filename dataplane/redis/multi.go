@@ -2,7 +2,6 @@ package redis
 
 import (
 	"bytes"
-	"slices"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/dataplane/redis/resp"
@@ -15,11 +14,11 @@ const maxTransactionWork = 4 * transaction.MaxBytes
 
 // multi is the transaction of a connection: the keys of WATCH, and the commands after MULTI.
 type multi struct {
-	watched   []watchedKey
-	isOpen    bool
-	isAborted bool // a command was refused
-	queued    []queuedCommand
-	bytes     int // is the size of the keys and the commands
+	watched []watchedKey
+	isOpen  bool
+	refusal error // says why a command was not queued
+	queued  []queuedCommand
+	bytes   int // is the size of the keys and the commands
 }
 
 // watchedKey is a key with the ETag that WATCH has read. The ETag is zero if the key had no value.
@@ -104,8 +103,10 @@ func (m *multi) observe(p *plan) {
 	}
 	p.onCopies = func(values []*value) resp.Reply {
 		for _, v := range values {
-			if i := slices.IndexFunc(watched, func(w watchedKey) bool { return bytes.Equal(w.key, v.key) }); i >= 0 && v.etag != watched[i].etag {
-				watched[i].hasChanged = true
+			for i := range watched { // a copy of an element would read the hasChanged of another command
+				if w := &watched[i]; bytes.Equal(w.key, v.key) && v.etag != w.etag {
+					w.hasChanged = true
+				}
 			}
 		}
 		return run(values)
@@ -152,7 +153,10 @@ func (c *conn) exec() error {
 }
 
 func (c *conn) transactionJob(m *multi) (job, error) {
-	if m.isAborted {
+	if len(m.watched) > 0 && isRetryable(m.refusal) {
+		return job{}, m.refusal
+	}
+	if m.refusal != nil {
 		return job{}, replyError("EXECABORT Transaction discarded because of previous errors.")
 	}
 	plans, replies := make([]plan, len(m.queued)), make([]resp.Reply, len(m.queued))

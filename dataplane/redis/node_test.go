@@ -147,12 +147,18 @@ func (c testConn) write(text string) testConn {
 	return c
 }
 
-// wantEnd checks the remaining replies, and that the server then closes the connection.
-func (c testConn) wantEnd(replies ...string) {
+// want checks the next replies.
+func (c testConn) want(replies ...string) {
 	c.t.Helper()
 	for _, want := range replies {
 		noError(c.t, redistest.Step{Want: want}.Check(c.receive()))
 	}
+}
+
+// wantEnd checks the remaining replies, and that the server then closes the connection.
+func (c testConn) wantEnd(replies ...string) {
+	c.t.Helper()
+	c.want(replies...)
 	if got, err := c.Receive(); !errors.Is(err, io.EOF) {
 		c.t.Errorf("got %.100v, %v, want the end of the connection", got, err)
 	}

@@ -26,7 +26,7 @@ type pipeline struct {
 	bytes     int        // is the size of the commands
 	lastWrite durability // belongs to the last command that has written
 	// These fields keep commands from overtaking one that the client will send again. They last until the
-	// connection reads from its socket.
+	// connection has answered all that has arrived, and no command has arrived in part.
 	hasFailed bool          // a command has failed, so later waves are refused; they would also miss the timeout
 	moved     map[int]error // these slots have got MOVED
 }
@@ -107,8 +107,10 @@ func (p *pipeline) runWave(wave int) {
 	waitForOthers()
 	for i, j := range p.singles {
 		if p.results[i].Answer.OmittedSize > 0 && !j.needsNoData && !p.hasFailed {
-			p.answer() // large values are read one by one, so that the client's pace limits their memory
-			j.call = p.conn.newCall()
+			p.answer()          // large values are read one by one, so that the client's pace limits their memory
+			if p.answered > 0 { // the client's timeout begins again with each reply
+				j.call = p.conn.newCall()
+			}
 		}
 		j.finish(&p.ops[i], &p.results[i])
 		p.noteFailure(j)

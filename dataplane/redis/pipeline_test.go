@@ -41,6 +41,10 @@ func TestOutcomes(t *testing.T) {
 			DEL a        -> -TRYAGAIN an earlier command ...
 			SELECT 0     -> +OK
 			SET b 1      -> -...`, `"a"`},
+		"FLUSHALL after a failure":  {PlainPort, "SET a 1 -> +OK\n SET overloaded 1 -> -TRYAGAIN ...\n FLUSHALL -> -TRYAGAIN an earlier command ...", `"a"`},
+		"FLUSHALL after MOVED":      {ClusterPort, "SET a 1 -> -MOVED ...\n FLUSHALL -> -TRYAGAIN an earlier command ...", ""},
+		"several slots after MOVED": {ClusterPort, "SET a 1 -> -MOVED ...\n MSET a 2 b 2 -> -TRYAGAIN an earlier command ...", ""},
+		"ASKING after MOVED":        {ClusterPort, "SET a 1 -> -MOVED ...\n ASKING -> +OK\n SET a 2 -> -TRYAGAIN an earlier command ...", ""},
 		"after a failed WATCH": {PlainPort, `
 			WATCH overloaded -> -NOTAPPLIED ...
 			MULTI            -> +OK
@@ -171,5 +175,27 @@ func TestWatchOfMissingKeyNoticesValueInBetween(t *testing.T) {
 		c.run(`GET a -> "1"`)
 		other.run("DEL a -> :1")
 		c.run("MULTI -> +OK\n SET a 2 -> +QUEUED\n EXEC -> nil")
+	})
+}
+
+// A pipeline can arrive in several parts. The client sends the first SET again, which must not replace the second one.
+func TestFailureOutlastsPartOfPipeline(t *testing.T) {
+	t.Parallel()
+	withNode(t, gateway.Options{}, func(_ *testing.T, n *testNode) {
+		c := n.dial(PlainPort).write("SET overloaded 1\r\nSET a").write(" 1\r\n")
+		c.want("-NOTAPPLIED ...", "-TRYAGAIN an earlier command ...")
+		c.run("GET a -> nil")
+	})
+}
+
+// The race detector judges this test: the commands run side by side, and each notes a change of its own key.
+func TestCommandsForWatchedKeysRunSideBySide(t *testing.T) {
+	t.Parallel()
+	withNode(t, gateway.Options{}, func(_ *testing.T, n *testNode) {
+		n.latency.Store(int64(time.Millisecond))
+		c := n.dial(PlainPort).run("WATCH {a}1 {a}2 -> +OK")
+		n.dial(PlainPort).run("MSET {a}1 x {a}2 x -> +OK")
+		c.pipeline("GETEX {a}1 PERSIST -> \"x\"\n GETEX {a}2 PERSIST -> \"x\"")
+		c.run("MULTI -> +OK\n EXEC -> nil")
 	})
 }

@@ -254,6 +254,9 @@ func (c *conn) flush(args [][]byte) resp.Reply {
 	if !isFlushMode(args[1:]) {
 		return errSyntax.reply()
 	}
+	if c.pipeline.hasFailed || c.pipeline.moved != nil {
+		return c.errorReply(errBehindFailure, severalSlots)
+	}
 	return c.forKeyspace(access.List|access.Write, everyKey, func(k *keyspace) (resp.Reply, error) {
 		j := job{server: c.server, slot: severalSlots}
 		err := c.deleteAll(k, &j)
