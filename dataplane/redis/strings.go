@@ -71,6 +71,7 @@ type setOptions struct {
 }
 
 // parseSetOptions parses the options of a command that allows some of them. As in Redis, an option may repeat.
+// As in Valkey, IFEQ may not.
 func parseSetOptions(args [][]byte, allowed ...string) (o setOptions, err error) {
 	for i := 0; i < len(args); i++ {
 		at := slices.IndexFunc(allowed, func(name string) bool { return is(args[i], name) })
@@ -88,7 +89,7 @@ func parseSetOptions(args [][]byte, allowed ...string) (o setOptions, err error)
 		switch condition, isCondition := setConditions[name]; {
 		case name == "get":
 			o.returnsOld = true
-		case isCondition && (o.check.Condition == 0 || o.check.Condition == condition):
+		case isCondition && (o.check.Condition == 0 || o.check.Condition == condition && name != "ifeq"):
 			o.check = transaction.Check{Condition: condition, Value: argument}
 		case !isCondition && (o.expiry == "" || o.expiry == name):
 			o.expiry, o.time = name, argument
