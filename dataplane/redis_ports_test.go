@@ -1,7 +1,9 @@
 package dataplane
 
 import (
+	"bytes"
 	"io"
+	"log/slog"
 	"maps"
 	"strings"
 	"testing"
@@ -83,6 +85,24 @@ func TestRedisPortsFollowNode(t *testing.T) {
 			t.Errorf("without Redis ports: got services %v", got)
 		}
 	})
+}
+
+func TestSharedRedisClusterAddressIsLogged(t *testing.T) {
+	t.Parallel()
+	for addr, want := range map[string]bool{"": false, "127.0.0.1:16379": true} {
+		synctest.Test(t, func(t *testing.T) {
+			var log bytes.Buffer
+			logger := slog.New(slog.NewTextHandler(&log, nil))
+			c := newConfiguredCluster(t, 2, 8, func(c *Config) {
+				c.RedisAddr, c.AdvertiseRedisClusterAddr, c.Logger = "127.0.0.1:0", addr, logger
+			})
+			c.stop("n1")
+			c.stop("n2")
+			if got := strings.Contains(log.String(), "set --advertise-redis-cluster-addr"); got != want {
+				t.Errorf("address %q: got a warning: %v, want %v", addr, got, want)
+			}
+		})
+	}
 }
 
 // A missing key has no ETag, so only the connection's own read shows that a value came and went.

@@ -2,6 +2,7 @@ package redis
 
 import (
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -116,6 +117,19 @@ func TestRights(t *testing.T) {
 	})
 }
 
+// After an error, a client may send MULTI and EXEC again without WATCH.
+func TestWatchedTransactionWithOldRightsReturnsNull(t *testing.T) {
+	t.Parallel()
+	o := authorized
+	o.Authorization.TableTimeout = time.Minute
+	withNode(t, o, func(_ *testing.T, n *testNode) {
+		n.server.gateway.Authorizer().ConfirmTable(time.Now())
+		c := n.dialWith(n.newToken(access.Read|access.Write, "")).run("WATCH a -> +OK\n MULTI -> +OK\n SET a 1 -> +QUEUED")
+		<-time.After(time.Minute + time.Second)
+		c.run("EXEC -> nil\n GET a -> -TRYAGAIN ...")
+	})
+}
+
 // A primary logs a transaction's deletion of a missing key too, so neither its time nor WAIT differs.
 func TestWriterLearnsNothing(t *testing.T) {
 	t.Parallel()
@@ -171,8 +185,8 @@ func TestCertificates(t *testing.T) {
 			noError(t, err)
 			return dir
 		}
-		o, dir := authorized, write(certs.Client, "admin")
-		o.Certificates, err = certs.Open(certs.Config{Dir: write(certs.Node, "n1"), Cluster: "shop", Role: certs.Node})
+		o, dir, nodeDir := authorized, write(certs.Client, "admin"), write(certs.Node, "n1")
+		o.Certificates, err = certs.Open(certs.Config{Dir: nodeDir, Cluster: "shop", Role: certs.Node})
 		noError(t, err)
 		t.Cleanup(o.Certificates.Close)
 		own, err := tls.LoadX509KeyPair(filepath.Join(dir, certs.ClientFile), filepath.Join(dir, certs.ClientKeyFile))
@@ -184,6 +198,10 @@ func TestCertificates(t *testing.T) {
 		}
 		n.dial(PlainPort).write("PING\r\n").wantEnd("-ERR this server has certificates...")
 		dial().run("GET a -> -NOAUTH ...\n AUTH " + token + " -> +OK\n GET a -> nil")
+		idle := dial(own).run("PING -> +PONG")
+		_, err = a.Write(nodeDir, certs.Identity{Cluster: "shop", Role: certs.Node, Name: "n1"}, nil, time.Hour, true)
+		noError(t, errors.Join(err, o.Certificates.Reload(), idle.SetReadDeadline(time.Now().Add(time.Minute))))
+		idle.wantEnd() // so that a pool gets the new certificate before the old one ends
 		admin := dial(own).run("SET a 1 -> +OK\n AUTH " + token + " -> +OK\n SET a 2 -> -NOPERM ...\n RESET -> +RESET\n INCR a -> :2")
 		o.Certificates.SetRevocations(revokedAll{})
 		if got, err := admin.Do("INCR", "a"); err == nil && got.Code() != "NOAUTH" {
