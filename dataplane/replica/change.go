@@ -29,7 +29,7 @@ const addReplicaTimeout = time.Second
 // maybeProposeChange proposes the most urgent change of the configuration, if none is in flight:
 //
 //  1. remove replicas that do not respond (C3);
-//  2. add learners that have caught up (K2);
+//  2. add learners that have caught up (K2), or raise the epoch for a learner's snapshot (K1);
 //  3. hand over from a corrupt copy, or remove it (C9);
 //  4. hand over, or remove a replica, as the map's move says;
 //  5. avoid a slow node (C7, C8).
@@ -57,6 +57,8 @@ func (r *replica) maybeProposeChange() {
 		return
 	}
 	switch {
+	case slices.ContainsFunc(r.progress, r.snapshotNeedsEpoch):
+		r.proposeChange(r.conf.Replicas, r.self(), "a learner starts again", false)
 	case r.avoidCorrupt(), r.role != Serving:
 	case len(r.attempts) >= maxRequestsInDoubt:
 		r.proposeChange(r.conf.Replicas, r.self(), "many writes are in doubt", false)

@@ -51,6 +51,7 @@ type replication struct {
 	sentAt     Time   // when the oldest such message was sent, or the latest answer since arrived
 	progressAt Time   // when the replica last made progress, or last lacked nothing
 	lastSent   uint64 // the last entry sent, however often; zero after a Reject
+	mayAck     uint64 // no acknowledgement that counts in this epoch is higher, even one that is still on its way
 	sentCommit uint64 // the committed sequence that the replica was sent
 
 	lastLarge  uint64 // the last entry with a large value that was sent
@@ -116,7 +117,7 @@ func (r *replica) nextProgress(c partition.Replica, inSync bool) *progress {
 		}
 		pr = fresh
 	}
-	pr.inSync, pr.knowsEpoch, pr.corrupt = inSync, false, false
+	pr.inSync, pr.knowsEpoch, pr.corrupt, pr.mayAck = inSync, false, false, pr.match
 	if inSync {
 		pr.pace = pace{}
 	}

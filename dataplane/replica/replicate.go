@@ -68,7 +68,7 @@ func (r *replica) sendAppend(pr *progress, entries []*entry.Entry) {
 	if len(entries) > 0 && r.log.bytes(pr.resumePoint(), pr.next-1) <= maxTimedBytes {
 		pr.ackTimer.start(pr.next-1, r.shard.now)
 	}
-	pr.lastSent = max(pr.lastSent, pr.next-1)
+	pr.lastSent, pr.mayAck = max(pr.lastSent, pr.next-1), max(pr.mayAck, pr.next-1)
 	large := slices.ContainsFunc(entries, hasLargeValue)
 	if large {
 		pr.lastLarge = pr.next - 1

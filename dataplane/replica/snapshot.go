@@ -35,7 +35,7 @@ func (r *replica) requestSnapshot(pr *progress) {
 	if pr.inSync || pr.state == stateSnapshot || r.role < Committing {
 		return
 	}
-	if pr.snapshot.failures > 0 && r.shard.now.Sub(pr.snapshot.failedAt) < r.snapshotRetryDelay(pr) {
+	if r.isAheadOfSnapshot(pr) || pr.snapshot.failures > 0 && r.shard.now.Sub(pr.snapshot.failedAt) < r.snapshotRetryDelay(pr) {
 		pr.state, pr.match, pr.lastSent = stateProbe, 0, 0
 		return
 	}
@@ -47,6 +47,15 @@ func (r *replica) requestSnapshot(pr *progress) {
 	r.shard.out.SnapshotRequests = append(r.shard.out.SnapshotRequests, SnapshotRequest{
 		Partition: r.id, To: pr.node, Epoch: r.conf.Epoch, ID: pr.snapshot.id,
 	})
+}
+
+// isAheadOfSnapshot reports whether a snapshot would lack entries that a learner may have acknowledged. The
+// acknowledgement could still make the learner in sync, so the snapshot waits for commits or the next epoch (K1).
+func (r *replica) isAheadOfSnapshot(pr *progress) bool { return pr.mayAck > r.applied }
+
+// snapshotNeedsEpoch reports whether a learner's snapshot may wait for commits that need the learner.
+func (r *replica) snapshotNeedsEpoch(pr *progress) bool {
+	return r.needsReplicas() && !pr.inSync && pr.state == stateProbe && r.isAheadOfSnapshot(pr)
 }
 
 // requestedSnapshot returns the primary and the progress that a request belongs to; nil if the

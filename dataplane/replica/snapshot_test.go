@@ -125,6 +125,44 @@ func TestEligibleReplicaTakesNoSnapshot(t *testing.T) { // C5
 	}
 }
 
+// The new primary n2 has an entry that n1 has committed, but has not applied it, and cannot below min-in-sync. Its
+// snapshot would take that entry from the learner, while the learner's acknowledgement still counts.
+func TestSnapshotTakesBackNoAcknowledgementOfEpoch(t *testing.T) { // K1, K2
+	t.Parallel()
+	for name, isAckLate := range map[string]bool{"the addition is in flight": false, "the acknowledgement is on its way": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := newCluster(t, 3)
+			c.waitUntilServing("n1")
+			c.hold = func(_ partition.NodeID, e Envelope) bool {
+				return e.Message.Kind == Append && len(e.Message.Entries) == 0
+			}
+			c.put("k")
+			c.kill("n1")
+			c.hold = func(_ partition.NodeID, e Envelope) bool { return isAckLate && e.Message.Kind == Ack }
+			c.acceptChanges = false
+			c.setPrimary("n2", "n2")
+			c.advance(3 * time.Second)
+			if s, learner := c.status("n2"), c.status("n3"); s.Applied != 1 || learner.Durable != 3 || (len(c.proposed) == 0) != isAckLate {
+				t.Fatalf("got n2 %+v, n3 %+v, proposals %+v", s, learner, c.proposed)
+			}
+			c.nodes["n3"].shard.MarkDamaged(c.now, 0, "a bad sector")
+			c.nodes["n2"].shard.replicas[0].progressOf("n3").state = stateProbe // as after learnerIdleTimeout
+			c.advance(2 * time.Second)
+			if len(c.snapshotRequests) > 0 {
+				t.Fatalf("got %+v in the epoch of the acknowledgement", c.snapshotRequests)
+			}
+			c.acceptChanges = true
+			c.advance(2 * time.Second)
+			conf := c.m.Partitions[0]
+			meta := SnapshotMeta{Epoch: conf.Epoch, Lineage: 7, Applied: entry.Position{Sequence: 1, Epoch: 1}}
+			if conf.InSync("n3") || len(c.snapshotRequests) != 1 || c.snapshotRequests[0].Epoch != 3 || !c.nodes["n3"].shard.WantsSnapshot(meta) {
+				t.Errorf("got %+v and %+v, want a snapshot in epoch 3 that the learner accepts", conf, c.snapshotRequests)
+			}
+		})
+	}
+}
+
 // clusterNeedingSnapshot returns a cluster in which n3 restarts with an empty disk, and the logs of
 // the others no longer have its entries in memory. With onlyPrimary, n1 is the only replica in
 // sync.

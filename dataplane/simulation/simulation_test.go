@@ -136,6 +136,7 @@ func TestKnownSeeds(t *testing.T) {
 		{"values outlived their TTL after a restart of the only copy's node", 1795813031784351980},
 		{"a handover to a corrupt replica blocked a repair", 1400400684},
 		{"a move that waited for a paused learner got no time", 1404000086},
+		{"a snapshot took entries from a learner whose addition was in flight", 1501200773},
 	} {
 		t.Run(known.name, func(t *testing.T) {
 			t.Parallel()
