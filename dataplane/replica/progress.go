@@ -119,7 +119,7 @@ func (r *replica) nextProgress(c partition.Replica, inSync bool) *progress {
 	}
 	pr.inSync, pr.knowsEpoch, pr.corrupt, pr.mayAck = inSync, false, false, pr.match
 	if inSync {
-		pr.pace = pace{}
+		pr.pace, pr.snapshot.deferred = pace{}, false
 	}
 	pr.progressAt, pr.lease.repliedAt, pr.probe.sentAt = r.shard.now, r.shard.now, NoTime
 	pr.resendUnacked(r.shard.now)

@@ -20,6 +20,7 @@ type SnapshotRequest struct {
 // snapshotSend is the state of the snapshots for one learner.
 type snapshotSend struct {
 	id          uint64 // the ID of the latest request, or noID
+	deferred    bool   // the learner needs a snapshot, but may have acknowledged more than that would have
 	started     bool   // the driver has begun to send the snapshot
 	retainAfter uint64 // once the snapshot has started, the entries after this sequence stay in memory for the learner
 	retainUntil Time   // after the snapshot, these entries stay until this time, or until the learner answers
@@ -35,7 +36,8 @@ func (r *replica) requestSnapshot(pr *progress) {
 	if pr.inSync || pr.state == stateSnapshot || r.role < Committing {
 		return
 	}
-	if r.isAheadOfSnapshot(pr) || pr.snapshot.failures > 0 && r.shard.now.Sub(pr.snapshot.failedAt) < r.snapshotRetryDelay(pr) {
+	pr.snapshot.deferred = r.isAheadOfSnapshot(pr)
+	if pr.snapshot.deferred || pr.snapshot.failures > 0 && r.shard.now.Sub(pr.snapshot.failedAt) < r.snapshotRetryDelay(pr) {
 		pr.state, pr.match, pr.lastSent = stateProbe, 0, 0
 		return
 	}
@@ -53,9 +55,9 @@ func (r *replica) requestSnapshot(pr *progress) {
 // acknowledgement could still make the learner in sync, so the snapshot waits for commits or the next epoch (K1).
 func (r *replica) isAheadOfSnapshot(pr *progress) bool { return pr.mayAck > r.applied }
 
-// snapshotNeedsEpoch reports whether a learner's snapshot may wait for commits that need the learner.
+// snapshotNeedsEpoch reports whether a learner's snapshot waits for commits that need the learner.
 func (r *replica) snapshotNeedsEpoch(pr *progress) bool {
-	return r.needsReplicas() && !pr.inSync && pr.state == stateProbe && r.isAheadOfSnapshot(pr)
+	return r.needsReplicas() && pr.snapshot.deferred && r.isAheadOfSnapshot(pr)
 }
 
 // requestedSnapshot returns the primary and the progress that a request belongs to; nil if the
@@ -153,8 +155,10 @@ func (s *Shard) WantsSnapshot(meta SnapshotMeta) bool {
 	if !r.invalid {
 		return meta.Applied.Sequence > max(r.applied, r.accepted)
 	}
-	// A primary that has not heard of the corruption may still rely on what the copy has accepted.
-	return r.lineage != meta.Lineage || meta.Applied.Sequence >= r.accepted || r.toldInvalid && meta.Epoch == r.conf.Epoch
+	// A primary that has not heard of the corruption may still rely on what the copy has accepted. Any primary may
+	// rely on the acknowledgements of its epoch.
+	return r.lineage != meta.Lineage || meta.Applied.Sequence >= r.accepted ||
+		r.toldInvalid && meta.Epoch == r.conf.Epoch && meta.Applied.Sequence >= r.matched
 }
 
 // StartSnapshotInstall reports whether the driver may replace the copy on disk with a snapshot. If

@@ -163,6 +163,49 @@ func TestSnapshotTakesBackNoAcknowledgementOfEpoch(t *testing.T) { // K1, K2
 	}
 }
 
+// The former primary n1 has entries that differ, from before the start of the new primary's log. So each attempt
+// with the log sends it entries that are not applied, and they are rejected.
+func TestLearnerWithOtherEntriesGetsSnapshotBelowMinInSync(t *testing.T) { // K1
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.waitUntilServing("n1")
+	c.acceptChanges = false
+	c.hold = func(from partition.NodeID, e Envelope) bool {
+		return from == "n1" && e.Message.Kind == Append || e.To == "n1"
+	}
+	for i := range 9 {
+		c.do("n1", c.operation(fmt.Sprint("lost", i), Put, "k", "v"))
+	}
+	c.failOver()
+	shard := c.nodes["n2"].shard
+	shard.cfg.LogRetention, shard.cfg.DegradedLogRetention = 1, 1
+	c.do("n2", c.operation("committed", Put, "k", "v"))
+	shard.Trim(0, shard.replicas[0].applied)
+	c.kill("n3")
+	c.do("n2", c.operation("waiting", Put, "k", "v"))
+	c.setPrimary("n2", "n2")
+	c.hold, c.acceptChanges = nil, true
+	c.advance(3 * time.Second)
+	if epoch := c.m.Partitions[0].Epoch; len(c.snapshotRequests) != 1 || epoch > 4 {
+		t.Errorf("got %+v in epoch %d, want a snapshot after one more epoch at most", c.snapshotRequests, epoch)
+	}
+}
+
+// The snapshot was requested earlier in this epoch, and its last part is late.
+func TestLateSnapshotTakesBackNoAcknowledgementOfCorruptLearner(t *testing.T) { // K1
+	t.Parallel()
+	c := clusterAddingLearner(t, false)
+	c.put("k")
+	n3 := c.nodes["n3"].shard
+	n3.MarkDamaged(c.now, 0, "a bad sector")
+	c.do("n1", c.operation("rejected", Put, "k", "v"))
+	for sequence, want := range map[uint64]bool{1: false, 2: true} {
+		if got := n3.WantsSnapshot(SnapshotMeta{Epoch: 2, Lineage: 7, Applied: entry.Position{Sequence: sequence, Epoch: 1}}); got != want {
+			t.Errorf("snapshot at sequence %d: got %v, want %v", sequence, got, want)
+		}
+	}
+}
+
 // clusterNeedingSnapshot returns a cluster in which n3 restarts with an empty disk, and the logs of
 // the others no longer have its entries in memory. With onlyPrimary, n1 is the only replica in
 // sync.

@@ -97,7 +97,7 @@ func (r *replica) onProbeReply(from Peer, m *Message) {
 	if pr.state == stateReplicate || pr.state == stateSnapshot || r.isPaused(pr) {
 		return
 	}
-	if m.Mismatch {
+	if m.Mismatch || pr.snapshot.deferred { // more entries would defer the snapshot again
 		pr.corrupt = pr.inSync
 		r.requestSnapshot(pr)
 		return
