@@ -64,7 +64,7 @@ case "$kind" in
     # The test of replays takes a minute here, and runs the same code as the other tests of its package.
     race() { CGO_ENABLED=1 go_test -race -p 3 -timeout 15m -skip '^TestSeedReplaysSchedule$' "$@" $list; }
     if ! race "$@" | tee "$out"; then
-      grep -q '^ThreadSanitizer: CHECK failed' "$out" || exit 1
+      grep -q '^ThreadSanitizer: CHECK failed' "$out" || [[ "$(grep -A8 '^SIGSEGV' "$out")" == *'(*timer).maybeRunChan'* ]] || exit 1
       ! grep -qE '^ *--- FAIL|DATA RACE|^panic:' "$out" || exit 1
       race "$@"
     fi
