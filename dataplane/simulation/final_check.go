@@ -1,8 +1,10 @@
 package simulation
 
 import (
+	"errors"
 	"slices"
 
+	"github.com/holdfast-io/holdfast/coordinator/state"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -18,6 +20,13 @@ func (w *world) probeKey(n *node, k *key) {
 // every node, and what the clients saw must be linearizable.
 func (w *world) checkFinalState() {
 	if w.isRestoredBeforeData() {
+		return
+	}
+	if !w.raft.machine.Map().Placed() {
+		if !w.isRecoveryLeftToOperator() {
+			w.fail("NOT SERVING: the map has no partitions %v after the last fault", w.recoveryPeriod)
+		}
+		w.checkHistories()
 		return
 	}
 	for _, c := range w.calls {
@@ -42,6 +51,13 @@ func (w *world) checkFinalState() {
 // partition. The operator starts the cluster anew.
 func (w *world) isRestoredBeforeData() bool {
 	return w.restore.count > 0 && !w.raft.machine.Map().Placed() && !slices.ContainsFunc(w.calls, func(c *call) bool { return c.outcome == callApplied })
+}
+
+// isRecoveryLeftToOperator reports whether recover-map refuses because a partition has never had a replica. The
+// coordinators cannot tell that from a lost disk.
+func (w *world) isRecoveryLeftToOperator() bool {
+	_, err := w.raft.machine.PlanRecovery(nil)
+	return errors.Is(err, state.ErrNoReplica) && slices.ContainsFunc(w.truth, func(t *groundTruth) bool { return len(t.log) == 0 })
 }
 
 // dataLossExpected reports whether a partition may have lost all copies that count, by the

@@ -137,6 +137,7 @@ func TestKnownSeeds(t *testing.T) {
 		{"a handover to a corrupt replica blocked a repair", 1400400684},
 		{"a move that waited for a paused learner got no time", 1404000086},
 		{"a snapshot took entries from a learner whose addition was in flight", 1501200773},
+		{"a restore before a partition had a replica crashed the final check", 1798356697420971260},
 	} {
 		t.Run(known.name, func(t *testing.T) {
 			t.Parallel()
