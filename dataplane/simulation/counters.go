@@ -161,7 +161,7 @@ const (
 	snapshotsReconnected
 	snapshotsResumed
 	snapshotsInstalled
-	lateSnapshotsInstalled
+	recoveriesExtended
 	learnersThrottled
 	learnersGivenUp
 

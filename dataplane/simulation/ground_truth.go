@@ -88,6 +88,9 @@ func sameIdempotency(a, b *entry.Idempotency) bool {
 // committed log, and all others must apply the same entries.
 func (t *groundTruth) checkApplied(by *replicaState, e *entry.Entry) {
 	w := t.w
+	if t.recoveredAt != never && by.owner.n.id == t.recoverySource && t.isNextLost(e) {
+		t.extendRecovered(e.Sequence)
+	}
 	switch {
 	case t.recoveredAt != never && by.lineage != t.lineage && by.owner.n.id != t.recoverySource:
 		return // the replica does not know about the recovery yet

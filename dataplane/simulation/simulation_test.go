@@ -138,6 +138,8 @@ func TestKnownSeeds(t *testing.T) {
 		{"a move that waited for a paused learner got no time", 1404000086},
 		{"a snapshot took entries from a learner whose addition was in flight", 1501200773},
 		{"a restore before a partition had a replica crashed the final check", 1798356697420971260},
+		{"a recovered node applied late commits of the old lineage", 1601200137},
+		{"three moves in a row waited for a paused learner", 1601400365},
 	} {
 		t.Run(known.name, func(t *testing.T) {
 			t.Parallel()

@@ -100,7 +100,7 @@ func (p *process) checkLearnerLimit(g *replica.Shard) {
 }
 
 // notePausedLearners counts each partition's learners whose pause (rule K1) leaves them less than
-// recoveryTime until the final checks. The count outlasts a learner's promotion: a partition has one move at a time,
+// recoveryPeriod until the final checks. The count outlasts a learner's promotion: a partition has one move at a time,
 // so the pause also delays the next move.
 func (w *world) notePausedLearners() {
 	for _, c := range w.raft.machine.Map().Partitions {
@@ -110,7 +110,7 @@ func (w *world) notePausedLearners() {
 		p := w.machineOf(c.Primary).process
 		s, _ := p.replicasWith(c.ID).Status(c.ID)
 		for _, l := range s.Learners {
-			if left := l.PausedUntil.Sub(p.now()); l.PausedUntil != 0 && left+recoveryTime > probeTime {
+			if left := l.PausedUntil.Sub(p.now()); l.PausedUntil != 0 && left+w.recoveryPeriod > probeTime {
 				w.pausedLearners[c.ID]++
 				w.longestPause = max(w.longestPause, left)
 			}

@@ -86,8 +86,14 @@ type beforeRecovery struct {
 	versions map[*keyHistory][]keyVersion
 }
 
+// isNextLost reports whether an entry is the first that the recovery has lost, and no new entry has taken its place.
+func (t *groundTruth) isNextLost(e *entry.Entry) bool {
+	kept := t.before.kept
+	return uint64(len(t.log)) == kept && kept < uint64(len(t.before.log)) && sameEntry(t.before.log[kept], e)
+}
+
 // extendRecovered extends the true state by entries from before the recovery: the recovered
-// node installed a snapshot that was on its way, before the node knew about the recovery.
+// node got a snapshot or commits that were on their way, before the node knew about the recovery.
 func (t *groundTruth) extendRecovered(at uint64) {
 	has := uint64(len(t.log))
 	if has != t.before.kept {
@@ -98,8 +104,8 @@ func (t *groundTruth) extendRecovered(at uint64) {
 		return
 	}
 	t.before.kept = at
-	t.w.coverage[lateSnapshotsInstalled]++
-	t.w.logf("%s: %d of %d committed entries remain after a late snapshot", t.id, at, len(t.before.log))
+	t.w.coverage[recoveriesExtended]++
+	t.w.logf("%s: %d of %d committed entries remain after late messages", t.id, at, len(t.before.log))
 	for _, e := range t.before.log[has:at] {
 		if !e.Request.IsZero() {
 			t.requests[e.Request] = e.Sequence
