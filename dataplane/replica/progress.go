@@ -51,7 +51,7 @@ type replication struct {
 	sentAt     Time   // when the oldest such message was sent, or the latest answer since arrived
 	progressAt Time   // when the replica last made progress, or last lacked nothing
 	lastSent   uint64 // the last entry sent, however often; zero after a Reject
-	mayAck     uint64 // no acknowledgement that counts in this epoch is higher, even one that is still on its way
+	mayAck     uint64 // the last entry that the replica may have acknowledged for this epoch (K1)
 	sentCommit uint64 // the committed sequence that the replica was sent
 
 	lastLarge  uint64 // the last entry with a large value that was sent

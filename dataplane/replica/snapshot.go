@@ -20,7 +20,7 @@ type SnapshotRequest struct {
 // snapshotSend is the state of the snapshots for one learner.
 type snapshotSend struct {
 	id          uint64 // the ID of the latest request, or noID
-	deferred    bool   // the learner needs a snapshot, but may have acknowledged more than that would have
+	deferred    bool   // the learner needs a snapshot, but the request waits: see isAheadOfSnapshot
 	started     bool   // the driver has begun to send the snapshot
 	retainAfter uint64 // once the snapshot has started, the entries after this sequence stay in memory for the learner
 	retainUntil Time   // after the snapshot, these entries stay until this time, or until the learner answers

@@ -125,8 +125,8 @@ func TestEligibleReplicaTakesNoSnapshot(t *testing.T) { // C5
 	}
 }
 
-// The new primary n2 has an entry that n1 has committed, but has not applied it, and cannot below min-in-sync. Its
-// snapshot would take that entry from the learner, while the learner's acknowledgement still counts.
+// n1 has committed an entry. The new primary n2 cannot apply the entry below min-in-sync. So a snapshot of n2 would
+// take the entry from the learner, while the learner's acknowledgement still counts.
 func TestSnapshotTakesBackNoAcknowledgementOfEpoch(t *testing.T) { // K1, K2
 	t.Parallel()
 	for name, isAckLate := range map[string]bool{"the addition is in flight": false, "the acknowledgement is on its way": true} {
@@ -189,6 +189,22 @@ func TestLearnerWithOtherEntriesGetsSnapshotBelowMinInSync(t *testing.T) { // K1
 	if epoch := c.m.Partitions[0].Epoch; len(c.snapshotRequests) != 1 || epoch > 4 {
 		t.Errorf("got %+v in epoch %d, want a snapshot after one more epoch at most", c.snapshotRequests, epoch)
 	}
+}
+
+// A late report of a repaired corruption defers a snapshot. Then the coordinators apply the learner's addition.
+func TestAdditionEndsDeferredSnapshot(t *testing.T) { // K1
+	t.Parallel()
+	c := clusterAddingLearner(t, false)
+	c.nodes["n3"].stalled = true
+	c.do("n1", c.operation("put", Put, "k", "v"))
+	c.forge("n3", "n1", Message{Kind: Reject, Epoch: 2, Mismatch: true})
+	if !c.nodes["n1"].shard.replicas[0].progressOf("n3").snapshot.deferred {
+		t.Fatal("got no deferred snapshot")
+	}
+	c.nodes["n3"].stalled = false
+	c.applyChange(c.proposed[0])
+	c.advance(500 * time.Millisecond)
+	c.want("put", Done)
 }
 
 // The snapshot was requested earlier in this epoch, and its last part is late.
