@@ -15,28 +15,29 @@ version=${1:-}
 version=${version#v}
 shift || true
 unset MAKEFLAGS VERSION # other targets take the version from git
-last=$(git tag --merged HEAD --list 'v*' --sort=-v:refname | sed -n 1p)
+# The golden files say what was released, because a clone may lack tags.
+archives=scripts/golden/testdata
+last=v$(basename -a -s .zip "$archives"/*.zip | sort -V | tail -1)
 
 [[ $version =~ ^(0|[1-9][0-9]*)(\.(0|[1-9][0-9]*)){2}$ ]] || fail "want a version such as VERSION=0.1.0"
 [[ -z "$(git tag --list "v$version")" ]] || fail "the tag v$version exists"
-[[ "$(printf '%s\n' "$last" "v$version" | sort -V | tail -1)" == "v$version" ]] || fail "$last is released: want a higher version"
+[[ "$(printf '%s\n' "$last" "v$version" | sort -V | tail -1)" != "$last" ]] || fail "$last is released: want a higher version"
+[[ -n "$(git tag --merged HEAD --list "$last")" ]] ||
+  fail "$last is released, but this branch lacks its tag: run git fetch --tags, or tag the commit \"release: ${last#v}\""
 [[ -z "$(git status --porcelain)" ]] || fail "there are changes that are not committed"
 awk '/^## /{ inside = $2 == "[Unreleased]" } inside && /^- /{ found = 1 } END { exit !found }' CHANGELOG.md ||
   fail "CHANGELOG.md lists nothing under [Unreleased]"
 (($# > 0)) || fail "want at least one check, such as CHECKS=nightly"
 
 work=$(mktemp -d)
-golden=scripts/golden/testdata/$version.zip
-[[ ! -e $golden ]] || fail "$golden exists, so this version was released"
+golden=$archives/$version.zip
 trap 'rm -rf "$work" "$golden"' EXIT
 
 make "$@"
 make build
-if [[ -n $last ]]; then
-  git archive "$last" | tar -x -C "$work"
-  go build -C "$work" -o holdfast ./cmd/holdfast
-  make upgrade OLD="$work/holdfast" UPGRADE="-small -backups 1 ${UPGRADE:-}"
-fi
+git archive "$last" | tar -x -C "$work"
+go build -C "$work" -o holdfast ./cmd/holdfast
+make upgrade OLD="$work/holdfast" UPGRADE="-small -backups 1 ${UPGRADE:-}"
 go run ./scripts/golden check
 go run ./scripts/golden write "$version"
 [[ "$(git status --porcelain --untracked-files=all)" == "?? $golden" ]] || fail "files have changed during the checks"
