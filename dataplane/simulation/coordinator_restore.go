@@ -159,10 +159,10 @@ const undisturbedTime = 6 * time.Second
 // while the nodes with newer maps are silent.
 func (w *world) allowsFaults() bool { return !w.healed && w.now >= w.restore.undisturbedUntil }
 
-// isUndisturbed reports whether every node runs, and nothing delays its heartbeats.
+// isUndisturbed reports whether every node runs, is not about to end, and has no delayed heartbeats.
 func (w *world) isUndisturbed() bool {
 	return !slices.ContainsFunc(w.nodes, func(n *node) bool {
-		return n.disk.incarnations.latest.Number > 0 && (!n.up || n.paused || n.pendingCrash != nil)
+		return n.disk.incarnations.latest.Number > 0 && (!n.up || n.paused || n.pendingCrash != nil || n.process.shuttingDown)
 	}) && !w.net.hasFaults() && !slices.ContainsFunc(w.coordinators, func(c *coordinator) bool { return c.stalledUntil > w.now })
 }
 

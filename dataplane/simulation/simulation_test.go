@@ -140,6 +140,7 @@ func TestKnownSeeds(t *testing.T) {
 		{"a restore before a partition had a replica crashed the final check", 1798356697420971260},
 		{"a recovered node applied late commits of the old lineage", 1601200137},
 		{"three moves in a row waited for a paused learner", 1601400365},
+		{"a shutdown ended the only node with a newer map after an unmarked restore", 1700400852},
 	} {
 		t.Run(known.name, func(t *testing.T) {
 			t.Parallel()
