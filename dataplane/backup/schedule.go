@@ -127,6 +127,9 @@ func (s *Scheduler) makeAndPrune(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
+	if s.Failure() != "" { // the remains of a failed or killed backup may be what fills the disk
+		_, _ = r.Delete(ctx) // prune reports the errors
+	}
 	m, err := r.Create(ctx, s.node, Options{Name: name, Rate: s.Rate, IsScheduled: true, Logger: s.log})
 	if err == nil {
 		s.log.Info("scheduled backup made", slog.String("backup", name), slog.Int64("bytes", m.Bytes), slog.Int64("new_bytes", m.NewBytes))

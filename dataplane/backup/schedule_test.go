@@ -87,6 +87,32 @@ func TestScheduleMakesEachBackupOnce(t *testing.T) {
 	})
 }
 
+func TestScheduleFreesTheSpaceOfFailedBackups(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T, r Repository, b *memoryBucket, c *fakeCluster) {
+		var isFull atomic.Bool // from the first manifest on, until an object is deleted
+		var failures atomic.Int32
+		b.before = func(verb, name string) error {
+			if verb == "delete" && strings.HasPrefix(name, objectsFolder) {
+				isFull.Store(false)
+			} else if verb == "put" && (isFull.Load() || strings.HasSuffix(name, manifestSuffix) && failures.Load() == 0) {
+				isFull.Store(true)
+				failures.Add(1)
+				return syscall.ENOSPC
+			}
+			return nil
+		}
+		n := &fakeNode{fakeCluster: c}
+		n.isPrimary.Store(true)
+		s := NewScheduler(Schedule{Bucket: b, Every: time.Hour}, n, slog.New(slog.DiscardHandler), metrics.NewRegistry(nil))
+		go s.Run(t.Context())
+		sleep(t.Context(), 10*time.Minute)
+		if err := check(t, r, "2000-01-01T000000Z"); err != nil || failures.Load() != 1 {
+			t.Errorf("got %v after %d failed writes, want the backup after one; the failure is %q", err, failures.Load(), s.Failure())
+		}
+	})
+}
+
 func TestScheduleLosesNoBackupInSilence(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, r Repository, b *memoryBucket, c *fakeCluster) {
