@@ -143,6 +143,10 @@ func (c *creation) run(ctx context.Context) (*Manifest, error) {
 	} else if cluster.Restore != restore {
 		return nil, fmt.Errorf("backup %s was restored into the cluster meanwhile; repeat the command", cluster.Restore.Backup)
 	}
+	// Before the capture, the nodes check the level: only they know the name of its release.
+	if err := cluster.Level.Mark().Check(); err != nil {
+		return nil, err
+	}
 	if err := c.writer.flush(ctx); err != nil {
 		return nil, err
 	}
@@ -155,13 +159,10 @@ func (c *creation) run(ctx context.Context) (*Manifest, error) {
 
 func (c *creation) describe(ctx context.Context) (Cluster, error) {
 	cluster, err := c.source.Describe(ctx)
-	switch {
-	case err != nil:
-		return cluster, err
-	case cluster.Restore.IsRunning():
-		return cluster, fmt.Errorf("the cluster has only a part of its keys, because the restore of backup %s is not complete", cluster.Restore.Backup)
+	if err == nil && cluster.Restore.IsRunning() {
+		err = fmt.Errorf("the cluster has only a part of its keys, because the restore of backup %s is not complete", cluster.Restore.Backup)
 	}
-	return cluster, cluster.Level.Mark().Check()
+	return cluster, err
 }
 
 // checkNameIsFree returns the files beside the manifests, or ErrExists.
@@ -244,7 +245,10 @@ func (c *creation) commit(ctx context.Context, m *Manifest) error {
 		return fmt.Errorf("the backup was paused or cut off from its URL for %v, so a deletion may be removing its objects", pendingTimeout)
 	}
 	c.mayBeComplete = true
-	return c.Bucket.Put(ctx, manifestPath(m.Name), data)
+	if err := c.Bucket.Put(ctx, manifestPath(m.Name), data); err != nil {
+		return fmt.Errorf("%w; the manifest may be stored, so the data stays: holdfast backup delete URL removes it unless a backup needs it", err)
+	}
+	return nil
 }
 
 // sleep waits for d. It returns false if ctx ends first.

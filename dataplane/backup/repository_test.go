@@ -314,6 +314,17 @@ func TestFailedBackupLeavesNothing(t *testing.T) {
 	}
 }
 
+func TestOldProgramNamesTheVersionOfTheCluster(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T, r Repository, _ *memoryBucket, c *fakeCluster) {
+		c.cluster.Level = 200
+		c.during = partition.LevelMark{Level: 200, Release: "9.0.0"}.Check // the refusal of a node
+		if _, err := r.Create(t.Context(), c, Options{Name: "a"}); err == nil || !strings.Contains(err.Error(), "9.0.0") {
+			t.Errorf("got %v, want the version", err)
+		}
+	})
+}
+
 func TestObjectsOfKilledBackupAreRemovedLater(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, r Repository, b *memoryBucket, c *fakeCluster) {
