@@ -40,6 +40,19 @@ func TestCopiesAndMinInSyncKeepTheirOrder(t *testing.T) {
 	}
 }
 
+// holdfast settings set returns only when this version has the change.
+func TestAdoptedVersionIsThatOfTheSlowestPrimary(t *testing.T) {
+	t.Parallel()
+	m := newTestCluster(t, 3, threeReplicas(1)).m.Map()
+	c := m.Partitions[0]
+	for _, slow := range c.Replicas {
+		got := mapjson.SettingsOf(m, func(n *partition.Node) uint64 { return map[bool]uint64{true: 1, false: m.Version}[n.ID == slow.Node] })
+		if isBehind := got.AdoptedVersion < m.Version; isBehind != (slow.Node == c.Primary) {
+			t.Errorf("%s is slow, and %s is the primary: got version %d of %d", slow.Node, c.Primary, got.AdoptedVersion, m.Version)
+		}
+	}
+}
+
 func TestMinInSyncChangesInBatches(t *testing.T) {
 	t.Parallel()
 	w := newTestCluster(t, 3, threeReplicas(2048))
