@@ -82,15 +82,21 @@ func (c *backupRestoreCommand) Run(ctx context.Context, t *terminal, server *cli
 
 func (c *backupRestoreCommand) restoreAll(ctx context.Context, t *terminal, job *restore.Restore, cluster *mapjson.Cluster) (backup.Totals, error) {
 	m := job.Manifest
-	switch names := accessNamesOf(&m.Access); {
+	names, lacksRights := accessNamesOf(&m.Access), false
+	switch {
 	case names.isEmpty():
 	case !c.Access:
-		fmt.Fprintf(t.err, "%v They are taken over only with --access.\n", names)
+		fmt.Fprintf(t.err, "%v They are taken over only with --access, and not after the restore is complete.\n", names)
 	case cluster.Security != mapjson.SecurityTLS:
 		return backup.Totals{}, fmt.Errorf("%w: --access needs a cluster with certificates", restore.ErrRefused)
 	default:
-		fmt.Fprintf(t.err, "%v They are taken over. Revoke again what you have revoked since %s.\n", names, m.Time.Format(time.RFC3339))
-		job.BeforeEnd = func(ctx context.Context) error { return c.restoreAccess(ctx, t, &m.Access) }
+		lacksRights = true
+		job.BeforeEnd = func(ctx context.Context) error {
+			fmt.Fprintf(t.err, "%v They are taken over. Revoke again what you have revoked since %s.\n", names, m.Time.Format(time.RFC3339))
+			err := c.restoreAccess(ctx, t, &m.Access)
+			lacksRights = err != nil
+			return err
+		}
 	}
 	job.Progress = func(partitions int) {
 		fmt.Fprintf(t.err, "The keys of %d of %d partitions are restored.\n", partitions, len(m.Partitions))
@@ -98,7 +104,12 @@ func (c *backupRestoreCommand) restoreAll(ctx context.Context, t *terminal, job 
 	if cluster.Restore.Backup == m.ID && cluster.Restore.Phase == partition.RestoreWriting {
 		fmt.Fprintf(t.err, "The restore continues after %d of %d partitions.\n", cluster.Restore.Partitions, len(m.Partitions))
 	}
-	return job.All(ctx)
+	written, err := job.All(ctx)
+	if lacksRights && errors.Is(err, restore.ErrComplete) {
+		fmt.Fprintf(t.err, "Warning: this command has not taken over the rights, because that could undo a revocation. %v "+
+			"If the restore was completed without --access, create them again, or restore into a new cluster.\n", names)
+	}
+	return written, err
 }
 
 // newRestore returns the restore of a backup into the cluster of the servers.

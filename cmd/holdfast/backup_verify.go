@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -32,19 +33,21 @@ type verification struct {
 	Restored bool          `json:"restored"`
 }
 
-// Run checks a backup.
+// Run checks a backup. Without a name, an unreadable manifest is an error too, because it may be the newest.
 func (c *backupVerifyCommand) Run(ctx context.Context, t *terminal) error {
-	began, r := time.Now(), c.repository()
-	if c.Name == "" {
-		all, err := r.List(ctx)
-		if err != nil {
-			return err
-		} else if len(all) == 0 {
-			return errors.New("there is no backup at this URL")
-		}
-		c.Name = all[len(all)-1].Name
+	if c.Name != "" {
+		return c.verify(ctx, t, c.Name)
 	}
-	m, err := r.Open(ctx, c.Name)
+	all, err := c.repository().List(ctx)
+	if len(all) == 0 {
+		return cmp.Or(err, errors.New("there is no backup at this URL"))
+	}
+	return errors.Join(c.verify(ctx, t, all[len(all)-1].Name), err)
+}
+
+func (c *backupVerifyCommand) verify(ctx context.Context, t *terminal, name string) error {
+	began, r := time.Now(), c.repository()
+	m, err := r.Open(ctx, name)
 	if err != nil {
 		return backupError(err)
 	}

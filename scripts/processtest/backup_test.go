@@ -94,6 +94,16 @@ func mustDo(t *testing.T, m *cluster.Member, status int, method, path, body stri
 	return r
 }
 
+// firstEvent returns the first event of a watch.
+func firstEvent(t *testing.T, c *cluster.Cluster, cursor string) client.Event {
+	t.Helper()
+	for e, err := range newClient(t, client.Config{Timeout: time.Minute}, c.Nodes...).Watch(t.Context(), "page", client.FromCursor(cursor)) {
+		must(t, err)
+		return e
+	}
+	return client.Event{}
+}
+
 func TestLostClusterReturnsInAnotherShape(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -113,6 +123,7 @@ func TestLostClusterReturnsInAnotherShape(t *testing.T) {
 	mustDo(t, n, 201, "PUT", "/v1/kv/deleted", "v")
 	mustDo(t, n, 204, "DELETE", "/v1/kv/deleted", "", once...)
 	mustDo(t, n, 404, "GET", "/v1/kv/expired", "")
+	cursor := firstEvent(t, old, "").Cursor
 	runBackup(t, old.Nodes, 0, "Backup first has", "create", dir, "--name", "first", "--rate", "1GiB")
 	runBackup(t, old.Coordinators, 0, "Backup second has", "create", dir, "--name", "second")
 	runBackup(t, old.Nodes, 3, "not empty", "restore", dir, "second")
@@ -133,6 +144,9 @@ func TestLostClusterReturnsInAnotherShape(t *testing.T) {
 	}
 	mustDo(t, n, 412, "PUT", "/v1/kv/page", "", "If-Match", etag)
 	mustDo(t, n, 200, "GET", "/v1/kv/%FF%00", "")
+	if e := firstEvent(t, c, cursor); e.Kind != client.EventResync {
+		t.Errorf("a watch from the old cursor %q begins with %+v, want a resync", cursor, e)
+	}
 
 	// The clients repeat their requests, and get the first results.
 	if r := mustDo(t, n, 200, "POST", "/v1/txn", increment, once...); !strings.Contains(r.Body, `"value":"1"`) {
@@ -158,6 +172,11 @@ func TestLostClusterReturnsInAnotherShape(t *testing.T) {
 	runBackup(t, c.Nodes, 3, "--overwrite", "restore", dir, "second", "--prefix", "data/")
 	runBackup(t, c.Nodes, 0, fmt.Sprintf("Restored %d keys", backupKeys), "restore", dir, "second", "--prefix", "data/", "--to", "copy/")
 	checkFilled(t, c, "copy/")
+	mustDo(t, n, 200, "PUT", "/v1/kv/changed", "third")
+	runBackup(t, c.Nodes, 0, "Restored 1 key", "restore", dir, "second", "--prefix", "changed", "--overwrite")
+	if got := mustDo(t, n, 200, "GET", "/v1/kv/changed", "").Body; got != "second" {
+		t.Errorf("got %q after --overwrite, want the backup's value", got)
+	}
 }
 
 func TestBrokenRestoreContinues(t *testing.T) {
@@ -166,7 +185,8 @@ func TestBrokenRestoreContinues(t *testing.T) {
 	old := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 64})
 	fillForBackup(t, old)
 	runBackup(t, old.Nodes, 0, "", "create", dir, "--name", "a", "--rate", "1GiB")
-	runBackup(t, old.Nodes, 0, "0 B of them new", "create", dir, "--name", "b")
+	runBackup(t, old.Nodes, 0, " 0 B of them new", "create", dir, "--name", "b")
+	runBackup(t, old.Nodes, 0, "", "create", dir, "--name", "full", "--rate", "1GiB", "--full")
 	lose(t, old)
 	files, err := bucket.Open(dir)
 	must(t, err)
@@ -182,6 +202,8 @@ func TestBrokenRestoreContinues(t *testing.T) {
 	}
 	flipBit()
 	runBackup(t, nil, 1, "partition-63: the backup is damaged", "verify", dir, "a")
+	must(t, os.WriteFile(filepath.Join(dir, "backups", "unreadable.json.gz"), []byte("?"), 0o600))
+	runBackup(t, nil, 1, "Backup full is intact", "verify", dir)
 
 	c := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4})
 	n := c.Nodes[0]
@@ -254,7 +276,17 @@ func TestNodesMakeBackupsWithRights(t *testing.T) {
 
 	options.Nodes = 1 // the new cluster has the same schedule
 	c := accessCluster{start(t, options), t}
-	c.run("backup", "restore", dir, name, "--access")
+	c.run("backup", "restore", dir, name)
+	if out := c.run("backup", "restore", dir, name, "--access"); !strings.Contains(out, "has not taken over the rights") || strings.Contains(out, "are taken over") {
+		t.Errorf("--access after the end of the restore:\n%s", out)
+	}
+	if out := c.run("token", "list"); strings.Contains(out, idOf(token)) {
+		t.Fatalf("the old token is back:\n%s", out)
+	}
+	c.run("delete", "app/k")
+	if out := c.run("backup", "restore", dir, name, "--access"); !strings.Contains(out, "are taken over") || strings.Contains(out, "Warning") {
+		t.Errorf("--access with an empty cluster:\n%s", out)
+	}
 	waitUntil(t, time.Minute, "the old token reads the key", func() error { // the restore ends with a new epoch
 		if status := statusOf(t, c.Nodes[0], token, "app/k"); status != http.StatusOK {
 			return fmt.Errorf("got status %d", status)
