@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"net"
 	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,6 +18,8 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
+	"github.com/holdfast-io/holdfast/transport"
+	"github.com/holdfast-io/holdfast/transport/memnet"
 )
 
 // growingGroup is a group in which coordinators keep the InitialCluster of the founders, and may run on other hosts.
@@ -386,6 +390,45 @@ func TestCoordinatorsMove(t *testing.T) {
 		defer c.Close(context.Background())
 		g.change("move", follower, "clone", http.StatusConflict, "stop one of them")
 	})
+}
+
+// aliasHost is a host that may know a second name of a coordinator.
+type aliasHost struct {
+	*memnet.Host
+	resolve func(addr string) string
+}
+
+func (h aliasHost) Dial(ctx context.Context, addr string) (net.Conn, error) {
+	return h.Host.Dial(ctx, h.resolve(addr))
+}
+
+// A coordinator gets a second name while its first one still answers. One other coordinator cannot resolve it.
+func TestMoveWaitsUntilAllCoordinatorsReachTheAddress(t *testing.T) {
+	t.Parallel()
+	for _, movesLeader := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			g := &growingGroup{Group: coordinatortest.New(t, 3), t: t}
+			var aliases sync.Map // has the address behind the second name, by the ID of the caller
+			g.Configure = func(c *coordinator.Config) {
+				c.Network = transport.New(aliasHost{g.Network.Host(c.ID), func(addr string) string {
+					if target, isKnown := aliases.Load(c.ID); isKnown && addr == coordinatortest.PeerAddr("alias") {
+						return target.(string)
+					}
+					return addr
+				}})
+			}
+			g.Start()
+			waitSameCluster(t, g.Group)
+			leader := g.Leader().ID()
+			followers := others(g.Group, leader)
+			moved := map[bool]string{true: leader, false: followers[0]}[movesLeader]
+			aliases.Store(leader, coordinatortest.PeerAddr(moved))
+			aliases.Store(followers[0], coordinatortest.PeerAddr(moved))
+			g.change("move", moved, "alias", http.StatusConflict, followers[1]+" do not reach each other")
+			aliases.Store(followers[1], coordinatortest.PeerAddr(moved))
+			g.change("move", moved, "alias", http.StatusOK, "")
+		})
+	}
 }
 
 // All coordinators get other addresses while none runs, as after a restore. Changed flags name them.

@@ -215,12 +215,17 @@ func (c *Commands) moveCoordinator(ctx context.Context, op *operation, progress 
 	return c.finishMove(ctx, op, m)
 }
 
-// finishMove waits until the nodes use a member's new address. Otherwise a script could move all coordinators
-// before the nodes have learned of one.
+// finishMove waits until the members that answer use a member's new address, and the nodes reach it. Otherwise a
+// script could move all coordinators before the nodes have learned of one.
 func (c *Commands) finishMove(ctx context.Context, op *operation, m raftgroup.GroupMember) (state.OperationRecord, error) {
 	unmet, err := c.voters.Survey(ctx, memberTimeout, func(answers raftgroup.Answers) error {
 		if m.ID == c.ID && answers[m.ID].LiveNodes == 0 && len(c.FSM.Map().Nodes) > 0 {
 			return errors.New("no node reaches it: restart the nodes one after another, with that address in --coordinators")
+		}
+		for id := range answers {
+			if !answers.IsReady(id) { // it may not have the new address yet
+				return fmt.Errorf("%s is not ready; see its log", id)
+			}
 		}
 		return c.checkReached(m.ID, answers)
 	})

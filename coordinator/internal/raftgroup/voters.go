@@ -152,8 +152,9 @@ func (mb *Member) describe() protocol.DiscoveryResponse {
 		a.Applied = mb.appliedIndex()
 	}
 	a.LiveNodes = len(mb.detector.LiveNodes())
+	addrs := mb.addresses()
 	for id, p := range mb.peers.all() {
-		if p.link.Connected() {
+		if p.link.Connected() && p.addr == addrs[id] { // after a move, the old link lasts until the next tick
 			a.Connected = append(a.Connected, id)
 		}
 	}
