@@ -35,7 +35,11 @@ func (w *world) runOperator() {
 			continue
 		}
 		if len(c.Eligible) == 0 {
-			if w.profile.unsafeRecovery {
+			if unusable == nil && w.profile.unsafeRecovery {
+				w.recoverUnsafely(c)
+			} else if unusable != nil && c.MinInSync == 1 && w.healed && w.raft.leader() != nil {
+				w.profile.unsafeRecovery = true // with min-in-sync 1 no replica is eligible, so this is the only way
+				w.stopForRecovery(unusable)
 				w.recoverUnsafely(c)
 			}
 			continue
@@ -43,9 +47,8 @@ func (w *world) runOperator() {
 		r := c.Eligible[w.pick(len(c.Eligible))]
 		n := w.machineOf(r.Node)
 		if n.up && n.disk.store == r.Store && n.originalDisk == nil && !w.hasUnawareProcess() {
-			if unusable != nil { // the runbook first stops the node of the unusable replica
-				unusable.crash(false)
-				w.restart(unusable, 2*time.Second)
+			if unusable != nil {
+				w.stopForRecovery(unusable)
 			}
 			w.coverage[recoveries]++
 			w.runAdminCommand(state.RecoverPartition{Partition: c.ID, Node: r.Node, Epoch: c.Epoch})
@@ -53,11 +56,16 @@ func (w *world) runOperator() {
 	}
 }
 
+// stopForRecovery stops the node of an unusable replica for a while, as the runbook does before a recovery.
+func (w *world) stopForRecovery(n *node) {
+	n.crash(false)
+	w.restart(n, 2*time.Second)
+}
+
 // onlyUnusableReplica returns the node of a partition's only in-sync replica, if that replica is corrupt
-// and serves nothing while another one is eligible. A failover leaves this state if the failover comes before the
-// replica's report of its corruption.
+// and serves nothing. A failover leaves this state if the failover comes before the removal of the replica.
 func (w *world) onlyUnusableReplica(c *partition.Configuration) *node {
-	if len(c.Replicas) != 1 || len(c.Eligible) == 0 {
+	if len(c.Replicas) != 1 {
 		return nil
 	}
 	if n := w.machineOf(c.Replicas[0].Node); n.up {

@@ -141,6 +141,7 @@ func TestKnownSeeds(t *testing.T) {
 		{"a recovered node applied late commits of the old lineage", 1601200137},
 		{"three moves in a row waited for a paused learner", 1601400365},
 		{"a shutdown ended the only node with a newer map after an unmarked restore", 1700400852},
+		{"with min-in-sync 1, a failover left only a replica with a wrong hash", 1798367396992477647},
 	} {
 		t.Run(known.name, func(t *testing.T) {
 			t.Parallel()
