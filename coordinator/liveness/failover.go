@@ -11,7 +11,7 @@ import (
 )
 
 // Tick returns the commands that the leader should propose for its newest map: one state.FailNode
-// for each failed node that has in-sync replicas, primaries for partitions without one, and
+// for each failed node that has in-sync replicas, primaries for partitions without a usable one, and
 // confirmations. Until a command has changed the map, the next Tick returns the command again. That is
 // harmless, because commands are compare-and-sets.
 func (d *Detector) Tick(now time.Duration, m *partition.Map) []state.Command {
@@ -42,6 +42,9 @@ func situationOf(m *partition.Map, health map[partition.NodeID]Health) situation
 		h := health[m.Nodes[i].ID]
 		if states[i] = byte(h.State); h.isStalled {
 			states[i] = ^states[i]
+		}
+		if len(h.CorruptReplicas) > 0 {
+			states = fmt.Append(states, i, h.CorruptReplicas)
 		}
 	}
 	return situation{m: m, states: string(states)}
@@ -92,11 +95,12 @@ func (p *failoverPlanner) plan() []state.Command {
 func (p *failoverPlanner) planPartition(configuration *partition.Configuration) {
 	removed := p.removedReplicas(configuration)
 	failed := failedNode(configuration, removed)
-	if failed == "" && configuration.Primary != "" || len(configuration.Replicas) == 0 {
+	primary := configuration.Primary
+	_, wasUnusable := p.corruption(configuration.ID, primary) // such a primary never begins, so it cannot hand over
+	if failed == "" && primary != "" && !wasUnusable || len(configuration.Replicas) == 0 {
 		return
 	}
-	primary := configuration.Primary
-	if primary == "" || removed[primary] {
+	if primary == "" || removed[primary] || wasUnusable {
 		primary = p.successor(configuration, removed)
 	}
 	if s := p.health[primary].State; primary == "" || s != Live && s != Leaving {
@@ -116,7 +120,9 @@ func (p *failoverPlanner) planPartition(configuration *partition.Configuration) 
 		p.primaryCounts[primary]++
 	}
 	if failed == "" {
-		change.Reason = "the partition had no primary"
+		if change.Reason = "the partition had no primary"; wasUnusable {
+			change.Reason = fmt.Sprintf("the copy is corrupt on %s", configuration.Primary)
+		}
 		p.withoutPrimary = append(p.withoutPrimary, change)
 		return
 	}

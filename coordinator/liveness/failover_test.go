@@ -18,6 +18,12 @@ func replaceDiskOfN1(w *testDetector) {
 	w.apply(r)
 }
 
+// reportUnusableN1 sends a heartbeat in which n1's replica of partition 0 is unusable.
+func reportUnusableN1(w *testDetector) {
+	w.reportCorrupt("n1", CorruptReplica{Partition: 0, Unusable: true})
+	w.sendHeartbeats()
+}
+
 func TestFailover(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
@@ -86,9 +92,20 @@ func TestFailover(t *testing.T) {
 		},
 		{
 			name: "an unusable primary keeps its failed secondary", nodes: 3, partitions: []string{"n1 n2 n3"},
-			prepare: changeReplicas(0, "n1", "n1", "n2"),
-			corrupt: func(w *testDetector) { w.reportCorrupt("n1", CorruptReplica{Partition: 0, Unusable: true}) },
+			prepare: func(w *testDetector) { changeReplicas(0, "n1", "n1", "n2")(w); reportUnusableN1(w) },
 			silent:  []partition.NodeID{"n2"},
+		},
+		{
+			name: "an unusable primary is replaced", nodes: 3, partitions: []string{"n1 n2 n3", "n1 n2 n3"},
+			prepare: reportUnusableN1, want: []string{"change: 0 n2 [n1 n2 n3]"},
+		},
+		{
+			name: "an unusable primary is replaced while a secondary fails", nodes: 3, partitions: []string{"n1 n2 n3"},
+			prepare: reportUnusableN1, silent: []partition.NodeID{"n2"}, want: []string{"fail n2: 0 n3 [n1 n3]"},
+		},
+		{
+			name: "a corrupt primary that serves hands over by itself", nodes: 3, partitions: []string{"n1 n2 n3"},
+			corrupt: func(w *testDetector) { w.reportCorrupt("n1", CorruptReplica{Partition: 0}) },
 		},
 		{
 			name: "a corrupt replica is promoted if there is no other", nodes: 3, partitions: []string{"n1 n2 n3"},
