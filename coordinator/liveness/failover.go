@@ -1,6 +1,7 @@
 package liveness
 
 import (
+	"encoding/binary"
 	"fmt"
 	"slices"
 	"strings"
@@ -43,8 +44,10 @@ func situationOf(m *partition.Map, health map[partition.NodeID]Health) situation
 		if states[i] = byte(h.State); h.isStalled {
 			states[i] = ^states[i]
 		}
-		if len(h.CorruptReplicas) > 0 {
-			states = fmt.Append(states, i, h.CorruptReplicas)
+		for _, c := range h.CorruptReplicas {
+			if c.Unusable {
+				states = binary.AppendUvarint(binary.AppendUvarint(states, uint64(i)), uint64(c.Partition))
+			}
 		}
 	}
 	return situation{m: m, states: string(states)}

@@ -1,9 +1,7 @@
 package liveness
 
 import (
-	"cmp"
 	"fmt"
-	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/state"
@@ -55,7 +53,7 @@ type Health struct {
 
 // IsCorrupt reports whether the node has reported its replica of a partition as corrupt.
 func (h Health) IsCorrupt(id partition.ID) bool {
-	_, found := slices.BinarySearchFunc(h.CorruptReplicas, id, func(c CorruptReplica, id partition.ID) int { return cmp.Compare(c.Partition, id) })
+	_, found := findCorrupt(h.CorruptReplicas, id)
 	return found
 }
 

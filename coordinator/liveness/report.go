@@ -1,6 +1,7 @@
 package liveness
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -122,6 +123,10 @@ func (d *Detector) replicaCorruption(m *partition.Map, id partition.ID, node par
 		return false, false
 	}
 	report, _ := d.Report(IncarnationOf(n))
-	i := slices.IndexFunc(report.CorruptReplicas, func(c CorruptReplica) bool { return c.Partition == id })
-	return i >= 0, i >= 0 && report.CorruptReplicas[i].Unusable
+	i, found := findCorrupt(report.CorruptReplicas, id)
+	return found, found && report.CorruptReplicas[i].Unusable
+}
+
+func findCorrupt(sorted []CorruptReplica, id partition.ID) (i int, found bool) {
+	return slices.BinarySearchFunc(sorted, id, func(c CorruptReplica, id partition.ID) int { return cmp.Compare(c.Partition, id) })
 }
