@@ -91,13 +91,14 @@ func TestScheduleFreesTheSpaceOfFailedBackups(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, r Repository, b *memoryBucket, c *fakeCluster) {
 		var isFull atomic.Bool // from the first manifest on, until an object is deleted
-		var failures atomic.Int32
+		var manifests atomic.Int32
 		b.before = func(verb, name string) error {
 			if verb == "delete" && strings.HasPrefix(name, objectsFolder) {
 				isFull.Store(false)
-			} else if verb == "put" && (isFull.Load() || strings.HasSuffix(name, manifestSuffix) && failures.Load() == 0) {
+			} else if verb == "put" && strings.HasSuffix(name, manifestSuffix) && manifests.Add(1) == 1 {
 				isFull.Store(true)
-				failures.Add(1)
+			}
+			if verb == "put" && isFull.Load() {
 				return syscall.ENOSPC
 			}
 			return nil
@@ -107,8 +108,8 @@ func TestScheduleFreesTheSpaceOfFailedBackups(t *testing.T) {
 		s := NewScheduler(Schedule{Bucket: b, Every: time.Hour}, n, slog.New(slog.DiscardHandler), metrics.NewRegistry(nil))
 		go s.Run(t.Context())
 		sleep(t.Context(), 10*time.Minute)
-		if err := check(t, r, "2000-01-01T000000Z"); err != nil || failures.Load() != 1 {
-			t.Errorf("got %v after %d failed writes, want the backup after one; the failure is %q", err, failures.Load(), s.Failure())
+		if err := check(t, r, "2000-01-01T000000Z"); err != nil || manifests.Load() != 2 {
+			t.Errorf("got %v after %d manifests, want the backup with the second; the failure is %q", err, manifests.Load(), s.Failure())
 		}
 	})
 }
