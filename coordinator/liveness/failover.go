@@ -99,7 +99,7 @@ func (p *failoverPlanner) planPartition(configuration *partition.Configuration) 
 	removed := p.removedReplicas(configuration)
 	failed := failedNode(configuration, removed)
 	primary := configuration.Primary
-	_, wasUnusable := p.corruption(configuration.ID, primary) // such a primary never begins, so it cannot hand over
+	_, wasUnusable := p.corruption(configuration.ID, primary) // an unusable primary cannot hand over by itself
 	if failed == "" && primary != "" && !wasUnusable || len(configuration.Replicas) == 0 {
 		return
 	}

@@ -143,7 +143,7 @@ func (c *creation) run(ctx context.Context) (*Manifest, error) {
 	} else if cluster.Restore != restore {
 		return nil, fmt.Errorf("backup %s was restored into the cluster meanwhile; repeat the command", cluster.Restore.Backup)
 	}
-	// Before the capture, the nodes check the level: only they know the name of its release.
+	// This check follows the capture, because a node's refusal also names the release that the level needs.
 	if err := cluster.Level.Mark().Check(); err != nil {
 		return nil, err
 	}
