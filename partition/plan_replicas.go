@@ -68,9 +68,9 @@ func (p *plan) addWhere(needsReplica, addOne func(ID) bool) {
 	}
 }
 
-// addOne adds one replica of the partition. It prefers a node below its quota, then a chain
-// of moves that makes room on one. As a last resort it exceeds a quota: an uneven placement
-// is better than a missing replica.
+// addOne adds one replica of the partition. It prefers a node below its quota, then a node
+// that can raise its quota, then a chain of moves that makes room. As a last resort it
+// exceeds a quota: an uneven placement is better than a missing replica.
 func (p *plan) addOne(id ID) bool {
 	best := noNode
 	for n := range p.nodes {
@@ -81,6 +81,12 @@ func (p *plan) addOne(id ID) bool {
 	if best != noNode {
 		p.addReplica(id, best)
 		return true
+	}
+	for n := range p.nodes {
+		if p.replicaCount[n] == p.quota[n] && p.canPlace(id, n, noNode) && p.raiseQuota(n) {
+			p.addReplica(id, n)
+			return true
+		}
 	}
 	if p.applyCheapestChain(p.searchFromPartition(id)) {
 		return true
@@ -95,6 +101,19 @@ func (p *plan) addOne(id ID) bool {
 	}
 	p.addReplica(id, best)
 	return true
+}
+
+// raiseQuota exchanges a node's quota with that of an equal node which has one more and does
+// not use it. The placement is as even as before. It returns false if there is no such node.
+func (p *plan) raiseQuota(node int) bool {
+	for n := range p.nodes {
+		isEqual := p.zone[n] == p.zone[node] && p.weights[n] == p.weights[node]
+		if isEqual && p.quota[n] == p.quota[node]+1 && p.replicaCount[n] < p.quota[n] {
+			p.quota[n], p.quota[node] = p.quota[node], p.quota[n]
+			return true
+		}
+	}
+	return false
 }
 
 // trimExcess removes replicas from partitions that have too many, in total or in one zone.

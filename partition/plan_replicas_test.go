@@ -41,6 +41,20 @@ func TestAvoidedNodeGetsOnlyMissingReplicas(t *testing.T) {
 	}
 }
 
+// Six nodes share eight replicas, so two of them have a higher quota. It goes to nodes that
+// can take the missing replicas, and no other replica moves.
+func TestMissingReplicasDecideAmongEqualNodes(t *testing.T) {
+	t.Parallel()
+	m := placeMap(t, nodesIn("", "", "", "", "", ""), settings(2, 4))
+	placeOn(m, 0, "n01", "n02")
+	placeOn(m, 1, "n03", "n04", "n05", "n06")
+	end, moved := applyPlans(t, m)
+	if moved != 2 {
+		t.Errorf("got %d moves, want 2", moved)
+	}
+	checkBalanced(t, end)
+}
+
 // If the only other node of a zone is full, a partition gets a second replica in another
 // zone. That replica moves back when the node has room.
 func TestMissingReplicaMayExceedZoneLimit(t *testing.T) {
