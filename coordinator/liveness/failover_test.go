@@ -152,6 +152,23 @@ func TestFailover(t *testing.T) {
 	}
 }
 
+// A secondary that has just failed is not suspected yet, so it replaces an unusable primary. Then no
+// other replica can lead, and both stay in sync: the partition serves again when that node returns.
+func TestUnusablePrimaryIsReplacedByFailedSecondary(t *testing.T) {
+	t.Parallel()
+	w := newTestDetector(t, 3, 2, "n1 n2 n3")
+	changeReplicas(0, "n1", "n1", "n2")(w)
+	w.sendHeartbeats()
+	w.tick()
+	w.silentNodes["n2"] = true
+	reportUnusableN1(w)
+	w.mustPropose(300*ms, "change: 0 n2 [n1 n2]")
+	for _, c := range w.tick() {
+		w.apply(c)
+	}
+	w.mustStayIdle(5 * time.Second)
+}
+
 // Leaving nodes are removed while min-in-sync others remain.
 func TestShutdown(t *testing.T) {
 	t.Parallel()
