@@ -127,14 +127,17 @@ func (s *Scheduler) makeAndPrune(ctx context.Context, name string) error {
 	if err != nil {
 		return err
 	}
+	var errRemains error
 	if s.Failure() != "" { // the remains of a failed or killed backup may be what fills the disk
-		_, _ = r.Delete(ctx) // prune reports the errors
+		_, errRemains = r.Delete(ctx)
 	}
 	m, err := r.Create(ctx, s.node, Options{Name: name, Rate: s.Rate, IsScheduled: true, Logger: s.log})
 	if err == nil {
 		s.log.Info("scheduled backup made", slog.String("backup", name), slog.Int64("bytes", m.Bytes), slog.Int64("new_bytes", m.NewBytes))
 	} else if errors.Is(err, ErrExists) {
 		m, err = r.Open(ctx, name)
+	} else if errRemains != nil { // after a success, prune reports it
+		err = fmt.Errorf("%w; remove the remains of failed backups: %w", err, errRemains)
 	}
 	if err != nil {
 		return err

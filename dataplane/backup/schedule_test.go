@@ -114,6 +114,28 @@ func TestScheduleFreesTheSpaceOfFailedBackups(t *testing.T) {
 	})
 }
 
+func TestScheduleReportsRemainsThatItCannotRemove(t *testing.T) {
+	t.Parallel()
+	inBubble(t, func(t *testing.T, _ Repository, b *memoryBucket, c *fakeCluster) {
+		b.before = func(verb, name string) error {
+			if verb == "put" && strings.HasSuffix(name, manifestSuffix) {
+				return syscall.ENOSPC
+			} else if verb == "delete" && strings.HasPrefix(name, objectsFolder) {
+				return syscall.EACCES
+			}
+			return nil
+		}
+		n := &fakeNode{fakeCluster: c}
+		n.isPrimary.Store(true)
+		s := NewScheduler(Schedule{Bucket: b, Every: time.Hour}, n, slog.New(slog.DiscardHandler), metrics.NewRegistry(nil))
+		go s.Run(t.Context())
+		sleep(t.Context(), 10*time.Minute)
+		if got := s.Failure(); !strings.Contains(got, "no space") || !strings.Contains(got, "permission denied") {
+			t.Errorf("the failure is %q, want the full disk and the refused deletion", got)
+		}
+	})
+}
+
 func TestScheduleLosesNoBackupInSilence(t *testing.T) {
 	t.Parallel()
 	inBubble(t, func(t *testing.T, r Repository, b *memoryBucket, c *fakeCluster) {
