@@ -57,6 +57,7 @@ case "$kind" in
     ;;
   race)
     list=$(packages '.*' "$sequential|$planting|scripts/(documents|processtest)")
+    export GORACE="${GORACE:-} suppressions='$PWD/scripts/race-suppressions.txt'"
     # The detector itself can crash when two goroutines run timers of one synctest bubble (golang/go#78156).
     # The crash is a failed check of the detector, or a segmentation fault in such a timer.
     # Only then, and only without another failure, the package runs again: those that passed are cached.
