@@ -48,10 +48,10 @@ func Check(operations []Operation, timeout time.Duration, picture string) Verdic
 	out := Verdict{Result: porcupine.Ok, Faults: reusedETags(operations)}
 	for _, name := range slices.Sorted(maps.Keys(units)) {
 		model := units[name].model()
-		if porcupine.CheckOperationsTimeout(model, units[name].joinReads(), timeout) == porcupine.Ok {
+		if porcupine.CheckOperationsTimeout(model, units[name].steps(likelyOrder), timeout) == porcupine.Ok {
 			continue
 		}
-		result, info := porcupine.CheckOperationsVerbose(model, units[name].operations, timeout)
+		result, info := porcupine.CheckOperationsVerbose(model, units[name].steps(promisedOrder), timeout)
 		switch result {
 		case porcupine.Ok:
 		case porcupine.Illegal:

@@ -2,6 +2,7 @@ package history
 
 import (
 	"path/filepath"
+	"strconv"
 	"testing"
 	"time"
 
@@ -112,6 +113,8 @@ func TestCheck(t *testing.T) {
 			at(2, 5, Operation{Kind: Put, Value: "2", Blind: true, Turn: 2}), at(2, 5, Operation{Client: 1, Kind: Get, Found: true, Read: "2", Turn: 1})}, true},
 		"read overtakes a write in a pipeline": {[]Operation{put1, at(2, 5, Operation{Client: 1, Kind: Get, Found: true, Read: "1"}),
 			at(2, 5, Operation{Kind: Put, Value: "2", Blind: true, Turn: 1}), at(2, 5, Operation{Kind: Get, Found: true, Read: "1", Turn: 2})}, false},
+		"writes against the order of their sequences": {[]Operation{at(0, 5, Operation{Kind: Put, Value: "1", ETag: `"0badcafe-2"`}),
+			at(0, 5, Operation{Kind: Put, Value: "2", ETag: `"0badcafe-1"`, Found: true})}, true}, // only partitionlog judges sequences
 		"same ETag for two values": {[]Operation{at(0, 1, Operation{Kind: Put, Value: "1", ETag: "a"}),
 			at(2, 3, Operation{Kind: Put, Value: "2", ETag: "a", Found: true})}, false},
 	} {
@@ -125,20 +128,33 @@ func TestCheck(t *testing.T) {
 	}
 }
 
-// TestStalledReadsAreDecided has many reads that wait together. The first order that porcupine tries is
-// wrong, and it notices that only behind the reads.
-func TestStalledReadsAreDecided(t *testing.T) {
+// TestStalledOperationsAreDecided has many operations that wait for the same failover. The first order
+// that porcupine tries is wrong, and it notices that only behind them.
+func TestStalledOperationsAreDecided(t *testing.T) {
 	t.Parallel()
-	history := []Operation{
-		at(0, 100, Operation{Kind: Put, Value: "late", Blind: true}),
-		at(1, 100, Operation{Kind: Put, Value: "early", Blind: true}),
-		at(200, 201, Operation{Kind: Get, Found: true, Read: "late"}),
-	}
-	for i := range 60 {
-		history = append(history, at(2+i, 100+i, Operation{Kind: Get, Found: true, Read: "early"}))
-	}
-	if v := Check(history, 20*time.Second, filepath.Join(t.TempDir(), "picture.html")); !v.Good() {
-		t.Errorf("result %v, want %v", v.Result, porcupine.Ok)
+	for name, stalled := range map[string]func(value string) Operation{
+		"reads":             func(string) Operation { return Operation{Kind: Get, Found: true, Read: "early"} },
+		"failed conditions": func(v string) Operation { return Operation{Kind: Create, Value: v, Outcome: ConditionFailed} },
+		"unknown creations": func(v string) Operation { return Operation{Kind: Create, Value: v, Outcome: Unknown} },
+		"unknown swaps":     func(v string) Operation { return Operation{Kind: Swap, Expected: "gone", Value: v, Outcome: Unknown} },
+		"writes": func(v string) Operation {
+			return Operation{Kind: Put, Value: v, Found: true, ETag: `"0badcafe-` + v + `"`}
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			history := []Operation{
+				at(0, 100, Operation{Kind: Put, Value: "late", Blind: true}),
+				at(1, 100, Operation{Kind: Put, Value: "early", Blind: true}),
+				at(200, 201, Operation{Kind: Get, Found: true, Read: "late"}),
+			}
+			for i := range 60 {
+				history = append(history, at(2+i, 100+i, stalled(strconv.Itoa(100-i))))
+			}
+			if v := Check(history, 20*time.Second, filepath.Join(t.TempDir(), "picture.html")); !v.Good() {
+				t.Errorf("result %v, want %v", v.Result, porcupine.Ok)
+			}
+		})
 	}
 }
 

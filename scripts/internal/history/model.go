@@ -13,7 +13,6 @@ type content struct {
 	etag    string        // the ETag, or unknownETag
 	touched bool          // a touch or an increment may have changed the ETag, and no answer names the new one
 	mayEnd  time.Duration // the time since the run began, or never
-	turn    int           // only for the pipelines of a client, in place of a key: the last Operation.Turn
 }
 
 const (
@@ -65,8 +64,8 @@ func (s content) written(o *Operation) content {
 }
 
 // step returns the state after an operation. It returns false if the operation's answer does not fit the
-// state. An operation of unknown outcome has no return time. The checker may let it take effect after all
-// others, which is the same as never. So step always applies it, if its condition holds.
+// state. An operation of unknown outcome has no return time. The checker may take it after the end of
+// the run, which is the same as never. So step always applies it, if its condition holds.
 func (s content) step(o *Operation) (bool, content) {
 	known := o.Outcome != Unknown
 	switch o.Kind {

@@ -5,6 +5,8 @@ package history
 
 import (
 	"fmt"
+	"strconv"
+	"strings"
 	"time"
 )
 
@@ -66,6 +68,13 @@ type Operation struct {
 
 	Page        *Page        `json:"page,omitempty"`        // only a list has a page
 	Transaction *Transaction `json:"transaction,omitempty"` // only the kind Transact has a transaction
+}
+
+// ParseETag returns the lineage and the sequence of an ETag such as "0badcafe-17", with its quotes.
+func ParseETag(etag string) (lineage string, sequence uint64, ok bool) {
+	lineage, digits, _ := strings.Cut(strings.Trim(etag, `"`), "-")
+	sequence, err := strconv.ParseUint(digits, 10, 64)
+	return lineage, sequence, err == nil
 }
 
 // IsWrite reports whether the operation may change its key.

@@ -1,34 +1,35 @@
 package history
 
 import (
-	"cmp"
-	"fmt"
 	"maps"
 	"math"
 	"slices"
 	"strings"
-
-	"github.com/anishathalye/porcupine"
 )
 
 // unit has the operations that are checked together: those on the keys with one hash tag, or on a single
 // key without a tag.
 type unit struct {
-	keys       map[string]int   // the place of each key in the state
-	pipelines  map[pipeline]int // the places behind those of the keys
-	operations []porcupine.Operation
-}
-
-// pipeline names the commands that have turns: see Operation.Turn.
-type pipeline struct {
-	client int
-	key    string
+	keys       map[string]int // the place of each key's content in the state
+	operations []*input
 }
 
 // input is what an operation does to the keys of a unit.
 type input struct {
 	*Operation
 	reads []Operation // a list reads each key of the unit in its range
+}
+
+// String returns the operation and its outcome. Of a list it has only the unit's keys.
+func (in *input) String() string {
+	if in.Page == nil {
+		return in.Operation.String()
+	}
+	text := "list:"
+	for i := range in.reads {
+		text += " " + in.reads[i].Key + " " + in.reads[i].String()
+	}
+	return text
 }
 
 // unitOf returns the hash tag of a key, with its braces, or the whole key if there is no tag.
@@ -49,7 +50,7 @@ func collect(operations []Operation) map[string]*unit {
 		for _, key := range operations[i].Keys() {
 			u := units[unitOf(key)]
 			if u == nil {
-				u = &unit{keys: map[string]int{}, pipelines: map[pipeline]int{}}
+				u = &unit{keys: map[string]int{}}
 				units[unitOf(key)] = u
 			}
 			if _, ok := u.keys[key]; !ok {
@@ -90,12 +91,7 @@ func collect(operations []Operation) map[string]*unit {
 }
 
 // add adds an operation to the history of the unit.
-func (u *unit) add(in *input) {
-	if in.Turn == 1 {
-		u.pipelines[pipeline{in.Client, in.Key}] = len(u.keys) + len(u.pipelines)
-	}
-	u.operations = append(u.operations, porcupine.Operation{ClientId: in.Client, Input: in, Call: int64(in.Call), Return: int64(in.Return)})
-}
+func (u *unit) add(in *input) { u.operations = append(u.operations, in) }
 
 // addPage adds a page of a list to all units with keys in its range. keys has all keys, sorted.
 func addPage(units map[string]*unit, keys []string, values map[Item]string, o *Operation) {
@@ -127,95 +123,15 @@ func addPage(units map[string]*unit, keys []string, values map[Item]string, o *O
 	}
 }
 
-// joinReads returns the unit's operations with one read in place of overlapping reads that have the same
-// answer. The joined read lasts for the time that all share. If the result is linearizable, so is the unit.
-//
-// porcupine tries every subset of concurrent reads before it takes back an earlier choice. With 25 reads
-// that waited for the same failover, that takes hours.
-func (u *unit) joinReads() []porcupine.Operation {
-	var out []porcupine.Operation
-	latest := map[string]int{} // the place in out of each answer's latest read
-	byCall := func(a, b porcupine.Operation) int { return cmp.Compare(a.Call, b.Call) }
-	for _, o := range slices.SortedStableFunc(slices.Values(u.operations), byCall) {
-		in := o.Input.(*input)
-		if in.Kind != Get && in.Page == nil || in.Turn > 0 {
-			out = append(out, o)
-			continue
-		}
-		answer := in.answer()
-		i, ok := latest[answer]
-		if !ok || out[i].Return < o.Call {
-			latest[answer] = len(out)
-			out = append(out, o)
-			continue
-		}
-		if o.Return < out[i].Return {
-			out[i] = o // the model compares the earlier return with a value's expiry
-		}
-		out[i].Call = o.Call
+// apply returns the contents after an operation, or false if its answer does not fit them.
+func (u *unit) apply(s []content, in *input) (bool, []content) {
+	switch {
+	case in.Transaction != nil:
+		return u.transact(s, in.Operation)
+	case in.Page != nil:
+		return u.run(s, in.reads)
 	}
-	return out
-}
-
-// answer describes what a read has shown of the unit's keys.
-func (in *input) answer() string {
-	reads := in.reads
-	if in.Page == nil {
-		reads = []Operation{*in.Operation}
-	}
-	var text []byte
-	for i := range reads {
-		text = fmt.Appendf(text, "%q %t %t %q ", reads[i].Key, reads[i].Found, reads[i].Blind, reads[i].Read)
-	}
-	return string(text)
-}
-
-// model returns the unit as a client sees it: the contents of its keys.
-func (u *unit) model() porcupine.Model {
-	return porcupine.Model{
-		Init: func() any { return make([]content, len(u.keys)+len(u.pipelines)) },
-		Step: func(state, in, _ any) (bool, any) {
-			s, i := state.([]content), in.(*input)
-			if i.Turn > 0 {
-				place := u.pipelines[pipeline{i.Client, i.Key}]
-				if s[place].turn != i.Turn-1 {
-					return false, s
-				}
-				s = slices.Clone(s) // states are immutable
-				s[place].turn = i.Turn
-			}
-			switch {
-			case i.Transaction != nil:
-				return u.transact(s, i.Operation)
-			case i.Page != nil:
-				return u.run(s, i.reads)
-			}
-			return u.run(s, []Operation{*i.Operation})
-		},
-		Equal: func(a, b any) bool { return slices.Equal(a.([]content), b.([]content)) },
-		DescribeOperation: func(in, _ any) string {
-			i := in.(*input)
-			if i.Page == nil {
-				return i.String()
-			}
-			text := "list:"
-			for j := range i.reads {
-				text += " " + i.reads[j].Key + " " + i.reads[j].String()
-			}
-			return text
-		},
-		DescribeState: func(state any) string {
-			text := ""
-			for _, key := range slices.Sorted(maps.Keys(u.keys)) {
-				value := "(none)"
-				if c := state.([]content)[u.keys[key]]; c.exists {
-					value = c.value
-				}
-				text += fmt.Sprintf("%s = %s ", key, value)
-			}
-			return strings.TrimSpace(text)
-		},
-	}
+	return u.run(s, []Operation{*in.Operation})
 }
 
 // run is the step of operations on one key each, at one moment.

@@ -1,9 +1,6 @@
 package partitionlog
 
-import (
-	"strconv"
-	"strings"
-)
+import "strings"
 
 // PartitionOf returns the partition of a key in a cluster with that many, as docs/http-api.md defines it.
 func PartitionOf(key string, partitions int) int {
@@ -24,11 +21,4 @@ func PartitionOf(key string, partitions int) int {
 		}
 	}
 	return int(crc%16384) * partitions / 16384
-}
-
-// parseETag returns the lineage and the sequence of an ETag such as "0badcafe-17", with its quotes.
-func parseETag(etag string) (lineage string, sequence uint64, ok bool) {
-	lineage, digits, _ := strings.Cut(strings.Trim(etag, `"`), "-")
-	sequence, err := strconv.ParseUint(digits, 10, 64)
-	return lineage, sequence, err == nil
 }

@@ -108,7 +108,7 @@ func (l *Log) addOperation(o *history.Operation) {
 	l.noteRequest(o)
 	for _, part := range o.Parts() {
 		k := l.key(part.Key)
-		lineage, sequence, ok := parseETag(part.ETag)
+		lineage, sequence, ok := history.ParseETag(part.ETag)
 		k.hasRemoval = k.hasRemoval || !ok && part.Kind == history.Delete && part.Found
 		if part.Outcome != history.Applied || !ok {
 			continue

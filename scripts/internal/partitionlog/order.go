@@ -78,7 +78,7 @@ func (l *Log) addAnswers(answers [][]*answer, o *history.Operation) {
 	listed := map[string]bool{}
 	for _, p := range o.Parts() {
 		id := l.keys[p.Key].partition
-		_, sequence, ok := parseETag(p.ETag)
+		_, sequence, ok := history.ParseETag(p.ETag)
 		switch {
 		case p.IsWrite() && ok:
 			get(id).write = sequence

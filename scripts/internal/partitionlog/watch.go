@@ -53,12 +53,12 @@ func (l *Log) addStream(s *Stream) {
 				k := l.key(e.Key)
 				k.changes = append(k.changes, e.change())
 			case e.Type == "item":
-				if _, sequence, ok := parseETag(e.ETag); ok {
+				if _, sequence, ok := history.ParseETag(e.ETag); ok {
 					k := l.key(e.Key)
 					k.changes = append(k.changes, change{sequence: sequence, key: e.Key, value: e.Value, hasValue: true})
 				}
 			}
-			if lineage, _, ok := parseETag(e.ETag); ok {
+			if lineage, _, ok := history.ParseETag(e.ETag); ok {
 				l.partitions[l.key(e.Key).partition].lineages[lineage] = true
 			}
 		}
@@ -149,7 +149,7 @@ func (w *watcher) take(m *Message, i int) {
 		w.summary.Restarted++
 		w.restart()
 	case "item":
-		_, w.have[e.Key], _ = parseETag(e.ETag)
+		_, w.have[e.Key], _ = history.ParseETag(e.ETag)
 		w.checkValue(e)
 	case "put", "delete":
 		w.summary.Changes++
