@@ -67,6 +67,8 @@ func TestLevelRisesAndSurvivesRestore(t *testing.T) {
 	restore(c3, old)
 	must(t, c3.Start())
 	waitForExit(t, c3, 1, `needs holdfast version "next"`)
+	must(t, c3.Wipe(), c3.Start())
+	waitForExit(t, c3, 1, `refuses c3: level 1 needs holdfast version "next"`)
 
 	for _, m := range c.Coordinators {
 		restore(m, next)

@@ -1,11 +1,13 @@
 package raftgroup_test
 
 import (
+	"errors"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
@@ -15,19 +17,21 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
-// oldCoordinator accepts connections as c2 with a program that knows only the first level. It answers nothing.
-type oldCoordinator struct{}
+// silentCoordinator accepts connections as c2 with a program that knows only the first level. It answers nothing.
+type silentCoordinator struct{}
 
-func (oldCoordinator) Up(transport.Conn)                            {}
-func (oldCoordinator) Down(transport.Conn, error)                   {}
-func (oldCoordinator) Message(transport.Conn, []byte)               {}
-func (oldCoordinator) Request(transport.Conn, []byte, func([]byte)) {}
+func (silentCoordinator) Up(transport.Conn)                            {}
+func (silentCoordinator) Down(transport.Conn, error)                   {}
+func (silentCoordinator) Message(transport.Conn, []byte)               {}
+func (silentCoordinator) Request(transport.Conn, []byte, func([]byte)) {}
 
-func (o oldCoordinator) listen(t *testing.T, g *coordinatortest.Group) {
+// listenAsC2 starts a silentCoordinator. Unless refusal is nil, it refuses every caller.
+func listenAsC2(t *testing.T, g *coordinatortest.Group, refusal error) {
 	t.Helper()
+	o := silentCoordinator{}
 	l, err := g.Host("c2").Listen(coordinatortest.PeerAddr("c2"), transport.Options{
 		Handshake: protocol.Handshake{Role: protocol.RoleCoordinator, Name: "c2", Store: 2, Levels: partition.LevelRange{Cluster: partition.FirstLevel.Mark()}}.Encode,
-		Verify:    func([]byte, *certs.Peer) (any, error) { return o, nil }, Handler: o,
+		Verify:    func([]byte, *certs.Peer) (any, error) { return o, refusal }, Handler: o,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -49,11 +53,53 @@ func TestOldCoordinatorIsNotAdded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := coordinatortest.New(t, 1)
 		g.Start()
-		oldCoordinator{}.listen(t, g)
+		listenAsC2(t, g, nil)
 		if w := send(t, g, http.MethodPost, "/v1/coordinators/c2/add", `{"peer_addr":"c2:7081"}`); w.Code != http.StatusConflict || !strings.Contains(w.Body.String(), "install that version") {
 			t.Errorf("got %d %s, want 409 with the version that is needed", w.Code, w.Body)
 		}
 	})
+}
+
+// An empty directory has no level, and no member calls a coordinator that is not added yet. So the refusal is all
+// that it gets.
+func TestOldCoordinatorWithEmptyDirectoryStops(t *testing.T) {
+	t.Parallel()
+	tooOld := &partition.LevelError{Needed: partition.LevelMark{Level: 7, Release: "7.0.0"}, Highest: partition.HighestLevel()}
+	for name, c := range map[string]struct {
+		id      string
+		delay   time.Duration // until c2 listens
+		refusal error
+	}{
+		"a founder":               {"c1", 0, tooOld},
+		"a coordinator to add":    {"c4", 0, tooOld},
+		"a member that is late":   {"c4", time.Minute, tooOld},
+		"another kind of refusal": {"c1", 0, errors.New("not now")},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				g := coordinatortest.New(t, 3)
+				refuse := func() { listenAsC2(t, g, c.refusal) }
+				if c.delay == 0 {
+					refuse()
+				} else {
+					time.AfterFunc(c.delay, refuse)
+				}
+				started, err := g.TryStart(c.id)
+				if err == nil {
+					defer g.Stop(c.id)
+					select {
+					case <-started.Done():
+						err = started.Err()
+					case <-time.After(c.delay + time.Minute):
+					}
+				}
+				if stops := errors.Is(c.refusal, tooOld); stops != (err != nil) || stops && !strings.Contains(err.Error(), `needs holdfast version "7.0.0"`) {
+					t.Errorf("got %v after the refusal %q, want it to stop only if it is too old, with the version", err, c.refusal)
+				}
+			})
+		})
+	}
 }
 
 // Recreated coordinators begin at the first level.
@@ -63,7 +109,7 @@ func TestOnlyMembersHoldLevelBack(t *testing.T) {
 		g := coordinatortest.New(t, 1)
 		g.Configure = func(c *coordinator.Config) { c.ClusterID = "recreated" }
 		g.Start()
-		oldCoordinator{}.listen(t, g)
+		listenAsC2(t, g, nil)
 		send(t, g, http.MethodPost, "/v1/coordinators/c2/add", `{"peer_addr":"c2:7081"}`) // it stays without a vote
 		if got := send(t, g, http.MethodGet, "/v1/cluster", "").Body.String(); !strings.Contains(got, `"behind"`) {
 			t.Errorf("got %s, want c2 to be behind", got)

@@ -73,7 +73,8 @@ func (d *Discovery) waitReason(id string) error {
 // to member.json.
 //
 // It returns errGroupIncomplete if that is not possible before ctx ends. Unless timeout is noTimeout,
-// it also returns that after the timeout, or as soon as all missing members are unreachable.
+// it also returns that after the timeout, or as soon as all missing members are unreachable. It returns the
+// refusal of a member if this program is too old for the cluster.
 func (d *Discovery) discover(ctx context.Context, timeout time.Duration) error {
 	if timeout != noTimeout {
 		var cancel context.CancelFunc
@@ -84,6 +85,9 @@ func (d *Discovery) discover(ctx context.Context, timeout time.Duration) error {
 	began, lastWarning := time.Now(), time.Now()
 	for {
 		d.updatePeers()
+		if _, err := d.peersRefusing(tooOldText); err != nil {
+			return err // a cluster's level never falls
+		}
 		answers := d.askPeers() // earlier answers do not count: a member may have restarted with another directory
 		d.requests.addMissing(answers)
 		decision, err := decideGroup(own.identity(), d.config.InitialCluster, d.candidates(), answers)

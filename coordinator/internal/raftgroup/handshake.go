@@ -13,8 +13,11 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
-// otherClusterText is in the refusal of a caller that belongs to another cluster.
-const otherClusterText = "belongs to another cluster than"
+// A refusal is only a text. These parts of it tell the caller why it is refused, so all releases keep them.
+const (
+	otherClusterText = "belongs to another cluster than"
+	tooOldText       = "install that version" // the end of a partition.LevelError
+)
 
 // handshake returns this coordinator's side of a handshake.
 func (d *Discovery) handshake() []byte {
@@ -111,15 +114,14 @@ func (d *Discovery) IsMember(sender protocol.Handshake) bool {
 	return isNamed && sender.Name != d.config.ID && sender.Role == protocol.RoleCoordinator
 }
 
-// peersOfOtherCluster returns the members that refuse this coordinator because it belongs to another
-// cluster.
-func (d *Discovery) peersOfOtherCluster() (ids []string) {
+// peersRefusing returns the peers that refuse this coordinator with a text, and the last of these refusals.
+func (d *Discovery) peersRefusing(text string) (ids []string, last error) {
 	peers := d.peers.all()
 	for _, id := range slices.Sorted(maps.Keys(peers)) {
 		var refusal *transport.RefusedError
-		if errors.As(peers[id].link.Err(), &refusal) && refusal.ByPeer && strings.Contains(refusal.Reason, otherClusterText) {
-			ids = append(ids, id)
+		if errors.As(peers[id].link.Err(), &refusal) && refusal.ByPeer && strings.Contains(refusal.Reason, text) {
+			ids, last = append(ids, id), refusal
 		}
 	}
-	return ids
+	return ids, last
 }

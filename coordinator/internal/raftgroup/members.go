@@ -211,7 +211,7 @@ func (mb *Member) checkGeneration() error {
 // coordinator has seen a leader, it also returns one if most members say that it belongs to another cluster.
 func (mb *Member) checkMembership(sawLeader bool) error {
 	d, id, dir := mb.discovery, mb.config.ID, mb.config.DataDir
-	if refusing := d.peersOfOtherCluster(); !sawLeader && len(refusing) > len(mb.Members())/2 {
+	if refusing, _ := d.peersRefusing(otherClusterText); !sawLeader && len(refusing) > len(mb.Members())/2 {
 		return fmt.Errorf("data directory %s belongs to cluster %s, but coordinators %s belong to another one: use the directory of their cluster, or correct initial-cluster",
 			dir, d.ClusterID(), strings.Join(refusing, ", "))
 	}
