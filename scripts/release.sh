@@ -33,7 +33,7 @@ work=$(mktemp -d)
 golden=$archives/$version.zip
 trap 'rm -rf "$work" "$golden"' EXIT
 
-make "$@"
+make vulncheck "$@" # the Go that runs here is a part of the release
 make build
 git archive "$last" | tar -x -C "$work"
 go build -C "$work" -o holdfast ./cmd/holdfast

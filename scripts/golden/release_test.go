@@ -19,12 +19,12 @@ func TestReleaseNeedsTheLastRelease(t *testing.T) {
 	const repository = `
 		mkdir -p "$ARCHIVES" && touch "$ARCHIVES"/{0.9.0,0.10.0}.zip && cat >scripts/release.sh
 		printf '## [Unreleased]\n- A change.\n' >CHANGELOG.md
-		printf 'check:\n\t@echo the check runs; false\n' >Makefile
+		printf 'vulncheck:\n\t@echo vulncheck runs\ncheck:\n\t@echo the check runs; false\n' >Makefile
 		git init -q && git add . && git -c user.name=test -c user.email=test@example.com commit -qm release
 		for tag in $TAGS; do git tag "$tag"; done
 		bash scripts/release.sh "$VERSION" check`
 	for _, c := range []struct{ tags, version, want string }{
-		{"v0.9.0 v0.10.0", "0.11.0", "the check runs"},
+		{"v0.9.0 v0.10.0", "0.11.0", "vulncheck runs\nthe check runs"},
 		{"v0.9.0 v0.10.0", "0.9.1", "v0.10.0 is released: want a higher version"},
 		{"v0.9.0", "0.11.0", "v0.10.0 is released, but this branch lacks its tag"},
 		{"", "0.11.0", "v0.10.0 is released, but this branch lacks its tag"},
