@@ -60,8 +60,7 @@ func TestOldCoordinatorIsNotAdded(t *testing.T) {
 	})
 }
 
-// An empty directory has no level, and no member calls a coordinator that is not added yet. So the refusal is all
-// that it gets.
+// A coordinator with an empty directory learns the cluster's level only from the refusal of a member.
 func TestOldCoordinatorWithEmptyDirectoryStops(t *testing.T) {
 	t.Parallel()
 	tooOld := &partition.LevelError{Needed: partition.LevelMark{Level: 7, Release: "7.0.0"}, Highest: partition.HighestLevel()}
