@@ -64,7 +64,7 @@ type LevelError struct {
 	Highest Level // the highest level that the program knows
 }
 
-// Error implements error.
+// Error implements error. The last three words must stay: a coordinator of an earlier release knows the refusal by them.
 func (e *LevelError) Error() string {
 	version := "a later version of holdfast"
 	if e.Needed.Release != "" {
