@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -67,7 +68,7 @@ func (t *keyTest) injectUnderLoad(ctx context.Context) error {
 	for i := range t.flags.Clients {
 		clients.Go(func() { t.runClient(loading, i+1) })
 	}
-	err := t.injectFaults(ctx)
+	err := t.injectFaults(ctx, t.checkEnough)
 	stop()
 	clients.Wait()
 	for _, key := range t.history.Keys() {
@@ -150,8 +151,12 @@ func (t *keyTest) check() error {
 	fmt.Printf("%d writes acknowledged, %d reads, %d not applied, %d of unknown outcome\n", s.Acknowledged, s.Reads, s.NotApplied, s.Unknown)
 	verdict := history.Check(operations, t.flags.CheckTimeout, filepath.Join(t.dir, pictureFile))
 	verdict.Print(os.Stdout)
-	if err := checkVerdict(&verdict); err != nil || s.Acknowledged >= minAcknowledged {
-		return err
+	return cmp.Or(checkVerdict(&verdict), t.checkEnough())
+}
+
+func (t *keyTest) checkEnough() error {
+	if n := countAcknowledged(t.history.Operations()); n < minAcknowledged {
+		return inconclusive("%d acknowledged writes, want at least %d", n, minAcknowledged)
 	}
-	return inconclusive("%d acknowledged writes, want at least %d", s.Acknowledged, minAcknowledged)
+	return nil
 }

@@ -94,7 +94,7 @@ func (t *schedulerTest) run(ctx context.Context) error {
 		return err
 	}
 	defer t.receiver.End(time.Second)
-	if err := t.injectFaults(ctx); err != nil {
+	if err := t.injectFaults(ctx, t.checkEnough); err != nil {
 		return err
 	}
 	all, err := ownerlog.Read(t.records())
@@ -106,13 +106,18 @@ func (t *schedulerTest) run(ctx context.Context) error {
 	if len(overlaps) > 0 {
 		return violation("%v", errors.Join(overlaps...))
 	}
-	if err := t.checkJobs(); err != nil {
+	if err := cmp.Or(t.checkJobs(), t.checkEnough()); err != nil {
 		return err
 	}
-	if len(gaps) == 0 {
+	return t.checkGaps(gaps)
+}
+
+func (t *schedulerTest) checkEnough() error {
+	all, err := ownerlog.Read(t.records())
+	if gaps, _ := ownerlog.Check(all); err == nil && len(gaps) == 0 {
 		return inconclusive("no partition changed its owner")
 	}
-	return t.checkGaps(gaps)
+	return err
 }
 
 // checkJobs checks that every job has run.

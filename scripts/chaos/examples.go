@@ -97,12 +97,12 @@ func (e *exampleTest) killFirstServer(ctx context.Context) error {
 }
 
 // injectFaults injects at least one fault, and returns when the cluster has recovered.
-func (e *exampleTest) injectFaults(ctx context.Context) error {
+func (e *exampleTest) injectFaults(ctx context.Context, checkEnough func() error) error {
 	if err := e.killFirstServer(ctx); err != nil {
 		return err
 	}
 	// The end of the duration does not shorten a fault, so a short run has a whole one too.
-	err := e.repeat(ctx, e.flags.Duration, func(context.Context) error { return e.injectNext(ctx) })
+	err := e.repeatUntilEnough(ctx, e.flags.Duration, func(context.Context) error { return e.injectNext(ctx) }, checkEnough)
 	fmt.Printf("%d faults; %d servers ended because the coordinators had removed them, and were started again\n", len(e.faults), e.revived)
 	return err
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -165,7 +166,7 @@ func (t *faultsTest) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return t.checkEnough(countAcknowledged(operations), findings)
+	return cmp.Or(t.checkEnough(), t.checkEnoughOfEach(findings))
 }
 
 // injectUnderLoad returns when the cluster has recovered from the last fault, and all clients have ended.
@@ -203,7 +204,7 @@ func (t *faultsTest) injectUnderLoad(ctx context.Context) (err error) {
 		if t.only.isScript {
 			err = errors.Join(t.only.inject(t.nemesis, ctx, t.only.name), t.cluster.UnexpectedExit())
 		} else {
-			err = t.repeat(ctx, t.flags.Duration, t.injectNext)
+			err = t.repeatUntilEnough(ctx, t.flags.Duration, t.injectNext, t.checkEnough)
 		}
 		for err == nil && ctx.Err() == nil && !t.only.isScript && !b.hasFailed.Load() && b.made.Load() < int64(t.flags.Backups) {
 			err = t.repeat(ctx, 20*time.Second, t.injectNext)
@@ -262,16 +263,22 @@ func (t *faultsTest) checkService(ctx context.Context, watching *workload.Watchi
 }
 
 // checkEnough returns an error if too little happened: fewer than 1000 acknowledged writes, or
-// fewer than five faults a minute, or hardly any lists, transactions, Redis commands or watches. A long kind is one fault.
-func (t *faultsTest) checkEnough(acknowledged int, f *workload.Findings) error {
+// fewer than five faults a minute. A long kind is one fault.
+func (t *faultsTest) checkEnough() error {
 	wantWrites, wantFaults := 1000, max(2, int(t.flags.Duration/(12*time.Second)))
 	if t.only.isLong {
 		wantWrites, wantFaults = 200, 1
 	}
+	if n := countAcknowledged(t.history.Operations()); n < wantWrites || len(t.faults) < wantFaults {
+		return inconclusive("%d acknowledged writes and %d faults, want at least %d and %d", n, len(t.faults), wantWrites, wantFaults)
+	}
+	return nil
+}
+
+// checkEnoughOfEach returns an error if there were hardly any lists, transactions, Redis commands or watches.
+func (t *faultsTest) checkEnoughOfEach(f *workload.Findings) error {
 	const want = 20
 	switch {
-	case acknowledged < wantWrites || len(t.faults) < wantFaults:
-		return inconclusive("%d acknowledged writes and %d faults, want at least %d and %d", acknowledged, len(t.faults), wantWrites, wantFaults)
 	case t.flags.Lists > 0 && min(f.Pages, f.GroupReads, f.Transactions, f.BatchOperations) < want:
 		return inconclusive("%d pages of lists, %d reads of keys that are written together, %d transactions and %d operations in batches, want at least %d of each",
 			f.Pages, f.GroupReads, f.Transactions, f.BatchOperations, want)

@@ -94,6 +94,24 @@ func (n *nemesis) repeat(ctx context.Context, duration time.Duration, step func(
 	return n.waitForRecovery()
 }
 
+// overtime limits for how long the faults go on after a run's duration. They go on in rounds of overtimeRound.
+const overtime, overtimeRound = time.Minute, 4 * time.Second
+
+// repeatUntilEnough is repeat, and goes on while checkEnough says that too little has happened, for overtime at most:
+// one pause can stop all clients for the whole of a short run. The caller checks again when the clients have ended.
+func (n *nemesis) repeatUntilEnough(ctx context.Context, duration time.Duration, step func(context.Context) error, checkEnough func() error) error {
+	err := n.repeat(ctx, duration, step)
+	for began := time.Now(); err == nil && ctx.Err() == nil && time.Since(began) < overtime; {
+		lack := checkEnough()
+		if lack == nil {
+			break
+		}
+		n.log("the faults go on; so far the run is %v", lack)
+		err = n.repeat(ctx, overtimeRound, step)
+	}
+	return err
+}
+
 // linger waits for a random time. It returns false if ctx ended.
 func (n *nemesis) linger(ctx context.Context, from, to time.Duration) bool {
 	return wait.Sleep(ctx, workload.Between(n.random, from, to))
