@@ -97,8 +97,8 @@ func (n *nemesis) repeat(ctx context.Context, duration time.Duration, step func(
 // overtime limits for how long the faults go on after a run's duration. They go on in rounds of overtimeRound.
 const overtime, overtimeRound = time.Minute, 4 * time.Second
 
-// repeatUntilEnough is repeat, and goes on while checkEnough says that too little has happened, for overtime at most:
-// one pause can stop all clients for the whole of a short run. The caller checks again when the clients have ended.
+// repeatUntilEnough calls repeat, and adds rounds until checkEnough returns nil or the overtime has passed. A short run
+// needs that, because one pause can stop all its clients. Too little is no error here: the caller checks again.
 func (n *nemesis) repeatUntilEnough(ctx context.Context, duration time.Duration, step func(context.Context) error, checkEnough func() error) error {
 	err := n.repeat(ctx, duration, step)
 	for began := time.Now(); err == nil && ctx.Err() == nil && time.Since(began) < overtime; {
