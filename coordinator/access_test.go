@@ -394,7 +394,7 @@ func TestFollowerGetsNoAccessTable(t *testing.T) {
 		for role, want := range map[protocol.Role]bool{protocol.RoleNode: true, protocol.RoleFollower: false} {
 			l := &accessListener{ended: make(chan struct{})}
 			link := g.Host("other").Dial(coordinatortest.PeerAddr(g.Leader().ID()), transport.Options{
-				Handshake: protocol.Handshake{Role: role, Name: "n9", Store: 9, Incarnation: numbered(1)}.Encode, Handler: l,
+				Handshake: protocol.Handshake{Role: role, Name: "n9", Store: 9, Incarnation: numbered(1), Levels: ownLevels}.Encode, Handler: l,
 			})
 			coordinatortest.Eventually(t, "a connection", link.Connected)
 			for _, m := range []protocol.Message{protocol.Follow{}, protocol.AccessVersion{}} {
@@ -425,7 +425,7 @@ func TestRemovedNodeIsDisconnected(t *testing.T) {
 		dial := func() (*accessListener, transport.Link) {
 			l := &accessListener{ended: make(chan struct{})}
 			link := g.Host("other").Dial(coordinatortest.PeerAddr(g.Leader().ID()), transport.Options{
-				Handshake: protocol.Handshake{Role: protocol.RoleNode, Name: "n2", Store: 102, Incarnation: numbered(1)}.Encode, Handler: l,
+				Handshake: protocol.Handshake{Role: protocol.RoleNode, Name: "n2", Store: 102, Incarnation: numbered(1), Levels: ownLevels}.Encode, Handler: l,
 			})
 			t.Cleanup(func() { _ = link.Close() })
 			coordinatortest.Eventually(t, "a connection", link.Connected)

@@ -130,6 +130,7 @@ func TestForwardedRequestKeepsTimeout(t *testing.T) {
 // call sends a request to a coordinator's peer port, and returns the response.
 func call(t *testing.T, g *coordinatortest.Group, c *coordinator.Coordinator, sender protocol.Handshake, request protocol.Message) protocol.Message {
 	t.Helper()
+	sender.Levels = ownLevels
 	link := g.Host("other").Dial(coordinatortest.PeerAddr(c.ID()), transport.Options{Handshake: sender.Encode})
 	defer link.Close()
 	coordinatortest.Eventually(t, "a connection", link.Connected)

@@ -85,6 +85,9 @@ func TestRequestsNeedTheirRole(t *testing.T) {
 	})
 }
 
+// ownLevels are the levels in the handshake of a program that has seen no map.
+var ownLevels = partition.OwnLevels(partition.FirstLevel)
+
 // keepalives counts the keepalives that a connection gets.
 type keepalives struct {
 	transport.Handler
@@ -120,7 +123,7 @@ func TestFollowerCannotFreezeMap(t *testing.T) {
 			follow := func(stamp partition.Stamp) *keepalives {
 				k := &keepalives{}
 				link := g.Host("other").Dial(coordinatortest.PeerAddr(leader.ID()), transport.Options{
-					Handshake: protocol.Handshake{Role: test.role, Name: "n9", Store: 9, Incarnation: numbered(1)}.Encode, Handler: k,
+					Handshake: protocol.Handshake{Role: test.role, Name: "n9", Store: 9, Incarnation: numbered(1), Levels: ownLevels}.Encode, Handler: k,
 				})
 				t.Cleanup(func() { _ = link.Close() })
 				coordinatortest.Eventually(t, "a connection", link.Connected)
@@ -148,7 +151,7 @@ func TestRefusalDoesNotNameCluster(t *testing.T) {
 		g := startGroupWithNodes(t, 4, slowElections)
 		failed := make(chan error, 100)
 		link := g.Host("other").Dial(coordinatortest.PeerAddr(g.Leader().ID()), transport.Options{
-			Handshake:   protocol.Handshake{Role: protocol.RoleNode, Name: "n9", ClusterID: "guess"}.Encode,
+			Handshake:   protocol.Handshake{Role: protocol.RoleNode, Name: "n9", ClusterID: "guess", Levels: ownLevels}.Encode,
 			OnDialError: func(err error) { failed <- err },
 		})
 		defer link.Close()

@@ -12,7 +12,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/dataplane/client"
 	processes "github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/transport/certs"
@@ -225,7 +224,7 @@ func (c *accessCluster) removeAndRevoke() {
 	own, err := certs.Open(certs.Config{Dir: n4.Certs, Cluster: processes.ClusterName, Role: certs.Node, Name: n4.Name})
 	must(t, err)
 	defer own.Close()
-	toNode, toCoordinator := nodeHandshake(t, c.Cluster, "n4", "n1"), protocol.Handshake{Role: protocol.RoleNode, Name: "n4"}.Encode()
+	toNode, toCoordinator := nodeHandshake(t, c.Cluster, "n4", "n1"), handshakeToCoordinator("n4")()
 	connect := func() []error {
 		return []error{dialPeer(t, c.Nodes[0].Peer, own, toNode), dialPeer(t, c.Coordinators[0].Peer, own, toCoordinator)}
 	}

@@ -246,7 +246,7 @@ func TestEachRoleHasItsOwnCertificate(t *testing.T) {
 	}
 	n1 := own(certs.Node, "n1")
 	toNode := nodeHandshake(t, c, "n1", "n2")
-	toCoordinator := protocol.Handshake{Role: protocol.RoleNode, Name: "n1"}.Encode()
+	toCoordinator := handshakeToCoordinator("n1")()
 	must(t, dialPeer(t, c.Nodes[1].Peer, n1, toNode), dialPeer(t, c.Coordinators[0].Peer, n1, toCoordinator)) // the handshakes are right
 	for name, s := range others {
 		if err := dialPeer(t, c.Nodes[1].Peer, s, toNode); err == nil {
@@ -316,7 +316,7 @@ func revokeStolenKey(t *testing.T, c *processes.Cluster, stolen *certs.Store) {
 	t.Helper()
 	links := make([]transport.Link, len(c.Coordinators))
 	for i, m := range c.Coordinators {
-		links[i] = transport.TCP().Dial(m.Peer, transport.Options{Certificates: stolen, Handshake: protocol.Handshake{Role: protocol.RoleNode, Name: "n9"}.Encode})
+		links[i] = transport.TCP().Dial(m.Peer, transport.Options{Certificates: stolen, Handshake: handshakeToCoordinator("n9")})
 		defer links[i].Close()
 		waitUntil(t, 10*time.Second, "the stolen key opens a connection", links[i].Err)
 		waitUntil(t, 10*time.Second, "messages are sent", func() error {
@@ -460,4 +460,9 @@ func TestProfilesAreReadable(t *testing.T) {
 			}
 		})
 	}
+}
+
+// handshakeToCoordinator returns the encoder of a node's handshake.
+func handshakeToCoordinator(node string) func() []byte {
+	return protocol.Handshake{Role: protocol.RoleNode, Name: node, Levels: partition.OwnLevels(partition.FirstLevel)}.Encode
 }

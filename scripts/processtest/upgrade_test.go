@@ -68,7 +68,7 @@ func TestLevelRisesAndSurvivesRestore(t *testing.T) {
 	must(t, c3.Start())
 	waitForExit(t, c3, 1, `needs holdfast version "next"`)
 	must(t, c3.Wipe(), c3.Start())
-	waitForExit(t, c3, 1, `refuses c3: level 1 needs holdfast version "next"`)
+	waitForExit(t, c3, 1, fmt.Sprintf(`refuses c3: level %d needs holdfast version "next"`, trial))
 
 	for _, m := range c.Coordinators {
 		restore(m, next)
