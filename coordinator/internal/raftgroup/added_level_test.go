@@ -47,6 +47,22 @@ func send(t *testing.T, g *coordinatortest.Group, method, path, body string) *ht
 	return w
 }
 
+// The links to the coordinator that starts last wait to connect again, while its own requests found the group.
+func TestNewClusterHasHighestLevel(t *testing.T) {
+	t.Parallel()
+	for delay := 5 * time.Second; delay < 7*time.Second; delay += 100 * time.Millisecond {
+		synctest.Test(t, func(t *testing.T) {
+			g := coordinatortest.New(t, 3)
+			g.Start("c1", "c2")
+			time.Sleep(delay) //nolint:forbidigo // virtual time
+			g.Start("c3")
+			if got := g.Leader().Map().Level; got != partition.HighestLevel() {
+				t.Errorf("c3 starts after %v: got level %d, want %d", delay, got, partition.HighestLevel())
+			}
+		})
+	}
+}
+
 // The tests of this package know the trial level, so a new cluster has it.
 func TestOldCoordinatorIsNotAdded(t *testing.T) {
 	t.Parallel()

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/hashicorp/raft"
 
@@ -43,11 +44,23 @@ func (mb *Member) RecordLevels(ctx context.Context) error {
 	return err
 }
 
-// foundingLevel returns the level of a new cluster: the highest one that all coordinators know. Recreated
+// foundingLevelWait is longer than the longest pause of a link between two attempts to connect.
+const foundingLevelWait = 2 * time.Second
+
+// foundingLevel returns the level of a new cluster: the highest one that all coordinators know. It waits for the
+// links to them, because the one that started last may have founded the group over its own links. Recreated
 // coordinators learn the level from the nodes.
 func (mb *Member) foundingLevel() partition.Level {
 	if mb.config.ClusterID != "" {
 		return partition.FirstLevel
+	}
+	end := mb.scope.Now() + foundingLevelWait
+	for id := range mb.voters.Stores() {
+		for id != mb.config.ID && mb.scope.Now() < end {
+			if _, connected := mb.handshakeOf(id); connected || !mb.scope.WaitTick(RetryInterval) {
+				break
+			}
+		}
 	}
 	level := partition.HighestLevel()
 	for _, p := range mb.coordinatorLevels(nil) {
