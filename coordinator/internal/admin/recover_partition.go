@@ -30,6 +30,7 @@ type PartitionRecovery struct {
 
 var (
 	errNothingToRecover  = errors.New("the partition has a live primary: there is nothing to recover")
+	errCorruptReplica    = errors.New("the eligible replica is corrupt")
 	errNoLiveNode        = errors.New("no node is live")
 	errUnreportedReplica = errors.New("nodes that may have a better replica have not reported how much it has")
 )
@@ -108,18 +109,22 @@ func (c *Commands) planPartitionRecovery(current *partition.Map, m *protocol.Rec
 	return planSafeRecovery(config, health, preview)
 }
 
-// planSafeRecovery chooses an eligible replica, which has every acknowledged write.
+// planSafeRecovery chooses an eligible replica, which has every acknowledged write unless it is corrupt.
 func planSafeRecovery(config *partition.Configuration, health map[partition.NodeID]liveness.Health, preview PartitionRecovery) (state.Command, PartitionRecovery, error) {
 	if preview.Node == "" {
-		preview.Node = firstLiveEligible(config, health)
+		preview.Node = bestEligible(config, health)
 	}
-	if _, eligible := partition.FindReplica(config.Eligible, preview.Node); len(config.Eligible) > 0 &&
-		(preview.Node == "" || eligible && health[preview.Node].State != liveness.Live) {
-		return nil, preview, fmt.Errorf("%w of those with eligible replicas (%s): start one of them, then repeat the command", errNoLiveNode, joinNodes(config.Eligible))
-	}
-	if preview.Node == "" {
+	switch _, eligible := partition.FindReplica(config.Eligible, preview.Node); {
+	case preview.Node == "":
 		return nil, preview, fmt.Errorf("%w: no replica is eligible; unsafe-recover promotes one of the others, and first shows what may be lost",
 			state.ErrNotEligible)
+	case eligible && health[preview.Node].State != liveness.Live:
+		intact := slices.DeleteFunc(slices.Clone(config.Eligible), func(r partition.Replica) bool {
+			return r.Node != preview.Node && health[r.Node].IsCorrupt(config.ID)
+		})
+		return nil, preview, fmt.Errorf("%w of those with eligible replicas (%s): start one of them, then repeat the command", errNoLiveNode, joinNodes(intact))
+	case eligible && health[preview.Node].IsCorrupt(config.ID):
+		return nil, preview, fmt.Errorf("%w on %s; unsafe-recover promotes it, and first shows what may be lost", errCorruptReplica, preview.Node)
 	}
 	return state.RecoverPartition{Partition: preview.Partition, Node: preview.Node, Epoch: config.Epoch}, preview, nil
 }
@@ -141,13 +146,26 @@ func (c *Commands) planUnsafeRecovery(config *partition.Configuration, health ma
 	return state.UnsafeRecoverPartition{Partition: preview.Partition, Node: preview.Node, Lineage: newLineage(config.Lineage), Epoch: config.Epoch}, preview, nil
 }
 
-func firstLiveEligible(config *partition.Configuration, health map[partition.NodeID]liveness.Health) partition.NodeID {
-	for _, r := range config.Eligible {
-		if health[r.Node].State == liveness.Live {
-			return r.Node
-		}
+// bestEligible returns the node of an eligible replica, or "". It prefers an intact replica, and then a live node.
+func bestEligible(config *partition.Configuration, health map[partition.NodeID]liveness.Health) partition.NodeID {
+	if len(config.Eligible) == 0 {
+		return ""
 	}
-	return ""
+	return slices.MinFunc(config.Eligible, func(x, y partition.Replica) int {
+		a, b := health[x.Node], health[y.Node]
+		return cmp.Or(prefer(!a.IsCorrupt(config.ID), !b.IsCorrupt(config.ID)), prefer(a.State == liveness.Live, b.State == liveness.Live))
+	}).Node
+}
+
+// prefer sorts true before false.
+func prefer(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case a:
+		return -1
+	}
+	return 1
 }
 
 // newLineage returns a random lineage other than the old one.
@@ -177,6 +195,7 @@ type candidate struct {
 	live                  bool
 	inSync                bool
 	eligible              bool
+	corrupt               bool
 	hasReported           bool   // the node has reported the replica's progress in this epoch
 	entries, knownEntries uint64 // the log entries that the replica has, and knows to be committed
 }
@@ -185,26 +204,19 @@ type candidate struct {
 func (a candidate) String() string { return string(a.node) }
 
 // recoveryCandidates returns the replicas that an unsafe recovery could promote, best first: live
-// ones, then those in sync, then eligible ones, then those with the most entries.
+// ones, then those in sync, then eligible ones, then intact ones, then those with the most entries.
 func (c *Commands) recoveryCandidates(config *partition.Configuration, health map[partition.NodeID]liveness.Health) []candidate {
 	var out []candidate
 	for _, r := range append(slices.Clone(config.Replicas), config.Learners...) {
 		v := candidate{node: r.Node, live: health[r.Node].State == liveness.Live, inSync: config.InSync(r.Node)}
 		_, v.eligible = partition.FindReplica(config.Eligible, r.Node)
+		v.corrupt = health[r.Node].IsCorrupt(config.ID)
 		v.entries, v.knownEntries, v.hasReported = c.learnerEntries(config, r.Node)
 		out = append(out, v)
 	}
-	prefer := func(a, b bool) int {
-		switch {
-		case a == b:
-			return 0
-		case a:
-			return -1
-		}
-		return 1
-	}
 	slices.SortStableFunc(out, func(a, b candidate) int {
-		return cmp.Or(prefer(a.live, b.live), prefer(a.inSync, b.inSync), prefer(a.eligible, b.eligible), cmp.Compare(b.entries, a.entries))
+		return cmp.Or(prefer(a.live, b.live), prefer(a.inSync, b.inSync), prefer(a.eligible, b.eligible),
+			prefer(!a.corrupt, !b.corrupt), cmp.Compare(b.entries, a.entries))
 	})
 	return out
 }
@@ -239,6 +251,10 @@ func (c *Commands) learnerEntries(config *partition.Configuration, node partitio
 func (a candidate) possibleLoss() string {
 	text := "every write acknowledged since this replica was last in sync"
 	switch {
+	case a.corrupt && (a.inSync || a.eligible):
+		text = "whatever is corrupt in this replica"
+	case a.corrupt:
+		text += ", and whatever is corrupt in it"
 	case a.inSync:
 		text = "no acknowledged write, because the replica is in sync"
 	case a.eligible:

@@ -1,8 +1,40 @@
 package admin
 
 import (
+	"errors"
+	"strings"
 	"testing"
+
+	"github.com/holdfast-io/holdfast/coordinator/liveness"
+	"github.com/holdfast-io/holdfast/partition"
 )
+
+// recover says that it loses nothing, so it takes no replica that is known to be corrupt.
+func TestRecoverPromotesNoCorruptReplica(t *testing.T) {
+	t.Parallel()
+	config := &partition.Configuration{Eligible: []partition.Replica{{Node: "n2"}, {Node: "n3"}}}
+	intact, down := liveness.Health{State: liveness.Live}, liveness.Health{State: liveness.Suspected}
+	corrupt := liveness.Health{State: liveness.Live, CorruptReplicas: []liveness.CorruptReplica{{}}}
+	for name, test := range map[string]struct {
+		n2, n3       liveness.Health
+		chosen, want partition.NodeID
+		err          error
+	}{
+		"one is corrupt":            {corrupt, intact, "", "n3", nil},
+		"one is down":               {down, intact, "", "n3", nil},
+		"the intact one is down":    {corrupt, down, "", "n3", errNoLiveNode},
+		"both are corrupt":          {corrupt, corrupt, "", "n2", errCorruptReplica},
+		"the operator's is corrupt": {corrupt, intact, "n2", "n2", errCorruptReplica},
+	} {
+		health := map[partition.NodeID]liveness.Health{"n2": test.n2, "n3": test.n3}
+		if _, got, err := planSafeRecovery(config, health, PartitionRecovery{Node: test.chosen}); got.Node != test.want || !errors.Is(err, test.err) {
+			t.Errorf("%s: got %s, %v, want %s, %v", name, got.Node, err, test.want, test.err)
+		}
+	}
+	if got := (candidate{live: true, eligible: true, corrupt: true}).possibleLoss(); !strings.Contains(got, "corrupt") {
+		t.Errorf("unsafe-recover may lose %q, want what is corrupt", got)
+	}
+}
 
 // The best replica is not known while a node has not reported how much its replica has.
 func TestUnreportedCandidates(t *testing.T) {
