@@ -8,9 +8,11 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
+	"github.com/holdfast-io/holdfast/coordinator/liveness"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
@@ -42,5 +44,38 @@ func TestCorruptReplicasAreShown(t *testing.T) {
 		waitFor([]partition.ID{1, 3})
 		corrupt.Store(&[]cluster.CorruptReplica{})
 		waitFor(nil)
+	})
+}
+
+// A secondary is removed below min-in-sync, and its node reports it as unusable.
+func TestUnusableReplicaDoesNotStayEligible(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		g := coordinatortest.New(t, 3)
+		g.Settings = partition.Settings{Partitions: 1, ReplicationFactor: 2, MinInSync: 2}
+		g.Start()
+		leader := g.Leader()
+		n1 := join(t, g, 1, 1)
+		join(t, g, 2, 1)
+		coordinatortest.Eventually(t, "the first placement", func() bool { return n1.Map().Placed() })
+		_ = n1.Close(t.Context())
+		current := func() partition.Configuration { return leader.Map().Partitions[0] }
+		coordinatortest.Eventually(t, "n1 to be eligible", func() bool { return len(current().Eligible) == 1 })
+
+		var unusable atomic.Bool
+		c := nodeConfig(g, 1, numbered(2), numbered(1))
+		c.StoredReplicas = []cluster.StoredReplica{{Epoch: 1, Lineage: current().Lineage}}
+		c.Report = func() cluster.Report {
+			return cluster.Report{CorruptReplicas: []cluster.CorruptReplica{{Unusable: unusable.Load()}}, Learners: []liveness.Learner{{Epoch: current().Epoch}}}
+		}
+		mustJoin(t, c)
+		if pass(3 * time.Second); len(current().Eligible) != 1 {
+			t.Fatalf("got %+v, want n1 to stay eligible while it is usable", current())
+		}
+		unusable.Store(true)
+		waitEvent(t, leader, "partition=0", "no longer eligible")
+		if got := current(); len(got.Eligible) != 0 || !got.IsLearner("n1") {
+			t.Errorf("got %+v, want n1 as a learner that is not eligible", got)
+		}
 	})
 }

@@ -13,15 +13,17 @@ type Level uint8
 const (
 	// FirstLevel is the level of Holdfast 0.1.0. Every program knows it.
 	FirstLevel Level = 0
+	// SecondLevel adds the command state.RevokeEligibility.
+	SecondLevel Level = 1
 	// LatestLevel is the highest level that users' builds know.
-	LatestLevel = FirstLevel
+	LatestLevel = SecondLevel
 	// TrialLevel stands for the level of the next release in tests. It changes a log entry, a file, a Raft
 	// command with its effect, and a message: see the callers of IsTrial.
 	TrialLevel = LatestLevel + 1
 )
 
 // releases has the first release that knows each level. Stored data has these names, so they never change.
-var releases = [...]string{FirstLevel: "0.1.0", TrialLevel: "next"}
+var releases = [...]string{FirstLevel: "0.1.0", SecondLevel: "0.2.0", TrialLevel: "next"}
 
 var highestLevel = LatestLevel
 

@@ -12,9 +12,9 @@ import (
 )
 
 // Tick returns the commands that the leader should propose for its newest map: one state.FailNode
-// for each failed node that has in-sync replicas, primaries for partitions without a usable one, and
-// confirmations. Until a command has changed the map, the next Tick returns the command again. That is
-// harmless, because commands are compare-and-sets.
+// for each failed node that has in-sync replicas, primaries for partitions without a usable one, a
+// revocation, and confirmations. Until a command has changed the map, the next Tick returns the command again.
+// That is harmless, because commands are compare-and-sets.
 func (d *Detector) Tick(now time.Duration, m *partition.Map) []state.Command {
 	d.resetAfterPause(now)
 	d.lastTick = now
@@ -27,7 +27,31 @@ func (d *Detector) Tick(now time.Duration, m *partition.Map) []state.Command {
 			d.idleSituation = current
 		}
 	}
-	return append(commands, d.proposeConfirmations(now, m, health)...)
+	return slices.Concat(commands, proposeRevocation(m, health), d.proposeConfirmations(now, m, health))
+}
+
+// proposeRevocation takes an unusable replica off the eligible list, if a live primary can replace it (rule C5).
+// The node must have reported the replica in the present epoch, because it may have been repaired since an earlier
+// one. A tick has one revocation at most, so that no failover waits behind many.
+func proposeRevocation(m *partition.Map, health map[partition.NodeID]Health) []state.Command {
+	if m.Level < partition.SecondLevel {
+		return nil
+	}
+	for i := range m.Nodes {
+		node := m.Nodes[i].ID
+		h := health[node]
+		for _, corrupt := range h.CorruptReplicas {
+			c, placed := m.Partition(corrupt.Partition)
+			if !placed || !corrupt.Unusable || health[c.Primary].State != Live {
+				continue
+			}
+			_, eligible := partition.FindReplica(c.Eligible, node)
+			if eligible && slices.ContainsFunc(h.Learners, func(l Learner) bool { return l.Partition == c.ID && l.Epoch == c.Epoch }) {
+				return []state.Command{state.RevokeEligibility{Partition: c.ID, Node: node, Epoch: c.Epoch}}
+			}
+		}
+	}
+	return nil
 }
 
 // situation identifies the input of a failoverPlanner. If the planner returned no commands for a situation,

@@ -169,6 +169,36 @@ func TestUnusablePrimaryIsReplacedByFailedSecondary(t *testing.T) {
 	w.mustStayIdle(5 * time.Second)
 }
 
+func TestUnusableReplicaLosesEligibility(t *testing.T) { // C5
+	t.Parallel()
+	for name, test := range map[string]struct {
+		level   partition.Level
+		corrupt CorruptReplica
+		epoch   partition.Epoch // of the report; the replicas are eligible from epoch 2 on
+		silent  partition.NodeID
+		want    []string
+	}{
+		"unusable replicas":             {partition.SecondLevel, CorruptReplica{Unusable: true}, 2, "", []string{"revoke: 0 n2"}},
+		"a coordinator may not know it": {partition.FirstLevel, CorruptReplica{Unusable: true}, 2, "", nil},
+		"a damaged file":                {partition.SecondLevel, CorruptReplica{}, 2, "", nil},
+		"an old report":                 {partition.SecondLevel, CorruptReplica{Unusable: true}, 1, "", nil},
+		"no primary can send a copy":    {partition.SecondLevel, CorruptReplica{Unusable: true}, 2, "n1", nil},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			w := newTestDetector(t, 3, 2, "n1 n2 n3")
+			w.apply(state.RecordCoordinators{Coordinators: []state.ProcessLevel{{Name: "c1", Highest: partition.SecondLevel}}})
+			w.apply(state.SetLevel{To: test.level.Mark(), ByOperator: true})
+			w.setReplicas(0, "n1", "n1")
+			w.silentNodes[test.silent] = true
+			w.mustStayIdle(2 * time.Second)
+			report := Report{CorruptReplicas: []CorruptReplica{test.corrupt}, Learners: []Learner{{Epoch: test.epoch}}}
+			w.reports["n2"], w.reports["n3"] = report, report
+			w.mustPropose(time.Second, test.want...)
+		})
+	}
+}
+
 // Leaving nodes are removed while min-in-sync others remain.
 func TestShutdown(t *testing.T) {
 	t.Parallel()

@@ -61,6 +61,7 @@ func newTestDetector(t testing.TB, nodes, minInSync int, partitions ...string) *
 func newNode(i int) partition.Node {
 	return partition.Node{
 		ID: partition.NodeID(fmt.Sprint("n", i)), Store: partition.StoreID(99 + i), IncarnationNumber: 1, PeerAddr: fmt.Sprint("h", i), Weight: 1,
+		HighestLevel: partition.LatestLevel,
 	}
 }
 
@@ -188,6 +189,8 @@ func formatCommands(commands []state.Command) string {
 			out = append(out, fmt.Sprintf("fail %s: %s", c.Node, formatChanges(c.Changes)))
 		case state.ChangePartitions:
 			out = append(out, "change: "+formatChanges(c.Changes))
+		case state.RevokeEligibility:
+			out = append(out, fmt.Sprintf("revoke: %d %s", c.Partition, c.Node))
 		default:
 			out = append(out, fmt.Sprintf("%T", c))
 		}

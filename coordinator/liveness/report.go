@@ -92,7 +92,7 @@ type Learner struct {
 type CorruptReplica struct {
 	Partition partition.ID `json:"partition"`
 	// Unusable says that the replica serves nothing. Otherwise it may serve its intact data until
-	// another replica takes over.
+	// another replica takes over. An unusable learner does not stay eligible.
 	Unusable bool `json:"unusable"`
 }
 

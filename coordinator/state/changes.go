@@ -93,15 +93,38 @@ func (t *txn) checkReplica(c *partition.Change, cur *partition.Configuration, r 
 	return nil
 }
 
+// partitionInEpoch returns a partition's configuration, unless its epoch is another one. The error begins with
+// the operation.
+func (t *txn) partitionInEpoch(operation string, id partition.ID, epoch partition.Epoch) (*partition.Configuration, error) {
+	cur, ok := t.partition(id)
+	if !ok {
+		return nil, fmt.Errorf("%s %v: %w", operation, id, ErrNotPlaced)
+	}
+	if epoch != cur.Epoch {
+		return nil, fmt.Errorf("%s %v in epoch %d: %w: it is in epoch %d, with primary %q", operation, id, epoch, ErrStale, cur.Epoch, cur.Primary)
+	}
+	return cur, nil
+}
+
+func (t *txn) revokeEligibility(c RevokeEligibility) error {
+	cur, err := t.partitionInEpoch("revoke eligibility in", c.Partition, c.Epoch)
+	if err != nil {
+		return err
+	}
+	r, found := partition.FindReplica(cur.Eligible, c.Node)
+	if !found {
+		return fmt.Errorf("revoke eligibility in %v of node %q: %w", c.Partition, c.Node, ErrNotEligible)
+	}
+	t.setPartition(loseReplica(cur, r.Node, r.Store))
+	return nil
+}
+
 // recoverPartition promotes an eligible replica. No write was acknowledged since that replica
 // was removed from the in-sync set (rule C5), so it has all of them.
 func (t *txn) recoverPartition(c RecoverPartition) error {
-	cur, ok := t.partition(c.Partition)
-	if !ok {
-		return fmt.Errorf("recover %v: %w", c.Partition, ErrNotPlaced)
-	}
-	if c.Epoch != cur.Epoch {
-		return fmt.Errorf("recover %v in epoch %d: %w: it is in epoch %d, with primary %q", c.Partition, c.Epoch, ErrStale, cur.Epoch, cur.Primary)
+	cur, err := t.partitionInEpoch("recover", c.Partition, c.Epoch)
+	if err != nil {
+		return err
 	}
 	r, found := partition.FindReplica(cur.Eligible, c.Node)
 	if !found {
@@ -115,12 +138,9 @@ func (t *txn) recoverPartition(c RecoverPartition) error {
 // unsafeRecoverPartition promotes the replica that the operator chose. Because of the new
 // lineage, all other replicas are copied again, and earlier ETags match nothing.
 func (t *txn) unsafeRecoverPartition(c UnsafeRecoverPartition) error {
-	cur, ok := t.partition(c.Partition)
-	if !ok {
-		return fmt.Errorf("unsafe-recover %v: %w", c.Partition, ErrNotPlaced)
-	}
-	if c.Epoch != cur.Epoch {
-		return fmt.Errorf("unsafe-recover %v in epoch %d: %w: it is in epoch %d, with primary %q", c.Partition, c.Epoch, ErrStale, cur.Epoch, cur.Primary)
+	cur, err := t.partitionInEpoch("unsafe-recover", c.Partition, c.Epoch)
+	if err != nil {
+		return err
 	}
 	if c.Lineage == 0 || c.Lineage == cur.Lineage {
 		return fmt.Errorf("unsafe-recover %v: %w: lineage %d is not new", c.Partition, ErrInvalid, c.Lineage)

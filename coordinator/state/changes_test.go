@@ -179,6 +179,20 @@ func TestEligibleReplicas(t *testing.T) {
 	})
 }
 
+func TestRevokeEligibility(t *testing.T) {
+	t.Parallel()
+	c := threeReplicas(t, 3)
+	c.mustRefuse(RevokeEligibility{Node: "n2", Epoch: 1}, ErrNotEligible)
+	c.mustApply(c.changePartition("n1", 1))
+	c.mustRefuse(RevokeEligibility{Node: "n2", Epoch: 1}, ErrStale)
+	c.mustRefuse(RevokeEligibility{Partition: 3, Node: "n2", Epoch: 2}, ErrNotPlaced)
+	c.mustApply(RevokeEligibility{Node: "n2", Epoch: 2})
+	c.wantPartition("3 n1 [n1] [n2 n3] [n3] []")
+	c.mustRefuse(c.recoverPartition("n2"), ErrNotEligible)
+	c.mustApply(c.changePartition("n1", 1)) // the next change does not bring it back
+	c.wantPartition("4 n1 [n1] [n2 n3] [n3] []")
+}
+
 func TestRecoverPartition(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 4)

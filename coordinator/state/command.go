@@ -103,6 +103,14 @@ type FailNode struct {
 	Silence   time.Duration
 }
 
+// RevokeEligibility takes an unusable replica off the eligible list. The replica stays a learner, and a
+// snapshot may then replace it (rule C5). The leader proposes the command from partition.SecondLevel on.
+type RevokeEligibility struct {
+	Partition partition.ID
+	Node      partition.NodeID
+	Epoch     partition.Epoch // in any other epoch the command is refused: the replica may be repaired
+}
+
 // RecoverPartition makes an eligible replica the primary, and the only replica in sync. No
 // acknowledged write is lost. The operator confirms that the old primary's process has
 // stopped.

@@ -48,6 +48,7 @@ var commands = pack.Kinds[Command]{
 	32: ChangeSettings{},
 	33: AdjustMinInSync{},
 	34: SetRestore{},
+	35: RevokeEligibility{},
 }
 
 func (CreateCluster) isCommand()          {}
@@ -56,6 +57,7 @@ func (SetMetadata) isCommand()            {}
 func (PlacePartitions) isCommand()        {}
 func (ChangePartitions) isCommand()       {}
 func (FailNode) isCommand()               {}
+func (RevokeEligibility) isCommand()      {}
 func (RecoverPartition) isCommand()       {}
 func (UnsafeRecoverPartition) isCommand() {}
 func (ConfirmReplicas) isCommand()        {}

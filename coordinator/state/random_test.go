@@ -14,7 +14,11 @@ import (
 
 // drawCommand draws a command. It is often valid for the map, and often not.
 func drawCommand(t *rapid.T, m *partition.Map) Command {
-	switch rapid.IntRange(0, 27).Draw(t, "command") {
+	switch rapid.IntRange(0, 28).Draw(t, "command") {
+	case 27:
+		r := RevokeEligibility{Partition: drawID(t), Node: drawNode(t)}
+		r.Epoch = drawEpoch(t, m, r.Partition)
+		return r
 	case 24:
 		return ChangeSettings{Change: partition.SettingsChange{ReplicationFactor: new(rapid.IntRange(0, 4).Draw(t, "factor"))}}
 	case 25:

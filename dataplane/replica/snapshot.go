@@ -149,7 +149,8 @@ func (s *Shard) WantsSnapshot(meta SnapshotMeta) bool {
 	if r == nil || r.conf == nil || r.role != Learner || r.installingSnapshot || meta.Lineage != r.conf.Lineage {
 		return false
 	}
-	if r.isEligible() && !r.invalid {
+	// The coordinators take an invalid copy off the eligible list first. At the first level they cannot.
+	if r.isEligible() && (!r.invalid || s.level >= partition.SecondLevel) {
 		return false
 	}
 	if !r.invalid {

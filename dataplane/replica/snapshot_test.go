@@ -125,6 +125,45 @@ func TestEligibleReplicaTakesNoSnapshot(t *testing.T) { // C5
 	}
 }
 
+// The new primary n2 cannot apply the committed entry below min-in-sync, so its snapshot lacks that entry. The
+// corrupt n3 is the only learner, and must get this snapshot, but not while the map relies on its copy.
+func TestInvalidReplicaTakesSnapshotWhenNoLongerEligible(t *testing.T) { // C5, C9
+	t.Parallel()
+	for _, level := range []partition.Level{partition.FirstLevel, partition.SecondLevel} {
+		c := newCluster(t, 3)
+		c.waitUntilServing("n1")
+		c.hold = func(_ partition.NodeID, e Envelope) bool {
+			return e.Message.Kind == Append && len(e.Message.Entries) == 0
+		}
+		c.put("k")
+		c.kill("n1")
+		c.hold, c.acceptChanges = nil, false
+		n3 := c.nodes["n3"].shard
+		n3.level = level
+		n3.replicas[0].markCorrupt(1, "a wrong hash")
+		c.configure(func(conf *partition.Configuration) {
+			conf.Primary, conf.Replicas, conf.Eligible = "n2", conf.Replicas[1:2], conf.Replicas[2:]
+		})
+		wantsSnapshot := func() bool {
+			c.advance(3 * time.Second)
+			if s := c.status("n2"); s.Applied != 1 || len(c.snapshotRequests) == 0 {
+				t.Fatalf("got n2 %+v and %+v, want a snapshot of one entry", s, c.snapshotRequests)
+			}
+			request := c.snapshotRequests[len(c.snapshotRequests)-1]
+			c.snapshotRequests = nil
+			c.nodes["n2"].shard.FinishSnapshotSend(c.now, request, errors.New("not installed"))
+			return n3.WantsSnapshot(SnapshotMeta{Epoch: request.Epoch, Lineage: 7, Applied: entry.Position{Sequence: 1, Epoch: 1}})
+		}
+		if got, want := wantsSnapshot(), level == partition.FirstLevel; got != want { // the first level has no revocation
+			t.Errorf("level %d, eligible: got WantsSnapshot %v, want %v", level, got, want)
+		}
+		c.configure(func(conf *partition.Configuration) { conf.Eligible = nil })
+		if !wantsSnapshot() {
+			t.Errorf("level %d: the learner refuses the snapshot although it is no longer eligible", level)
+		}
+	}
+}
+
 // n1 has committed an entry. The new primary n2 cannot apply the entry below min-in-sync. So a snapshot of n2 would
 // take the entry from the learner, while the learner's acknowledgement still counts.
 func TestSnapshotTakesBackNoAcknowledgementOfEpoch(t *testing.T) { // K1, K2

@@ -21,6 +21,8 @@ func (w *world) checkCommand(c state.Command, before, after *partition.Map) {
 		return
 	}
 	switch v := c.(type) {
+	case state.RevokeEligibility:
+		w.coverage[eligibilitiesRevoked]++
 	case state.RecoverPartition:
 		w.checkRecovery(v.Partition, seenMap, before)
 	case state.UnsafeRecoverPartition:

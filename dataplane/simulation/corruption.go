@@ -183,8 +183,21 @@ func (p *process) handleFinding(f replica.Finding) {
 		if w.corruptAt[f.Partition] = w.now; !n.disk.copies[f.Partition].isCorrupt() && !slices.Contains(p.shard(f.Partition).justDropped, f.Partition) {
 			w.fail("%s gives up its copy of %s, which is not corrupt: %s", n.id, f.Partition, f.Reason)
 		}
+		if n.disk.copies[f.Partition].hashCorruption != intactHash && w.chance(0.5) {
+			w.after(0, func() { w.crashOthers(n) })
+		}
 	case replica.InvalidEntries:
 		w.fail("%s sends %s entries of %s with a gap after sequence %d", f.Sender, n.id, f.Partition, f.Sequence)
+	}
+}
+
+// crashOthers crashes all nodes but the one with a corrupt copy. Its replica may then be eligible, beside a primary
+// that has applied less than is committed (rule C5).
+func (w *world) crashOthers(corrupt *node) {
+	for _, n := range w.regularNodes() {
+		if n != corrupt && w.allowsFaults() {
+			w.injectCrash(n, false)
+		}
 	}
 }
 

@@ -136,6 +136,7 @@ const (
 	minInSyncRaised
 	minInSyncLowered
 	configurationsWithEligible
+	eligibilitiesRevoked
 	configurationsWithoutReplica
 	recoveries
 	unsafeRecoveries

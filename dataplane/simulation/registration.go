@@ -233,6 +233,9 @@ func (p *process) healthReport() liveness.Report {
 		}
 		if s.CorruptReason != "" {
 			r.CorruptReplicas = append(r.CorruptReplicas, liveness.CorruptReplica{Partition: s.Partition, Unusable: s.Invalid})
+			if s.Role == replica.Learner { // only revocations need learners here
+				r.Learners = append(r.Learners, liveness.Learner{Partition: s.Partition, Epoch: s.Epoch})
+			}
 		}
 		if s.NotServingSince != 0 {
 			r.NotServing = append(r.NotServing, liveness.NotServing{Partition: s.Partition, Epoch: s.Epoch, For: now.Sub(s.NotServingSince)})

@@ -128,6 +128,7 @@ func (p *process) installSnapshot(meta replica.SnapshotMeta, image *replicaState
 	c.matched = min(c.matched, meta.Applied.Sequence)
 	w.coverage[snapshotsInstalled]++
 	w.logf("%s installs a snapshot of %s at sequence %d epoch %d", p.n.id, meta.Partition, meta.Applied.Sequence, meta.Applied.Epoch)
+	w.truth[meta.Partition].checkCopies("after the installation of a snapshot")
 	p.states[meta.Partition] = nil // the old state must not be flushed any more
 	d := w.between(0, 5*time.Millisecond)
 	if w.chance(0.1) {

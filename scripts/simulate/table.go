@@ -69,6 +69,8 @@ var nodeRules = []rule{
 	{"C5 replicas stay eligible beside enough in-sync replicas", []edit{{stateDir + "txn.go",
 		"	if len(replicas) >= minInSync {\n		return nil\n	}\n	return exclude(union(cur.Eligible, removed), replicas)",
 		"	return exclude(union(exclude(cur.Eligible, removed), removed), replicas)"}}},
+	{"C5 a snapshot replaces an eligible replica that is corrupt", []edit{{replicaDir + "snapshot.go",
+		" || s.level >= partition.SecondLevel", ""}}},
 	{"C10 a primary uses the min-in-sync of an earlier epoch", []edit{
 		{replicaDir + "takeover.go", "type takeover struct {\n", "type takeover struct {\n	minInSync int\n"},
 		{replicaDir + "takeover.go", "	r.takeoverStartedAt = r.shard.now\n", "	r.takeoverStartedAt, r.minInSync = r.shard.now, r.conf.MinInSync\n"},
