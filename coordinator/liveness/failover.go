@@ -30,7 +30,7 @@ func (d *Detector) Tick(now time.Duration, m *partition.Map) []state.Command {
 	return slices.Concat(commands, proposeRevocation(m, health), d.proposeConfirmations(now, m, health))
 }
 
-// proposeRevocation takes an unusable replica off the eligible list, if a live primary can replace it (rule C5).
+// proposeRevocation takes an unusable replica off the eligible list, if a live, intact primary can replace it (rule C5).
 // The node must have reported the replica in the present epoch, because it may have been repaired since an earlier
 // one. A tick has one revocation at most, so that no failover waits behind many.
 func proposeRevocation(m *partition.Map, health map[partition.NodeID]Health) []state.Command {
@@ -42,7 +42,7 @@ func proposeRevocation(m *partition.Map, health map[partition.NodeID]Health) []s
 		h := health[node]
 		for _, corrupt := range h.CorruptReplicas {
 			c, placed := m.Partition(corrupt.Partition)
-			if !placed || !corrupt.Unusable || health[c.Primary].State != Live {
+			if !placed || !corrupt.Unusable || health[c.Primary].State != Live || health[c.Primary].IsCorrupt(c.ID) {
 				continue
 			}
 			_, eligible := partition.FindReplica(c.Eligible, node)

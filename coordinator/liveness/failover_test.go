@@ -195,6 +195,9 @@ func TestUnusableReplicaLosesEligibility(t *testing.T) { // C5
 			report := Report{CorruptReplicas: []CorruptReplica{test.corrupt}, Learners: []Learner{{Epoch: test.epoch}}}
 			w.reports["n2"], w.reports["n3"] = report, report
 			w.mustPropose(time.Second, test.want...)
+			w.reportCorrupt("n1", CorruptReplica{}) // a corrupt primary cannot send a copy either
+			w.sendHeartbeats()
+			w.mustStayIdle(time.Second)
 		})
 	}
 }

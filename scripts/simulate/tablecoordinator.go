@@ -49,10 +49,7 @@ var coordinatorRules = []rule{
 		"Bookkeeping: &m.bookkeeping}", "Bookkeeping: func() *bookkeeping { b := m.bookkeeping; b.Operations = nil; return &b }()}"}}},
 	{"4 admin: a refused command is not remembered", []edit{{stateDir + "operation.go",
 		"	m.bookkeeping.setOperation(operation)\n", "	if operation.Refused == \"\" {\n		m.bookkeeping.setOperation(operation)\n	}\n"}}},
-	{"4 admin: a recovery replaces a newer configuration", []edit{
-		{stateDir + "changes.go", "	if c.Epoch != cur.Epoch {\n		return fmt.Errorf(\"recover %v", "	if false {\n		return fmt.Errorf(\"recover %v"},
-		{stateDir + "changes.go", "	if c.Epoch != cur.Epoch {\n		return fmt.Errorf(\"unsafe-recover %v", "	if false {\n		return fmt.Errorf(\"unsafe-recover %v"},
-	}},
+	{"4 admin: a recovery replaces a newer configuration", []edit{{stateDir + "changes.go", "	if epoch != cur.Epoch {", "	if false {"}}},
 	{"4 admin: a node is removed after its removal was cancelled", []edit{{stateDir + "membership.go",
 		" || c.Membership != n.Membership || !c.DiskLost && n.Membership != partition.Removing {", " {"}}},
 	{"4 admin: a new weight cancels a drain", []edit{{stateDir + "membership.go",

@@ -111,20 +111,19 @@ func (c *Commands) planPartitionRecovery(current *partition.Map, m *protocol.Rec
 
 // planSafeRecovery chooses an eligible replica, which has every acknowledged write unless it is corrupt.
 func planSafeRecovery(config *partition.Configuration, health map[partition.NodeID]liveness.Health, preview PartitionRecovery) (state.Command, PartitionRecovery, error) {
-	if preview.Node == "" {
-		preview.Node = bestEligible(config, health)
-	}
-	switch _, eligible := partition.FindReplica(config.Eligible, preview.Node); {
-	case preview.Node == "":
+	intact := slices.DeleteFunc(slices.Clone(config.Eligible), func(r partition.Replica) bool { return health[r.Node].IsCorrupt(config.ID) })
+	preview.Node = cmp.Or(preview.Node, firstLive(intact, health))
+	_, eligible := partition.FindReplica(config.Eligible, preview.Node)
+	switch {
+	case len(config.Eligible) == 0 && preview.Node == "":
 		return nil, preview, fmt.Errorf("%w: no replica is eligible; unsafe-recover promotes one of the others, and first shows what may be lost",
 			state.ErrNotEligible)
-	case eligible && health[preview.Node].State != liveness.Live:
-		intact := slices.DeleteFunc(slices.Clone(config.Eligible), func(r partition.Replica) bool {
-			return r.Node != preview.Node && health[r.Node].IsCorrupt(config.ID)
-		})
-		return nil, preview, fmt.Errorf("%w of those with eligible replicas (%s): start one of them, then repeat the command", errNoLiveNode, joinNodes(intact))
+	case len(config.Eligible) > 0 && len(intact) == 0:
+		return nil, preview, fmt.Errorf("%w on %s; unsafe-recover promotes it, and first shows what may be lost", errCorruptReplica, joinNodes(config.Eligible))
 	case eligible && health[preview.Node].IsCorrupt(config.ID):
-		return nil, preview, fmt.Errorf("%w on %s; unsafe-recover promotes it, and first shows what may be lost", errCorruptReplica, preview.Node)
+		return nil, preview, fmt.Errorf("%w on %s: choose one of %s", errCorruptReplica, preview.Node, joinNodes(intact))
+	case preview.Node == "", eligible && health[preview.Node].State != liveness.Live:
+		return nil, preview, fmt.Errorf("%w of those with eligible replicas (%s): start one of them, then repeat the command", errNoLiveNode, joinNodes(intact))
 	}
 	return state.RecoverPartition{Partition: preview.Partition, Node: preview.Node, Epoch: config.Epoch}, preview, nil
 }
@@ -146,26 +145,13 @@ func (c *Commands) planUnsafeRecovery(config *partition.Configuration, health ma
 	return state.UnsafeRecoverPartition{Partition: preview.Partition, Node: preview.Node, Lineage: newLineage(config.Lineage), Epoch: config.Epoch}, preview, nil
 }
 
-// bestEligible returns the node of an eligible replica, or "". It prefers an intact replica, and then a live node.
-func bestEligible(config *partition.Configuration, health map[partition.NodeID]liveness.Health) partition.NodeID {
-	if len(config.Eligible) == 0 {
-		return ""
+func firstLive(replicas []partition.Replica, health map[partition.NodeID]liveness.Health) partition.NodeID {
+	for _, r := range replicas {
+		if health[r.Node].State == liveness.Live {
+			return r.Node
+		}
 	}
-	return slices.MinFunc(config.Eligible, func(x, y partition.Replica) int {
-		a, b := health[x.Node], health[y.Node]
-		return cmp.Or(prefer(!a.IsCorrupt(config.ID), !b.IsCorrupt(config.ID)), prefer(a.State == liveness.Live, b.State == liveness.Live))
-	}).Node
-}
-
-// prefer sorts true before false.
-func prefer(a, b bool) int {
-	switch {
-	case a == b:
-		return 0
-	case a:
-		return -1
-	}
-	return 1
+	return ""
 }
 
 // newLineage returns a random lineage other than the old one.
@@ -213,6 +199,15 @@ func (c *Commands) recoveryCandidates(config *partition.Configuration, health ma
 		v.corrupt = health[r.Node].IsCorrupt(config.ID)
 		v.entries, v.knownEntries, v.hasReported = c.learnerEntries(config, r.Node)
 		out = append(out, v)
+	}
+	prefer := func(a, b bool) int {
+		switch {
+		case a == b:
+			return 0
+		case a:
+			return -1
+		}
+		return 1
 	}
 	slices.SortStableFunc(out, func(a, b candidate) int {
 		return cmp.Or(prefer(a.live, b.live), prefer(a.inSync, b.inSync), prefer(a.eligible, b.eligible),

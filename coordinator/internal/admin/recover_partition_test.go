@@ -15,6 +15,7 @@ func TestRecoverPromotesNoCorruptReplica(t *testing.T) {
 	config := &partition.Configuration{Eligible: []partition.Replica{{Node: "n2"}, {Node: "n3"}}}
 	intact, down := liveness.Health{State: liveness.Live}, liveness.Health{State: liveness.Suspected}
 	corrupt := liveness.Health{State: liveness.Live, CorruptReplicas: []liveness.CorruptReplica{{}}}
+	corruptAndDown := liveness.Health{State: liveness.Suspected, CorruptReplicas: corrupt.CorruptReplicas}
 	for name, test := range map[string]struct {
 		n2, n3       liveness.Health
 		chosen, want partition.NodeID
@@ -22,8 +23,9 @@ func TestRecoverPromotesNoCorruptReplica(t *testing.T) {
 	}{
 		"one is corrupt":            {corrupt, intact, "", "n3", nil},
 		"one is down":               {down, intact, "", "n3", nil},
-		"the intact one is down":    {corrupt, down, "", "n3", errNoLiveNode},
-		"both are corrupt":          {corrupt, corrupt, "", "n2", errCorruptReplica},
+		"the intact one is down":    {corrupt, down, "", "", errNoLiveNode},
+		"both are corrupt":          {corrupt, corrupt, "", "", errCorruptReplica},
+		"a restart would hide it":   {corruptAndDown, intact, "n2", "n2", errCorruptReplica},
 		"the operator's is corrupt": {corrupt, intact, "n2", "n2", errCorruptReplica},
 	} {
 		health := map[partition.NodeID]liveness.Health{"n2": test.n2, "n3": test.n3}
