@@ -77,9 +77,9 @@ func (r *replica) onAppend(from Peer, m *Message) {
 	r.matched = max(r.matched, last)
 	r.accepted = max(r.accepted, last)
 	r.leaderCommit = max(r.leaderCommit, m.Committed)
-	r.clock.observeUpdate(m.Logged, r.shard.now) // a copy from a snapshot has the time of its last entry
 	r.applyCommitted()
-	if len(m.Entries) == 0 && r.state != nil {
+	if len(m.Entries) == 0 && r.state != nil { // only a commit update has the time; no entry may follow a snapshot
+		r.clock.observeUpdate(m.Logged, r.shard.now)
 		r.state.SetLoggedNow(r.loggedNow())
 	}
 	switch {

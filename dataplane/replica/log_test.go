@@ -89,6 +89,28 @@ func TestLoggedTimeFollowsNextPrimary(t *testing.T) { // Q5
 	}
 }
 
+// Messages that were sent before a snapshot may arrive after it. Their entries are in the snapshot.
+func TestLateAppendDoesNotSetLoggedTimeBack(t *testing.T) { // Q5
+	t.Parallel()
+	c, meta := clusterWithLearner(t)
+	n3 := c.nodes["n3"]
+	meta.LoggedAt = 60_000
+	n3.state = newTestState()
+	n3.state.applied = meta.Applied
+	n3.shard.FinishSnapshotInstall(c.now, meta, n3.state)
+	r := n3.shard.replicas[0]
+	resent := Message{Kind: Append, Epoch: 2, Previous: entry.Position{Sequence: 1, Epoch: 1}, Entries: c.nodes["n1"].shard.replicas[0].log.between(1, 2)}
+	for name, late := range map[string]Message{"entries": resent, "a commit update": {Kind: Append, Epoch: 2, Previous: resent.Previous, Logged: 5}} {
+		if c.forge("n1", "n3", late); r.loggedNow() < meta.LoggedAt {
+			t.Fatalf("after %s: got logged time %d, want at least that of the snapshot, %d", name, r.loggedNow(), meta.LoggedAt)
+		}
+	}
+	r.clock.entry = 0 // as if the last entry were from the partition's first millisecond
+	if c.forge("n1", "n3", resent); r.loggedNow() < meta.LoggedAt {
+		t.Errorf("got logged time %d from a message that has no time", r.loggedNow())
+	}
+}
+
 // A replica that returns to an idle partition gets old entries. Lists must not show that much too long times
 // until its values expire.
 func TestReturningReplicaTellsPresentTime(t *testing.T) { // Q5

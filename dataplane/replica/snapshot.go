@@ -191,7 +191,7 @@ func (s *Shard) FinishSnapshotInstall(now Time, meta SnapshotMeta, state State) 
 	r.invalid, r.corruptReason, r.installingSnapshot = false, "", false
 	r.clearDirtyKeys(r.applied + 1)
 	r.log.reset(meta.Applied)
-	r.clock = loggedClock{last: meta.LoggedAt, at: s.now} // the old copy's time may be ahead (Q5)
+	r.clock = loggedClock{last: meta.LoggedAt, at: s.now, entry: meta.LoggedAt} // the old copy's time may be ahead (Q5)
 	r.durable, r.committed, r.applied, r.flushed, r.accepted = at, at, at, at, at
 	r.follower = follower{}
 	// Entries of the old copy that are synced from now on say nothing about the new one.

@@ -105,6 +105,9 @@ func (t *groundTruth) checkApplied(by *replicaState, e *entry.Entry) {
 		w.fail("%s applies sequence %d of %s, but the last committed one is %d", by.owner.n.id, e.Sequence, t.id, len(t.log))
 		return
 	}
+	if n := len(t.log); n > 0 && e.LoggedAt < t.log[n-1].LoggedAt {
+		w.fail("%s: logged time goes back from %d to %d at sequence %d", t.id, t.log[n-1].LoggedAt, e.LoggedAt, e.Sequence)
+	}
 	t.log, t.hashes, t.committedBy = append(t.log, e), append(t.hashes, by.hash), by.owner
 	w.coverage[entriesCommitted]++
 	t.commitNumbers = append(t.commitNumbers, w.coverage[entriesCommitted])

@@ -144,6 +144,7 @@ func TestKnownSeeds(t *testing.T) {
 		{"with min-in-sync 1, a failover left only a replica with a wrong hash", 1798367396992477647},
 		{"a restart made an unusable replica primary beside an intact one", 1798368561948756347},
 		{"a snapshot took entries from an eligible replica that was corrupt", 1798443395795342140},
+		{"a late message reset logged time after a snapshot", 1798444004680479528},
 	} {
 		t.Run(known.name, func(t *testing.T) {
 			t.Parallel()
