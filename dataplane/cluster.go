@@ -31,7 +31,8 @@ type clusterClient interface {
 type clusterState struct {
 	joined       atomic.Pointer[clusterClient] // the pointer is nil until the node has joined
 	acceptsPeers atomic.Bool                   // the replicas run, so other nodes may connect
-	newest       atomic.Pointer[partition.Map]
+	newest       atomic.Pointer[partition.Map] // the pointer is nil until hasMap is closed; join waits for that
+	hasMap       chan struct{}
 
 	// coordinators says which coordinators the node is connected to. The field is set from the start of
 	// join on.
@@ -67,7 +68,9 @@ func (s *clusterState) Map() *partition.Map { return s.newest.Load() }
 func (s *clusterState) setMap(m *partition.Map) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.newest.Store(m)
+	if s.newest.Swap(m) == nil {
+		close(s.hasMap)
+	}
 	if s.onMap != nil {
 		s.onMap(m)
 	}

@@ -55,7 +55,12 @@ func (n *DataNode) join(ctx context.Context, join joinFunc) error {
 	if err := n.storage.BindCluster(c.ClusterID(), n.storedSettings); err != nil {
 		return fmt.Errorf("join the cluster: %w", err)
 	}
-	return nil
+	select { // the client passes maps on in a goroutine of its own, which may not have run yet
+	case <-n.cluster.hasMap:
+		return nil
+	case <-ctx.Done():
+		return fmt.Errorf("join the cluster: wait for the map: %w", context.Cause(ctx))
+	}
 }
 
 // recoveredReplicas returns the replicas that storage found on disk, for the registration. Lost

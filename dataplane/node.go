@@ -129,7 +129,7 @@ func start(ctx context.Context, c Config, join joinFunc) (*DataNode, error) {
 		return nil, fmt.Errorf("node configuration: %w", err)
 	}
 	n := &DataNode{
-		cfg: c, cluster: &clusterState{}, registry: metrics.NewRegistry(c.Registerer),
+		cfg: c, cluster: &clusterState{hasMap: make(chan struct{})}, registry: metrics.NewRegistry(c.Registerer),
 		started: make(chan struct{}), stop: make(chan struct{}),
 		leaving: leaving{done: make(chan struct{})}, lists: newListSlots(), httpClient: httprelay.NewClient(c.Certificates, c.DialHTTP),
 	}
