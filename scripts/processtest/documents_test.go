@@ -87,6 +87,7 @@ func (c shownCommand) verify(output string) error {
 type shell struct {
 	t      *testing.T
 	stdin  io.Writer
+	pipe   *os.File // output reads from it
 	output *bufio.Reader
 }
 
@@ -113,7 +114,7 @@ func startShell(t *testing.T, dir string) *shell {
 		_ = r.Close()
 		_ = w.Close()
 	})
-	return &shell{t: t, stdin: stdin, output: bufio.NewReader(r)}
+	return &shell{t: t, stdin: stdin, pipe: r, output: bufio.NewReader(r)}
 }
 
 // run runs a command and returns its output. It waits until the command has ended. For a server
@@ -132,15 +133,11 @@ func (s *shell) run(c shownCommand) string {
 		s.t.Fatal(err)
 	}
 	var out strings.Builder
-	timeout := time.AfterFunc(3*time.Minute, func() {
-		s.t.Errorf("line %d: %s: still running after 3 minutes", c.line, c.text)
-		_, _ = io.WriteString(s.stdin, mark)
-	})
-	defer timeout.Stop()
+	must(s.t, s.pipe.SetReadDeadline(time.Now().Add(3*time.Minute)))
 	for {
 		b, err := s.output.ReadByte()
 		if err != nil {
-			s.t.Fatalf("line %d: %s: the shell ended: %v; output so far:\n%s", c.line, c.text, err, out.String())
+			s.t.Fatalf("line %d: %s: %v; output so far:\n%s", c.line, c.text, err, out.String())
 		}
 		if b == mark[0] {
 			return out.String()
