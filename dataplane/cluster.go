@@ -31,8 +31,8 @@ type clusterClient interface {
 type clusterState struct {
 	joined       atomic.Pointer[clusterClient] // the pointer is nil until the node has joined
 	acceptsPeers atomic.Bool                   // the replicas run, so other nodes may connect
-	newest       atomic.Pointer[partition.Map] // the pointer is nil until hasMap is closed; join waits for that
-	hasMap       chan struct{}
+	newest       atomic.Pointer[partition.Map] // the pointer is nil until the first map
+	hasMap       chan struct{}                 // the first map closes the channel
 
 	// coordinators says which coordinators the node is connected to. The field is set from the start of
 	// join on.
@@ -76,14 +76,12 @@ func (s *clusterState) setMap(m *partition.Map) {
 	}
 }
 
-// follow calls onMap with the newest map, and with all later ones.
+// follow calls onMap with the newest map, and with all later ones. The node must have joined.
 func (s *clusterState) follow(onMap func(m *partition.Map)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.onMap = onMap
-	if m := s.newest.Load(); m != nil {
-		onMap(m)
-	}
+	onMap(s.newest.Load())
 }
 
 // unreachable returns an error that names the coordinators without a connection, or nil.

@@ -55,7 +55,7 @@ func (n *DataNode) join(ctx context.Context, join joinFunc) error {
 	if err := n.storage.BindCluster(c.ClusterID(), n.storedSettings); err != nil {
 		return fmt.Errorf("join the cluster: %w", err)
 	}
-	select { // the client passes maps on in a goroutine of its own, which may not have run yet
+	select { // the client calls OnMap on another goroutine, which may not have run yet
 	case <-n.cluster.hasMap:
 		return nil
 	case <-ctx.Done():

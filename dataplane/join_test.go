@@ -14,7 +14,7 @@ import (
 	"github.com/holdfast-io/holdfast/transport/memnet/memhttp"
 )
 
-// The coordinators' client may pass the first map on after it has joined. All parts of a started node use the map.
+// The coordinators' client may call OnMap after Join has returned. A node that started without a map would crash.
 func TestNodeStartsWithMap(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

@@ -87,7 +87,7 @@ func (c shownCommand) verify(output string) error {
 type shell struct {
 	t      *testing.T
 	stdin  io.Writer
-	pipe   *os.File // output reads from it
+	pipe   *os.File // output reads from this pipe
 	output *bufio.Reader
 }
 
