@@ -502,9 +502,10 @@ linters:
           allow: [github.com/holdfast-io/holdfast/dataplane$]
         simulation:
           list-mode: lax
-          files: ["**/dataplane/simulation/*.go", "!$test"]
+          files: ["**/dataplane/simulation/*.go", "**/dataplane/simulation/model/*.go", "!$test"]
           deny: *project
           allow:
+            - github.com/holdfast-io/holdfast/dataplane/simulation/model$
             - github.com/holdfast-io/holdfast/partition$
             - github.com/holdfast-io/holdfast/dataplane/hold$
             - github.com/holdfast-io/holdfast/dataplane/entry$

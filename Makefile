@@ -18,7 +18,7 @@ ETCD_VERSION := $(shell sed -n 's|.*go.etcd.io/etcd/server/v3 \(v[^ ]*\).*|\1|p'
 ETCD_SERVER  := bin/tools/etcd-$(ETCD_VERSION)-$(shell go env GOVERSION)
 COMPARE      := go build -C .ci/compare -o ../../bin/tools/compare . && bin/tools/compare
 
-.PHONY: build dist release upgrade install-test run test ci nightly soak fuzz-test process-test bench etcd redis-bench redis-clients growth recovery batches listing watches consoles memory elastic routing largevalues idle failover chaos examples powerloss simulate redis-suite rules lint vulncheck fmt clean
+.PHONY: build dist release upgrade install-test run test ci nightly soak fuzz-test process-test bench etcd redis-bench redis-clients growth recovery batches listing watches consoles memory elastic routing largevalues idle failover chaos examples powerloss simulate walk redis-suite rules lint vulncheck fmt clean
 
 build: ## bin/holdfast
 	@mkdir -p bin
@@ -126,6 +126,9 @@ powerloss: build ## cut the power of a cluster, LOSSES times, and check that no 
 
 simulate: ## as many seeds as wanted: make simulate SEEDS=10000, or MINUTES=10
 	@go run ./scripts/simulate $(if $(SEEDS),-seeds $(SEEDS)) $(if $(MINUTES),-minutes $(MINUTES)) $(SIMULATE)
+
+walk: ## random walks through the protocol with damaged disks: make walk MINUTES=20
+	@scripts/test.sh walk -v -search $(or $(MINUTES),1)m
 
 redis-suite: build ## Redis's own tests against a node, compared with the list of outcomes; needs apt-get and tclsh
 	@go run ./scripts/redissuite $(REDIS_SUITE)

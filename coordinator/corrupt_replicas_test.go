@@ -12,7 +12,6 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/cluster"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
-	"github.com/holdfast-io/holdfast/coordinator/liveness"
 	"github.com/holdfast-io/holdfast/partition"
 	"github.com/holdfast-io/holdfast/partition/mapjson"
 )
@@ -23,7 +22,7 @@ func TestCorruptReplicasAreShown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, _ := startUnreplicatedGroup(t)
 		var corrupt atomic.Pointer[[]cluster.CorruptReplica]
-		corrupt.Store(&[]cluster.CorruptReplica{{Partition: 1}, {Partition: 3, Unusable: true}})
+		corrupt.Store(&[]cluster.CorruptReplica{{Partition: 1}, {Partition: 3, Mark: partition.Diverged}})
 		c := nodeConfig(g, 1, numbered(1), partition.Incarnation{})
 		c.Report = func() cluster.Report { return cluster.Report{CorruptReplicas: *corrupt.Load()} }
 		mustJoin(t, c)
@@ -66,14 +65,17 @@ func TestUnusableReplicaDoesNotStayEligible(t *testing.T) {
 		c := nodeConfig(g, 1, numbered(2), numbered(1))
 		c.StoredReplicas = []cluster.StoredReplica{{Epoch: 1, Lineage: current().Lineage}}
 		c.Report = func() cluster.Report {
-			return cluster.Report{CorruptReplicas: []cluster.CorruptReplica{{Unusable: unusable.Load()}}, Learners: []liveness.Learner{{Epoch: current().Epoch}}}
+			if !unusable.Load() {
+				return cluster.Report{}
+			}
+			return cluster.Report{CorruptReplicas: []cluster.CorruptReplica{{Epoch: current().Epoch, Mark: partition.Diverged}}}
 		}
 		mustJoin(t, c)
 		if pass(3 * time.Second); len(current().Eligible) != 1 {
 			t.Fatalf("got %+v, want n1 to stay eligible while it is usable", current())
 		}
 		unusable.Store(true)
-		waitEvent(t, leader, "partition=0", "no longer eligible")
+		pass(time.Second)
 		if got := current(); len(got.Eligible) != 0 || !got.IsLearner("n1") {
 			t.Errorf("got %+v, want n1 as a learner that is not eligible", got)
 		}

@@ -2,7 +2,6 @@ package dataplane
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"net/http"
 	"os"
@@ -31,7 +30,7 @@ func (c *testCluster) isQuarantined(id partition.NodeID) bool {
 func (c *testCluster) waitReplaced(id partition.NodeID) {
 	c.t.Helper()
 	waittest.Eventually(c.t, string(id)+" in sync again with another copy", func() bool {
-		return c.isQuarantined(id) && c.metric(id, "holdfast_snapshots_total", "in") > 0 && len(c.node(id).heartbeat().CorruptReplicas) == 0 && c.isFullyReplicated()
+		return c.isQuarantined(id) && len(c.node(id).heartbeat(nil).CorruptReplicas) == 0 && c.isFullyReplicated()
 	})
 }
 
@@ -174,21 +173,8 @@ func TestOnlyReplicaIsKeptWhenDamaged(t *testing.T) {
 		for id := range partition.ID(3) {
 			n.onCorruption(id, storage.ErrCorrupt)
 		}
-		waittest.Eventually(t, "three corrupt replicas in heartbeats", func() bool { return len(n.heartbeat().CorruptReplicas) == 3 })
+		waittest.Eventually(t, "three corrupt replicas in heartbeats", func() bool { return len(n.heartbeat(nil).CorruptReplicas) == 3 })
 		c.checkAll(0, 20, "n1")
-	})
-}
-
-func TestFencedNodeQuarantinesNothing(t *testing.T) {
-	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 1, 8)
-		n := c.nodes["n1"]
-		n.setFenced(errors.New("another process has this ID"))
-		n.quarantine(0)
-		if c.isQuarantined("n1") {
-			t.Error("a fenced node has quarantined a replica")
-		}
 	})
 }
 

@@ -40,7 +40,8 @@ func (n *DataNode) join(ctx context.Context, join joinFunc) error {
 		AcceptedIncarnation: identity.Accepted, AcceptedMapVersion: identity.AcceptedMapVersion, LaterIncarnations: identity.LaterIncarnations,
 		OnAccepted: n.storage.AcceptIncarnation, ClusterID: identity.ClusterID, Settings: identity.Settings, StoredLevel: n.storage.Level,
 		StoredReplicas: recovered, CurrentReplicas: func(frozenUpTo uint64) []partition.StoredReplica { return n.currentReplicas(recovered, frozenUpTo) },
-		Report: n.heartbeat, OnMap: n.cluster.setMap, OnFenced: n.setFenced, OnRefused: n.onRefused, OnCoordinatorStatus: n.setCoordinatorStatus,
+		Report: func() mapclient.Report { return n.heartbeat(recovered) },
+		OnMap:  n.cluster.setMap, OnFenced: n.setFenced, OnRefused: n.onRefused, OnCoordinatorStatus: n.setCoordinatorStatus,
 		Certificates: n.cfg.Certificates, Insecure: n.cfg.Insecure, Network: n.cfg.Network, Logger: n.cfg.Logger,
 	}
 	if n.cfg.Authorization.Enabled {
@@ -68,7 +69,7 @@ func (n *DataNode) join(ctx context.Context, join joinFunc) error {
 func (n *DataNode) recoveredReplicas() []partition.StoredReplica {
 	var replicas []partition.StoredReplica
 	for _, r := range n.recovered {
-		replicas = append(replicas, partition.StoredReplica{Partition: r.Partition, Epoch: r.AdoptedEpoch, Lineage: r.Lineage, Configuration: r.Configuration})
+		replicas = append(replicas, partition.StoredReplica{Partition: r.Partition, Epoch: r.AdoptedEpoch, Lineage: r.Lineage, Configuration: r.Configuration, Mark: r.Mark})
 	}
 	for _, l := range n.storage.LostReplicas() {
 		replicas = append(replicas, partition.StoredReplica{Partition: l.Partition})

@@ -171,7 +171,7 @@ func (n *DataNode) openStorage(context.Context) error {
 		Logger:  n.cfg.Logger, Registerer: n.cfg.Registerer,
 		OnFailure:    n.fail,
 		OnCorruption: n.onCorruption, ScrubRate: n.cfg.ScrubRate,
-		CompactRate: n.cfg.CompactRate, QuarantineLimit: n.cfg.QuarantineLimit, AddressSpace: n.cfg.AddressSpace,
+		CompactRate: n.cfg.CompactRate, QuarantineLimit: n.cfg.QuarantineLimit, IsWhole: n.isWhole, AddressSpace: n.cfg.AddressSpace,
 	})
 	if err != nil {
 		return fmt.Errorf("open %s: %w", n.cfg.DataDir, err)
@@ -184,7 +184,7 @@ func (n *DataNode) openStorage(context.Context) error {
 		n.loadAccessTable()
 	}
 	for _, lost := range engine.LostReplicas() {
-		n.cfg.Logger.Error("replica lost; copying it from another node",
+		n.cfg.Logger.Error("replica lost; keeping its file in the quarantine, and copying it from another node if one has it",
 			slog.String("partition", lost.Partition.String()), slog.Any("err", lost.Reason))
 	}
 	return nil

@@ -31,7 +31,7 @@ func TestFailedNodeReportsReason(t *testing.T) {
 		if err := (backend{n}).Ready(); !errors.Is(err, first) {
 			t.Errorf("Ready: got %v, want %v", err, first)
 		}
-		if r := n.heartbeat(); !r.Leaving {
+		if r := n.heartbeat(nil); !r.Leaving {
 			t.Error("heartbeat of a failed node: got Leaving false, want true")
 		}
 	})
@@ -132,8 +132,8 @@ func TestHeartbeatReportsRoom(t *testing.T) {
 			c.do("n1", http.MethodPut, fmt.Sprint("big-", i), make([]byte, 2000))
 		}
 		n := c.node("n1")
-		waittest.Eventually(t, "partition files in a heartbeat", func() bool { return n.heartbeat().Load.StoredBytes > 0 })
-		if load := n.heartbeat().Load; load.HeadroomBytes <= uint64(max(0, n.cfg.DiskReserve)) || load.HeadroomBytes >= load.FreeBytes+load.StoredBytes {
+		waittest.Eventually(t, "partition files in a heartbeat", func() bool { return n.heartbeat(nil).Load.StoredBytes > 0 })
+		if load := n.heartbeat(nil).Load; load.HeadroomBytes <= uint64(max(0, n.cfg.DiskReserve)) || load.HeadroomBytes >= load.FreeBytes+load.StoredBytes {
 			t.Errorf("got %+v, want a headroom above the reserve, and below the usable space", load)
 		}
 	})

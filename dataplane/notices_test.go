@@ -38,10 +38,10 @@ func TestHeartbeatRepeatsNewestFindings(t *testing.T) {
 		for id := range partition.ID(100) {
 			replicaHost{n}.Report(replica.Finding{Kind: replica.LearnerPaused, Partition: id, Learner: "n2"})
 		}
-		got, newest := n.heartbeat().Notices, mapclient.Notice{Kind: mapclient.LearnerGivenUp, Partition: 99, Learner: "n2"}
+		got, newest := n.heartbeat(nil).Notices, mapclient.Notice{Kind: mapclient.LearnerGivenUp, Partition: 99, Learner: "n2"}
 		if len(got) != mapclient.MaxNotices || !slices.Contains(got, newest) {
 			t.Errorf("got %+v, want %d notices with %+v", got, mapclient.MaxNotices, newest)
 		}
-		waittest.Eventually(t, "a heartbeat without notices", func() bool { return len(n.heartbeat().Notices) == 0 })
+		waittest.Eventually(t, "a heartbeat without notices", func() bool { return len(n.heartbeat(nil).Notices) == 0 })
 	})
 }

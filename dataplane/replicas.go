@@ -108,7 +108,7 @@ func (n *DataNode) loadReplicas() error {
 		n.published.Install(r.Partition, r.State)
 		n.executors.Of(r.Partition).Load(replica.Copy{
 			Partition: r.Partition, Lineage: r.Lineage, Adopted: r.AdoptedEpoch, Configuration: r.Configuration,
-			Applied: r.Applied, LoggedAt: r.Logged, Log: r.Log, State: r.State,
+			Applied: r.Applied, LoggedAt: r.Logged, Log: r.Log, State: r.State, Mark: r.Mark,
 		})
 	}
 	n.recovered = nil
@@ -120,6 +120,7 @@ func (n *DataNode) runExecutors() {
 	defer n.freeze.Unlock()
 	for _, e := range n.executors {
 		e.Freeze(n.freeze.version)
+		e.PublishStatus() // no heartbeat may lack the marks and the unverified replicas
 		n.workers.Go(func() { e.Run(n.stop) })
 	}
 	n.freeze.executorsRunning = true
@@ -225,15 +226,12 @@ func (n *DataNode) onCorruption(id partition.ID, err error) {
 	})
 }
 
-// quarantine keeps the file of a corrupt replica, so that an operator can inspect the file after a
-// snapshot has replaced the replica.
-func (n *DataNode) quarantine(id partition.ID) {
-	if n.Fenced() != nil {
-		return // another process may use the data directory
+// isWhole reports whether the newest map has all replicas of a partition in sync.
+func (n *DataNode) isWhole(id partition.ID) bool {
+	m := n.cluster.Map()
+	if m == nil {
+		return false
 	}
-	n.metrics.ReplicasCorrupted.Inc()
-	if err := n.storage.Quarantine(id); err != nil {
-		n.cfg.Logger.Warn("file of a corrupt replica not kept in the quarantine; the replica is replaced all the same",
-			slog.String("partition", id.String()), slog.Any("err", err))
-	}
+	c, placed := m.Partition(id)
+	return placed && len(c.Replicas) >= m.Settings.ReplicationFactor
 }

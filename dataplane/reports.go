@@ -9,14 +9,15 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/mapclient"
 	"github.com/holdfast-io/holdfast/dataplane/executor"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 // unreachableAfter is how long the data link to a node must be down before a heartbeat reports it.
 const unreachableAfter = 3 * time.Second
 
 // heartbeat returns the contents of the next heartbeat. The coordinators' client also calls heartbeat
-// during join, when the node has no replicas to report yet.
-func (n *DataNode) heartbeat() mapclient.Report {
+// during join, when only the registered replicas are known.
+func (n *DataNode) heartbeat(registered []partition.StoredReplica) mapclient.Report {
 	r := mapclient.Report{OldestFsync: n.storage.LogStall(), OldestUnsynced: n.storage.LogQueueAge()}
 	r.Load.FreeBytes, r.Load.DiskFull = uint64(max(0, n.storage.DiskFree())), n.storage.DiskFull()
 	// The headroom is a share of the space that this node can use, not of the disk, which others may fill.
@@ -27,6 +28,7 @@ func (n *DataNode) heartbeat() mapclient.Report {
 	// the coordinators would believe the heartbeats, and not the accusations of other nodes (C4).
 	r.Leaving = n.leaving.grantsSettled.Load() || n.Err() != nil
 	if !n.ready.Load() {
+		reportRegistered(&r, registered)
 		return r
 	}
 	stamp := n.executors.MapStamp()
@@ -38,11 +40,26 @@ func (n *DataNode) heartbeat() mapclient.Report {
 		r.Load.Operations += e.Answered()
 		n.reportStatus(&r, e.Status(), now)
 	}
+	slices.Sort(r.UnverifiedReplicas)
 	return r
 }
 
-// reportStatus adds the pending takeovers and the learners of an executor.
+// reportRegistered adds the marks of replicas that do not run yet. All of them are unverified.
+func reportRegistered(r *mapclient.Report, registered []partition.StoredReplica) {
+	for _, stored := range registered {
+		if stored.IsLost() {
+			continue
+		}
+		r.UnverifiedReplicas = append(r.UnverifiedReplicas, stored.Partition)
+		if stored.Mark != partition.Unmarked {
+			r.CorruptReplicas = append(r.CorruptReplicas, mapclient.CorruptReplica{Partition: stored.Partition, Mark: stored.Mark})
+		}
+	}
+}
+
+// reportStatus adds the pending takeovers, the unverified replicas and the learners of an executor.
 func (n *DataNode) reportStatus(r *mapclient.Report, s *executor.Status, now replica.Time) {
+	r.UnverifiedReplicas = append(r.UnverifiedReplicas, s.Unverified...)
 	for _, t := range s.PendingTakeovers {
 		r.NotServing = append(r.NotServing, mapclient.NotServing{Partition: t.Partition, Epoch: t.Epoch, For: now.Sub(t.Since)})
 	}
@@ -108,14 +125,14 @@ func (n replicaHost) Report(f replica.Finding) {
 	case replica.HashesDiffer:
 		n.metrics.HashesDiffer.Inc()
 		if f.CorruptNode == "" {
-			n.cfg.Logger.Error("replicas differ, and none can be replaced automatically; compare them, then restart the node that has the wrong data with an empty data directory", attrs...)
+			n.cfg.Logger.Error("replicas differ, and no majority shows which is right; see the runbook \"A replica is corrupt\"", attrs...)
 			return
 		}
 		n.cfg.Logger.Error("replicas differ; replacing the one that differs from the majority", append(attrs, slog.String("node", string(f.CorruptNode)))...)
 	case replica.CorruptReplica:
-		n.cfg.Logger.Error("corrupt replica; replacing it if enough others are in sync", append(attrs, slog.String("reason", f.Reason))...)
+		n.cfg.Logger.Error("corrupt replica; replacing it as soon as an intact one is live", append(attrs, slog.String("reason", f.Reason))...)
 		n.findings.add(n.cfg.Clock(), mapclient.Notice{Kind: mapclient.ReplicaCorrupt, Partition: f.Partition})
-		n.workers.Go(func() { n.quarantine(f.Partition) })
+		n.metrics.ReplicasCorrupted.Inc()
 	case replica.LearnerPaused:
 		n.metrics.LearnersGivenUp.Inc()
 		n.findings.add(n.cfg.Clock(), mapclient.Notice{Kind: mapclient.LearnerGivenUp, Partition: f.Partition, Learner: f.Learner})

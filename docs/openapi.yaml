@@ -2370,6 +2370,8 @@ components:
         services: { type: object, additionalProperties: { type: string }, description: "Addresses of your own servers. A data node with Redis ports has `redis-cluster`." }
         metadata: { type: object, additionalProperties: { type: string }, description: Metadata of your own servers. }
         corrupt_replicas: { type: array, items: { $ref: "#/components/schemas/PartitionID" } }
+        diverged_replicas: { type: array, items: { $ref: "#/components/schemas/PartitionID" } }
+        unverified_replicas: { type: array, items: { $ref: "#/components/schemas/PartitionID" } }
         disk_free: { type: integer, format: int64, description: Free disk space in bytes. }
         disk_full: { type: boolean, description: Whether the node refuses values because its disk is full. }
         unreachable_from: { $ref: "#/components/schemas/NodeIDs", description: Live nodes that cannot connect to this one. }

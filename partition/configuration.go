@@ -107,20 +107,49 @@ func (c *Configuration) Equal(d *Configuration) bool {
 		slices.Equal(c.Eligible, d.Eligible) && slices.Equal(c.Unavailable, d.Unavailable)
 }
 
+// IsEligible reports whether the node has an eligible replica.
+func (c *Configuration) IsEligible(node NodeID) bool {
+	_, found := FindReplica(c.Eligible, node)
+	return found
+}
+
+// Complete returns a new list of the replicas that have every acknowledged write: those in sync, and then the
+// eligible ones.
+func (c *Configuration) Complete() []Replica { return slices.Concat(c.Replicas, c.Eligible) }
+
 // StoredReplica is a replica that a node found on its disk, as it reports it to the
-// coordinators. For a corrupt replica, Epoch and Lineage are zero. Without such a report,
+// coordinators. For a replica that cannot be opened, Epoch and Lineage are zero. Without such a report,
 // the coordinators would assume that the node has deleted the replica, or never had it.
 type StoredReplica struct {
 	Partition ID
 	Epoch     Epoch // the highest that the node has adopted
 	Lineage   uint32
 	// Configuration is the one that the node adopted in Epoch. It is nil if the
-	// replica is corrupt, or if its program stores none.
+	// replica is lost, or if its program stores none.
 	Configuration *Configuration
+	Mark          Mark
 }
 
-// IsCorrupt reports whether the node has found the replica corrupt.
-func (r StoredReplica) IsCorrupt() bool { return r.Lineage == 0 }
+// IsLost reports whether the node could not open the replica.
+func (r StoredReplica) IsLost() bool { return r.Lineage == 0 }
+
+// Mark says what is known to be wrong with a copy of a partition. A node stores the mark with the copy, and reports
+// it to the coordinators (rule C9). A higher mark is worse.
+type Mark uint8
+
+const (
+	// Unmarked means that no corruption is known.
+	Unmarked Mark = iota
+	// Damaged means that a part of the copy fails its checksums. The rest is right.
+	Damaged
+	// Diverged means that the copy differs from the committed data although its checksums hold. It serves nothing.
+	Diverged
+)
+
+// String returns the mark's name in lower case.
+func (m Mark) String() string {
+	return [...]string{"unmarked", "damaged", "diverged"}[min(m, Diverged)]
+}
 
 // Promoted is a learner that a change adds to the in-sync replicas.
 type Promoted struct {

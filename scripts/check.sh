@@ -34,6 +34,7 @@ quick() {
   step "build" "the program compiles; the first time takes minutes" make build
   step "unit tests" "each package does what it promises; documents are intact" scripts/test.sh unit
   step "simulation" "new random schedules of faults break no guarantee" go run ./scripts/simulate -minutes 0.05
+  step "random walk" "damaged disks and unusual orders of events lose nothing" scripts/test.sh walk -search 3s
   step "kill -9" "three real nodes, one is killed: no write is lost" scripts/test.sh process -run '^TestKilledNodeLosesNoWrite$'
   echo
   echo "All passed in $SECONDS s. There is more, as docs/development.md describes:"
@@ -215,6 +216,7 @@ nightly() {
   stage "race detector" scripts/test.sh race
   stage "fuzz tests" scripts/test.sh fuzz # by day only their seeds run: the instrumented build alone takes minutes
   stage "simulation" go run ./scripts/simulate -minutes 8
+  stage "random walk" make walk MINUTES=5
   stage "simulation of the library" env HOLDFAST_TEST_SCHEDULES=100 go test -count=1 -run 'Drops|Leases' ./coordinator/cluster/simulation
   local alone='^TestPrimariesOfManyPartitionsReturn$' # it needs both processors
   stage "process tests" scripts/test.sh process -skip "$alone"

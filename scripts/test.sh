@@ -6,6 +6,7 @@
 #   planted      the programs that plant defects: their edits still fit the sources
 #   fuzz         new inputs for each fuzz test
 #   scenarios    the simulator's own tests
+#   walk         random walks through the replication protocol
 #   process      the program as real processes
 #
 # Except for fuzz, more arguments go to go test. SKIPPED=FILE appends the names of skipped tests to that file,
@@ -39,7 +40,7 @@ go_test() {
 }
 
 # The simulator has one goroutine, and these packages have none: the race detector has nothing to find in them.
-sequential='partition.*|transport/access|docs|dataplane/simulation|dataplane/(replica|routing|entry|codec|wire|transaction)|coordinator/(state|liveness|rebalance|ownership|protocol|internal/pack)'
+sequential='partition.*|transport/access|docs|dataplane/simulation.*|dataplane/(replica|routing|entry|codec|wire|transaction)|coordinator/(state|liveness|rebalance|ownership|protocol|internal/pack)'
 planting='scripts/(chaos|simulate|internal/overlay)'
 
 kind=${1:-}
@@ -52,7 +53,7 @@ case "$kind" in
     if grep ' /dev/shm ' /proc/mounts 2>/dev/null | tail -1 | grep -qv noexec && [[ -w /dev/shm && "$(df -Pk /dev/shm | awk 'NR == 2 { print $4 }')" -gt 5000000 ]]; then
       export TMPDIR=/dev/shm
     fi
-    list=$(packages '.*' 'dataplane/simulation|scripts/.*')
+    list=$(packages '.*' 'dataplane/simulation.*|scripts/.*')
     go_test -p 4 -parallel 4 "$@" $list ./scripts/documents # tests that wait leave the processors to others
     ;;
   race)
@@ -96,6 +97,9 @@ case "$kind" in
       done
     done
     ;;
+  walk)
+    go test -count=1 -timeout 0 ./dataplane/simulation/walk "$@"
+    ;;
   scenarios)
     # Some seeds are new each time, so cached results do not count.
     go_test -count=1 -timeout 10m "$@" ./dataplane/simulation
@@ -105,7 +109,7 @@ case "$kind" in
     HOLDFAST_BINARY="$PWD/bin/holdfast" go_test -exec "env -u GOGC" -count=1 -parallel 4 -timeout 40m "$@" ./scripts/processtest
     ;;
   *)
-    echo "usage: $0 unit|race|planted|fuzz|scenarios|process" >&2
+    echo "usage: $0 unit|race|planted|fuzz|walk|scenarios|process" >&2
     exit 2
     ;;
 esac

@@ -138,7 +138,7 @@ func compactionSummary(c gateway.CompactionStatus) string {
 
 type quarantineCommand struct {
 	List  quarantineListCommand  `cmd:"" default:"withargs" help:"List the quarantined files of corrupt replicas."`
-	Empty quarantineEmptyCommand `cmd:"" help:"Delete the quarantined files."`
+	Empty quarantineEmptyCommand `cmd:"" help:"Delete the quarantined files of partitions that have all replicas in sync."`
 }
 
 // quarantineAnswer is the body of a node's response.

@@ -30,7 +30,7 @@ func (c *recoverCommand) Run(ctx context.Context, t *terminal) error {
 type unsafeRecoverCommand struct {
 	adminFlags
 	Partition string `required:"" xor:"which" env:"-" placeholder:"N" help:"The partition: 5 or partition-5."`
-	AllLost   bool   `required:"" xor:"which" env:"-" help:"Recover all partitions that have no primary."`
+	AllLost   bool   `required:"" xor:"which" env:"-" help:"Recover all partitions that have no primary, or that wait for another replica after a restart."`
 	Node      string `env:"-" placeholder:"ID" computed:"the node with the best replica" help:"Node whose replica becomes the primary."`
 	Yes       bool   `env:"-" help:"Do not ask for confirmation."`
 }
@@ -131,8 +131,8 @@ func (c *unsafeRecoverCommand) recoverAll(ctx context.Context, t *terminal) erro
 	return nil
 }
 
-// previewAll returns the previews for all partitions without a live primary, and prints them. refused says
-// that the coordinators refuse to recover some of them.
+// previewAll returns the previews for all partitions without a live primary or with only an unverified replica,
+// and prints them. refused says that the coordinators refuse to recover some of them.
 func (c *unsafeRecoverCommand) previewAll(ctx context.Context, t *terminal) (previews []coordinator.PartitionRecovery, refused bool, err error) {
 	var all mapjson.Partitions
 	if err := c.getFromCoordinators(ctx, "/v1/partitions", &all); err != nil {
@@ -143,12 +143,16 @@ func (c *unsafeRecoverCommand) previewAll(ctx context.Context, t *terminal) (pre
 		return nil, false, err
 	}
 	isLive := map[partition.NodeID]bool{}
+	isUnverified := map[partition.ID]bool{}
 	for _, n := range nodes.Nodes {
 		isLive[n.ID] = n.State == "live"
+		for _, id := range n.UnverifiedReplicas {
+			isUnverified[id] = true
+		}
 	}
 	losses, refusals := newPartitionGroups(), newPartitionGroups()
 	for _, p := range all.Partitions {
-		if isLive[p.Primary] { // the last replica stays primary when its node dies
+		if isLive[p.Primary] && !isUnverified[p.ID] { // the last replica stays primary when its node dies
 			continue
 		}
 		var preview coordinator.PartitionRecovery
@@ -158,7 +162,7 @@ func (c *unsafeRecoverCommand) previewAll(ctx context.Context, t *terminal) (pre
 			refusals.add(strings.TrimPrefix(err.Error(), fmt.Sprintf("unsafe-recover %v: ", p.ID)), p.ID)
 		case err != nil:
 			return nil, false, err
-		case preview.Node == p.Primary:
+		case preview.Node == p.Primary && !isLive[p.Primary]:
 			refusals.add(fmt.Sprintf("the only replica is on %s, which is not live: start it, or give it up with holdfast remove %[1]s --lost", p.Primary), p.ID)
 		default:
 			previews = append(previews, preview)

@@ -35,7 +35,7 @@ func changeReplicas(id partition.ID, primary string, inSync ...string) func(*tes
 func TestJudgeAccusation(t *testing.T) {
 	t.Parallel()
 	const unchanged, undecided = "unchanged", "undecided"
-	unusable := Report{CorruptReplicas: []CorruptReplica{{Partition: 0, Unusable: true}}}
+	unusable := Report{CorruptReplicas: []CorruptReplica{{Partition: 0, Mark: partition.Diverged}}}
 	for _, test := range []struct {
 		name      string
 		minInSync int

@@ -1,7 +1,6 @@
 package liveness
 
 import (
-	"encoding/binary"
 	"fmt"
 	"slices"
 	"strings"
@@ -12,8 +11,8 @@ import (
 )
 
 // Tick returns the commands that the leader should propose for its newest map: one state.FailNode
-// for each failed node that has in-sync replicas, primaries for partitions without a usable one, a
-// revocation, and confirmations. Until a command has changed the map, the next Tick returns the command again.
+// for each failed node that has in-sync replicas, primaries for partitions without one, losses of marked
+// replicas, and confirmations. Until a command has changed the map, the next Tick returns the command again.
 // That is harmless, because commands are compare-and-sets.
 func (d *Detector) Tick(now time.Duration, m *partition.Map) []state.Command {
 	d.resetAfterPause(now)
@@ -27,82 +26,62 @@ func (d *Detector) Tick(now time.Duration, m *partition.Map) []state.Command {
 			d.idleSituation = current
 		}
 	}
-	return slices.Concat(commands, proposeRevocation(m, health), d.proposeConfirmations(now, m, health))
-}
-
-// proposeRevocation takes an unusable replica off the eligible list, if a live, intact primary can replace it (rule C5).
-// The node must have reported the replica in the present epoch, because it may have been repaired since an earlier
-// one. A tick has one revocation at most, so that no failover waits behind many.
-func proposeRevocation(m *partition.Map, health map[partition.NodeID]Health) []state.Command {
-	if m.Level < partition.SecondLevel {
-		return nil
-	}
-	for i := range m.Nodes {
-		node := m.Nodes[i].ID
-		h := health[node]
-		for _, corrupt := range h.CorruptReplicas {
-			c, placed := m.Partition(corrupt.Partition)
-			if !placed || !corrupt.Unusable || health[c.Primary].State != Live || health[c.Primary].IsCorrupt(c.ID) {
-				continue
-			}
-			_, eligible := partition.FindReplica(c.Eligible, node)
-			if eligible && slices.ContainsFunc(h.Learners, func(l Learner) bool { return l.Partition == c.ID && l.Epoch == c.Epoch }) {
-				return []state.Command{state.RevokeEligibility{Partition: c.ID, Node: node, Epoch: c.Epoch}}
-			}
-		}
-	}
-	return nil
+	return append(commands, d.proposeConfirmations(now, m, health)...)
 }
 
 // situation identifies the input of a failoverPlanner. If the planner returned no commands for a situation,
 // Tick does not run the planner again until the situation changes.
 type situation struct {
-	m      *partition.Map
-	states string
+	m          *partition.Map
+	states     string
+	corrupt    [][]CorruptReplica // the list of each node
+	unverified [][]partition.ID
 }
 
 func situationOf(m *partition.Map, health map[partition.NodeID]Health) situation {
 	states := make([]byte, len(m.Nodes))
+	var corrupt [][]CorruptReplica
+	var unverified [][]partition.ID
 	for i := range m.Nodes {
 		h := health[m.Nodes[i].ID]
 		if states[i] = byte(h.State); h.isStalled {
 			states[i] = ^states[i]
 		}
-		for _, c := range h.CorruptReplicas {
-			if c.Unusable {
-				states = binary.AppendUvarint(binary.AppendUvarint(states, uint64(i)), uint64(c.Partition))
-			}
-		}
+		corrupt = append(corrupt, h.CorruptReplicas)
+		unverified = append(unverified, h.UnverifiedReplicas)
 	}
-	return situation{m: m, states: string(states)}
+	return situation{m: m, states: string(states), corrupt: corrupt, unverified: unverified}
 }
 
-func (i situation) equal(o situation) bool { return i.m != nil && i == o }
+func (i situation) equal(o situation) bool {
+	return i.m != nil && i.m == o.m && i.states == o.states &&
+		slices.EqualFunc(i.corrupt, o.corrupt, slices.Equal) && slices.EqualFunc(i.unverified, o.unverified, slices.Equal)
+}
 
 // failoverPlanner computes the changes that follow from the nodes' health.
 type failoverPlanner struct {
 	m              *partition.Map
 	health         map[partition.NodeID]Health
 	isReadyToLead  func(partition.NodeID) bool
-	corruption     func(partition.ID, partition.NodeID) (corrupt, unusable bool)
 	primaryCounts  map[partition.NodeID]int // the primaries of each node, with the choices made so far
 	failures       map[partition.NodeID]*state.FailNode
 	withoutPrimary []partition.Change
+	losses         []state.Loss
 }
 
 func (d *Detector) planner(now time.Duration, m *partition.Map, health map[partition.NodeID]Health) *failoverPlanner {
 	return &failoverPlanner{
 		m: m, health: health, failures: map[partition.NodeID]*state.FailNode{},
 		isReadyToLead: func(node partition.NodeID) bool { return d.isReadyToLead(now, node) },
-		corruption: func(id partition.ID, node partition.NodeID) (corrupt, unusable bool) {
-			return d.replicaCorruption(m, id, node)
-		},
 	}
 }
 
 func (p *failoverPlanner) plan() []state.Command {
 	for i := range p.m.Partitions {
-		p.planPartition(&p.m.Partitions[i])
+		c := &p.m.Partitions[i]
+		if !p.planPromotion(c) && !p.planFailover(c) {
+			p.planLoss(c)
+		}
 	}
 	var commands []state.Command
 	for i := range p.m.Nodes {
@@ -113,28 +92,30 @@ func (p *failoverPlanner) plan() []state.Command {
 	if len(p.withoutPrimary) > 0 {
 		commands = append(commands, state.ChangePartitions{Changes: p.withoutPrimary})
 	}
+	if len(p.losses) > 0 {
+		commands = append(commands, state.LoseReplicas{Losses: p.losses})
+	}
 	return commands
 }
 
-// planPartition adds the change that a partition needs, if any: it removes failed replicas and
-// names a new primary if necessary. If no live or leaving node would be primary, the partition
-// stays as it is.
-func (p *failoverPlanner) planPartition(configuration *partition.Configuration) {
+// planFailover removes failed replicas, and names a new primary if necessary. It reports whether it has added a
+// change. If no live or leaving node would be primary, the partition stays as it is.
+func (p *failoverPlanner) planFailover(configuration *partition.Configuration) bool {
 	removed := p.removedReplicas(configuration)
 	failed := failedNode(configuration, removed)
 	primary := configuration.Primary
-	_, wasUnusable := p.corruption(configuration.ID, primary) // an unusable primary cannot hand over by itself
-	if failed == "" && primary != "" && !wasUnusable || len(configuration.Replicas) == 0 {
-		return
+	if (failed == "" && primary != "") || len(configuration.Replicas) == 0 {
+		return false
 	}
-	if primary == "" || removed[primary] || wasUnusable {
+	if primary == "" || removed[primary] {
 		primary = p.successor(configuration, removed)
 	}
-	if s := p.health[primary].State; primary == "" || s != Live && s != Leaving {
-		return
+	h := p.health[primary]
+	if h.State != Live && h.State != Leaving {
+		return false
 	}
-	if _, unusable := p.corruption(configuration.ID, primary); unusable {
-		return // the partition serves nothing either way, and needs a failed replica to return and take over
+	if h.Mark(configuration.ID) == partition.Diverged {
+		return false // the partition serves nothing either way, and needs another replica to take over
 	}
 	change := partition.Change{Partition: configuration.ID, Epoch: configuration.Epoch, Primary: primary}
 	for _, r := range configuration.Replicas {
@@ -142,18 +123,31 @@ func (p *failoverPlanner) planPartition(configuration *partition.Configuration) 
 			change.Replicas = append(change.Replicas, r)
 		}
 	}
-	if primary != configuration.Primary {
-		p.primaryCounts[configuration.Primary]--
+	if leavesOneCopy(configuration, &change) && h.IsUnverified(configuration.ID) {
+		return false
+	}
+	p.countPrimary(configuration, primary)
+	if failed == "" {
+		change.Reason = "the partition had no primary"
+		p.withoutPrimary = append(p.withoutPrimary, change)
+	} else {
+		p.addChange(failed, change)
+	}
+	return true
+}
+
+// leavesOneCopy reports whether a change removes all replicas but one, and makes none eligible. An unverified
+// log would then have no other log to be compared with (rule T4).
+func leavesOneCopy(c *partition.Configuration, change *partition.Change) bool {
+	return c.MinInSync == 1 && len(c.Replicas) > 1 && len(change.Replicas) == 1
+}
+
+// countPrimary records a choice of choosePrimary.
+func (p *failoverPlanner) countPrimary(c *partition.Configuration, primary partition.NodeID) {
+	if primary != c.Primary {
+		p.primaryCounts[c.Primary]--
 		p.primaryCounts[primary]++
 	}
-	if failed == "" {
-		if change.Reason = "the partition had no primary"; wasUnusable {
-			change.Reason = fmt.Sprintf("the copy is corrupt on %s", configuration.Primary)
-		}
-		p.withoutPrimary = append(p.withoutPrimary, change)
-		return
-	}
-	p.addChange(failed, change)
 }
 
 // removedReplicas returns the in-sync replicas to remove: all suspected ones, but stalled and leaving
@@ -233,18 +227,18 @@ func (p *failoverPlanner) successor(c *partition.Configuration, removed map[part
 
 // choosePrimary returns the live replica that should become primary, or "". It prefers nodes that
 // are ready to lead, and have room on disk and an intact replica. Among these it takes the node
-// with the fewest primaries in the whole map. A node with an unusable replica is never chosen.
+// with the fewest primaries in the whole map. A diverged replica is never chosen.
 func (p *failoverPlanner) choosePrimary(id partition.ID, replicas []partition.Replica) partition.NodeID {
 	if p.primaryCounts == nil {
 		p.primaryCounts = p.m.PrimaryCounts()
 	}
 	best, bestReady := partition.NodeID(""), false
 	for _, r := range replicas {
-		corrupt, unusable := p.corruption(id, r.Node)
-		if p.health[r.Node].State != Live || unusable {
+		mark := p.health[r.Node].Mark(id)
+		if p.health[r.Node].State != Live || mark == partition.Diverged {
 			continue
 		}
-		ready := !corrupt && !p.health[r.Node].DiskFull && p.isReadyToLead(r.Node)
+		ready := mark == partition.Unmarked && !p.health[r.Node].DiskFull && p.isReadyToLead(r.Node)
 		if best == "" || ready && !bestReady || ready == bestReady && p.primaryCounts[r.Node] < p.primaryCounts[best] {
 			best, bestReady = r.Node, ready
 		}
@@ -322,11 +316,16 @@ func (d *Detector) nodesWithUnserved(m *partition.Map, health map[partition.Node
 // but has sent no heartbeat since the accuser lost it. The caller then commits nothing, and the
 // primary proposes again. Without this wait, two nodes that fail together would count as alive for
 // a second. It is also too early while an accused node waits for its disk, up to
-// diskFailedAfter.
+// diskFailedAfter, and while the change would leave only an unverified copy (rule T4).
 func (d *Detector) JudgeAccusation(now time.Duration, m *partition.Map, c partition.Change) (partition.Change, bool) {
 	current, placed := m.Partition(c.Partition)
-	if !placed || c.Proposer == "" || c.Proposer != current.Primary || c.Epoch != current.Epoch || c.Primary != c.Proposer ||
-		len(c.Replicas) >= current.MinInSync {
+	if !placed || c.Proposer == "" || c.Proposer != current.Primary || c.Epoch != current.Epoch || c.Primary != c.Proposer {
+		return c, true
+	}
+	if leavesOneCopy(current, &c) && !d.isVerified(m, c.Partition, c.Proposer) {
+		return partition.Change{}, false
+	}
+	if len(c.Replicas) >= current.MinInSync {
 		return c, true
 	}
 	health := d.Survey(now, m)
@@ -338,8 +337,8 @@ func (d *Detector) JudgeAccusation(now time.Duration, m *partition.Map, c partit
 			}
 			continue
 		}
-		if _, unusable := d.replicaCorruption(m, c.Partition, r.Node); unusable {
-			continue // an unusable replica could not become primary
+		if health[r.Node].Mark(c.Partition) == partition.Diverged {
+			continue // a diverged replica could not become primary
 		}
 		switch d.accusedState(now, m, health, r.Node) {
 		case Live:
@@ -364,6 +363,13 @@ func (d *Detector) JudgeAccusation(now time.Duration, m *partition.Map, c partit
 		Partition: c.Partition, Epoch: c.Epoch, Primary: primary, Replicas: remaining,
 		Reason: fmt.Sprintf("%s does not reach %s, but the coordinators do: its own connections are broken", c.Proposer, joinNodes(alive)),
 	}, true
+}
+
+// isVerified reports whether a heartbeat of the node's incarnation shows that its log of a partition is verified.
+func (d *Detector) isVerified(m *partition.Map, id partition.ID, node partition.NodeID) bool {
+	n, _ := m.Node(node)
+	report, heard := d.Report(IncarnationOf(n))
+	return heard && !slices.Contains(report.UnverifiedReplicas, id)
 }
 
 // accusedCounts counts the primaries of each node in one version of the map, with those that accusations

@@ -20,7 +20,7 @@ func replaceDiskOfN1(w *testDetector) {
 
 // reportUnusableN1 sends a heartbeat in which n1's replica of partition 0 is unusable.
 func reportUnusableN1(w *testDetector) {
-	w.reportCorrupt("n1", CorruptReplica{Partition: 0, Unusable: true})
+	w.reportCorrupt("n1", CorruptReplica{Partition: 0, Mark: partition.Diverged})
 	w.sendHeartbeats()
 }
 
@@ -79,14 +79,14 @@ func TestFailover(t *testing.T) {
 		},
 		{
 			name: "an unusable replica is not promoted", nodes: 3, partitions: []string{"n1 n2 n3", "n2 n1 n3"},
-			corrupt: func(w *testDetector) { w.reportCorrupt("n3", CorruptReplica{Partition: 0, Unusable: true}) },
+			corrupt: func(w *testDetector) { w.reportCorrupt("n3", CorruptReplica{Partition: 0, Mark: partition.Diverged}) },
 			silent:  []partition.NodeID{"n1"}, want: []string{"fail n1: 0 n2 [n2 n3], 1 n2 [n2 n3]"},
 		},
 		{
 			name: "all other replicas are unusable", nodes: 3, partitions: []string{"n1 n2 n3"},
 			corrupt: func(w *testDetector) {
-				w.reportCorrupt("n2", CorruptReplica{Partition: 0, Unusable: true})
-				w.reportCorrupt("n3", CorruptReplica{Partition: 0, Unusable: true})
+				w.reportCorrupt("n2", CorruptReplica{Partition: 0, Mark: partition.Diverged})
+				w.reportCorrupt("n3", CorruptReplica{Partition: 0, Mark: partition.Diverged})
 			},
 			silent: []partition.NodeID{"n1"},
 		},
@@ -96,22 +96,10 @@ func TestFailover(t *testing.T) {
 			silent:  []partition.NodeID{"n2"},
 		},
 		{
-			name: "an unusable primary is replaced", nodes: 3, partitions: []string{"n1 n2 n3", "n1 n2 n3"},
-			prepare: reportUnusableN1, want: []string{"change: 0 n2 [n1 n2 n3]"},
-		},
-		{
-			name: "an unusable primary is replaced while a secondary fails", nodes: 3, partitions: []string{"n1 n2 n3"},
-			prepare: reportUnusableN1, silent: []partition.NodeID{"n2"}, want: []string{"fail n2: 0 n3 [n1 n3]"},
-		},
-		{
-			name: "a corrupt primary that serves hands over by itself", nodes: 3, partitions: []string{"n1 n2 n3"},
-			corrupt: func(w *testDetector) { w.reportCorrupt("n1", CorruptReplica{Partition: 0}) },
-		},
-		{
 			name: "a corrupt replica is promoted if there is no other", nodes: 3, partitions: []string{"n1 n2 n3"},
 			corrupt: func(w *testDetector) {
-				w.reportCorrupt("n2", CorruptReplica{Partition: 0})
-				w.reportCorrupt("n3", CorruptReplica{Partition: 0, Unusable: true})
+				w.reportCorrupt("n2", CorruptReplica{Mark: partition.Damaged})
+				w.reportCorrupt("n3", CorruptReplica{Partition: 0, Mark: partition.Diverged})
 			},
 			silent: []partition.NodeID{"n1"}, want: []string{"fail n1: 0 n2 [n2 n3]"},
 		},
@@ -148,56 +136,6 @@ func TestFailover(t *testing.T) {
 				w.apply(c)
 			}
 			w.mustStayIdle(5 * time.Second)
-		})
-	}
-}
-
-// A secondary that has just failed is not suspected yet, so it replaces an unusable primary. Then no
-// other replica can lead, and both stay in sync: the partition serves again when that node returns.
-func TestUnusablePrimaryIsReplacedByFailedSecondary(t *testing.T) {
-	t.Parallel()
-	w := newTestDetector(t, 3, 2, "n1 n2 n3")
-	changeReplicas(0, "n1", "n1", "n2")(w)
-	w.sendHeartbeats()
-	w.tick()
-	w.silentNodes["n2"] = true
-	reportUnusableN1(w)
-	w.mustPropose(300*ms, "change: 0 n2 [n1 n2]")
-	for _, c := range w.tick() {
-		w.apply(c)
-	}
-	w.mustStayIdle(5 * time.Second)
-}
-
-func TestUnusableReplicaLosesEligibility(t *testing.T) { // C5
-	t.Parallel()
-	for name, test := range map[string]struct {
-		level   partition.Level
-		corrupt CorruptReplica
-		epoch   partition.Epoch // of the report; the replicas are eligible from epoch 2 on
-		silent  partition.NodeID
-		want    []string
-	}{
-		"unusable replicas":             {partition.SecondLevel, CorruptReplica{Unusable: true}, 2, "", []string{"revoke: 0 n2"}},
-		"a coordinator may not know it": {partition.FirstLevel, CorruptReplica{Unusable: true}, 2, "", nil},
-		"a damaged file":                {partition.SecondLevel, CorruptReplica{}, 2, "", nil},
-		"an old report":                 {partition.SecondLevel, CorruptReplica{Unusable: true}, 1, "", nil},
-		"no primary can send a copy":    {partition.SecondLevel, CorruptReplica{Unusable: true}, 2, "n1", nil},
-	} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			w := newTestDetector(t, 3, 2, "n1 n2 n3")
-			w.apply(state.RecordCoordinators{Coordinators: []state.ProcessLevel{{Name: "c1", Highest: partition.SecondLevel}}})
-			w.apply(state.SetLevel{To: test.level.Mark(), ByOperator: true})
-			w.setReplicas(0, "n1", "n1")
-			w.silentNodes[test.silent] = true
-			w.mustStayIdle(2 * time.Second)
-			report := Report{CorruptReplicas: []CorruptReplica{test.corrupt}, Learners: []Learner{{Epoch: test.epoch}}}
-			w.reports["n2"], w.reports["n3"] = report, report
-			w.mustPropose(time.Second, test.want...)
-			w.reportCorrupt("n1", CorruptReplica{}) // a corrupt primary cannot send a copy either
-			w.sendHeartbeats()
-			w.mustStayIdle(time.Second)
 		})
 	}
 }

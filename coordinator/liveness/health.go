@@ -1,7 +1,9 @@
 package liveness
 
 import (
+	"cmp"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/state"
@@ -41,8 +43,9 @@ type Health struct {
 	ReportedSlowBy []partition.NodeID
 	// Learners is the progress of the node's learners. Callers must not change it.
 	Learners []Learner
-	// CorruptReplicas is that of the node's Report. Callers must not change it.
-	CorruptReplicas []CorruptReplica
+	// CorruptReplicas and UnverifiedReplicas are those of the node's Report. Callers must not change them.
+	CorruptReplicas    []CorruptReplica
+	UnverifiedReplicas []partition.ID
 
 	// isStalled says that the node is suspected only because of an fsync that may end soon.
 	isStalled bool
@@ -51,10 +54,25 @@ type Health struct {
 	failedFor time.Duration
 }
 
-// IsCorrupt reports whether the node has reported its replica of a partition as corrupt.
-func (h Health) IsCorrupt(id partition.ID) bool {
-	_, found := findCorrupt(h.CorruptReplicas, id)
+// Mark returns the mark that the node has reported for its replica of a partition.
+func (h Health) Mark(id partition.ID) partition.Mark { return h.corruptReplica(id).Mark }
+
+// IsCorrupt reports whether the node has reported a mark for its replica of a partition.
+func (h Health) IsCorrupt(id partition.ID) bool { return h.Mark(id) != partition.Unmarked }
+
+// IsUnverified reports whether the node's log of a partition may have lost its end (rule T4).
+func (h Health) IsUnverified(id partition.ID) bool {
+	_, found := slices.BinarySearch(h.UnverifiedReplicas, id)
 	return found
+}
+
+// corruptReplica returns the report about a replica, or zero.
+func (h Health) corruptReplica(id partition.ID) CorruptReplica {
+	i, found := slices.BinarySearchFunc(h.CorruptReplicas, id, func(c CorruptReplica, id partition.ID) int { return cmp.Compare(c.Partition, id) })
+	if !found {
+		return CorruptReplica{}
+	}
+	return h.CorruptReplicas[i]
 }
 
 // Suspicion returns the condition of a suspected node, for its event. It returns nil in any other state.
@@ -105,6 +123,7 @@ func (d *Detector) addReports(m *partition.Map, health map[partition.NodeID]Heal
 			h := health[m.Nodes[i].ID]
 			h.DiskFull, h.FreeBytes, h.Learners = b.report.Load.DiskFull, b.report.Load.FreeBytes, b.report.Learners
 			h.StoredBytes, h.HeadroomBytes, h.CorruptReplicas = b.report.Load.StoredBytes, b.report.Load.HeadroomBytes, b.report.CorruptReplicas
+			h.UnverifiedReplicas = b.report.UnverifiedReplicas
 			health[m.Nodes[i].ID] = h
 		}
 	}

@@ -189,8 +189,8 @@ func formatCommands(commands []state.Command) string {
 			out = append(out, fmt.Sprintf("fail %s: %s", c.Node, formatChanges(c.Changes)))
 		case state.ChangePartitions:
 			out = append(out, "change: "+formatChanges(c.Changes))
-		case state.RevokeEligibility:
-			out = append(out, fmt.Sprintf("revoke: %d %s", c.Partition, c.Node))
+		case state.LoseReplicas:
+			out = append(out, fmt.Sprintf("lose %s, primary %q", c.Losses[0].Node, c.Losses[0].Primary))
 		default:
 			out = append(out, fmt.Sprintf("%T", c))
 		}

@@ -1,8 +1,6 @@
 package liveness
 
 import (
-	"cmp"
-	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/state"
@@ -29,9 +27,12 @@ type Report struct {
 	Leaving bool `json:"leaving,omitempty"`
 	// Learners is the progress of the node's learners.
 	Learners []Learner `json:"learners,omitempty"`
-	// CorruptReplicas lists the node's corrupt replicas until they are rebuilt, sorted by
+	// CorruptReplicas lists the node's marked replicas until it has discarded them, sorted by
 	// partition.
 	CorruptReplicas []CorruptReplica `json:"corrupt_replicas,omitempty"`
+	// UnverifiedReplicas lists the partitions whose logs may have lost their end before the node started, and have
+	// not been compared with another log since (rule T4). The list is sorted.
+	UnverifiedReplicas []partition.ID `json:"unverified_replicas,omitempty"`
 	// UnreachableNodes lists the nodes of the map to which the node has had no connection for
 	// some seconds.
 	UnreachableNodes []partition.NodeID `json:"unreachable_nodes,omitempty"`
@@ -91,9 +92,10 @@ type Learner struct {
 // CorruptReplica is a replica whose data failed a check.
 type CorruptReplica struct {
 	Partition partition.ID `json:"partition"`
-	// Unusable says that the replica serves nothing. Otherwise it may serve its intact data until
-	// another replica takes over. An unusable learner does not stay eligible.
-	Unusable bool `json:"unusable"`
+	// Epoch is the one that the replica has adopted. The coordinators remove the replica only from that epoch.
+	// It is zero once they have.
+	Epoch partition.Epoch `json:"epoch"`
+	Mark  partition.Mark  `json:"mark"`
 }
 
 // Load is a node's work and disk space.
@@ -113,20 +115,4 @@ func (r *Report) CorruptPartitions() []partition.ID {
 		out = append(out, one.Partition)
 	}
 	return out
-}
-
-// replicaCorruption returns whether a node has reported its replica of a partition as corrupt,
-// and as unusable.
-func (d *Detector) replicaCorruption(m *partition.Map, id partition.ID, node partition.NodeID) (corrupt, unusable bool) {
-	n, known := m.Node(node)
-	if !known {
-		return false, false
-	}
-	report, _ := d.Report(IncarnationOf(n))
-	i, found := findCorrupt(report.CorruptReplicas, id)
-	return found, found && report.CorruptReplicas[i].Unusable
-}
-
-func findCorrupt(sorted []CorruptReplica, id partition.ID) (i int, found bool) {
-	return slices.BinarySearchFunc(sorted, id, func(c CorruptReplica, id partition.ID) int { return cmp.Compare(c.Partition, id) })
 }

@@ -48,7 +48,7 @@ func sampleMessages() []Message {
 			MapVersion: 4, MapHistory: 5, MapPending: time.Hour, OldestFsync: time.Second, OldestUnsynced: time.Minute, Leaving: true,
 			NotServing:       []liveness.NotServing{{Partition: 1, Epoch: 2, For: time.Minute}},
 			Learners:         []liveness.Learner{{Partition: 3, Epoch: 4, DurableSequence: 5, CommittedSequence: 6, CopiedBytes: 7, TotalBytes: 8}},
-			CorruptReplicas:  []liveness.CorruptReplica{{Partition: 7, Unusable: true}, {Partition: 300}},
+			CorruptReplicas:  []liveness.CorruptReplica{{Partition: 7, Mark: partition.Diverged}, {Partition: 300}},
 			UnreachableNodes: []partition.NodeID{"n2", "n3"}, SlowNodes: []partition.NodeID{"n4"},
 			Load: liveness.Load{Operations: 1, StoredBytes: 2, FreeBytes: 3, DiskFull: true},
 		}},

@@ -203,7 +203,7 @@ func TestCorruptReplicaGetsNoPrimaryRole(t *testing.T) {
 				w.wantMoves(t, when, want)
 			}
 			wantMovesWith("with an intact replica", nil, 1)
-			wantMovesWith("with a corrupt replica", []liveness.CorruptReplica{{Partition: 0}}, 0)
+			wantMovesWith("with a corrupt replica", []liveness.CorruptReplica{{Mark: partition.Damaged}}, 0)
 			if planned := partition.Plan(w.m.Map(), w.r.Outlook(w.now, w.m.Map(), w.health).Options); len(planned) > 0 {
 				t.Errorf("with a corrupt replica: got the plan %v, want no moves", planned)
 			}

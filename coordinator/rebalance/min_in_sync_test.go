@@ -128,7 +128,7 @@ func TestDrainedNodeKeepsOnlyIntactReplica(t *testing.T) {
 func (w *testCluster) corruptAllBut(intact partition.NodeID) {
 	for id := range w.health {
 		if id != intact {
-			w.health[id] = liveness.Health{State: liveness.Live, CorruptReplicas: []liveness.CorruptReplica{{Partition: 0}}}
+			w.health[id] = liveness.Health{State: liveness.Live, CorruptReplicas: []liveness.CorruptReplica{{Mark: partition.Damaged}}}
 		}
 	}
 }
@@ -136,7 +136,7 @@ func (w *testCluster) corruptAllBut(intact partition.NodeID) {
 // Of the in-sync replicas n1, n2 and n3, only n1 is intact. n4 is a learner.
 func TestRemovesNeededReplica(t *testing.T) {
 	t.Parallel()
-	corrupt := liveness.Health{CorruptReplicas: []liveness.CorruptReplica{{Partition: 0}}}
+	corrupt := liveness.Health{CorruptReplicas: []liveness.CorruptReplica{{Mark: partition.Damaged}}}
 	health := NodeHealth{"n2": corrupt, "n3": corrupt}
 	c := &partition.Configuration{MinInSync: 2, Replicas: []partition.Replica{{Node: "n1"}, {Node: "n2"}, {Node: "n3"}}, Learners: []partition.Replica{{Node: "n4"}}}
 	for _, test := range []struct {

@@ -27,15 +27,24 @@ func (t *txn) failNode(c FailNode) Result {
 	return Result{Partitions: t.changePartitions(c.Changes)}
 }
 
-// changePartition is a compare-and-set of the partition's epoch.
-func (t *txn) changePartition(c *partition.Change) error {
-	cur, ok := t.partition(c.Partition)
-	before, _ := t.old.Partition(c.Partition)
+// unchangedPartition returns a partition's configuration, if the partition is still in the epoch of a proposal.
+func (t *txn) unchangedPartition(id partition.ID, epoch partition.Epoch) (*partition.Configuration, error) {
+	cur, ok := t.partition(id)
+	before, _ := t.old.Partition(id)
 	switch {
 	case !ok:
-		return fmt.Errorf("change %v: %w", c.Partition, ErrNotPlaced)
-	case c.Epoch != cur.Epoch, cur.Epoch != before.Epoch: // in the second case, this command has changed the partition already
-		return &StaleError{ProposedEpoch: c.Epoch, Current: cur.Clone()}
+		return nil, fmt.Errorf("change %v: %w", id, ErrNotPlaced)
+	case epoch != cur.Epoch, cur.Epoch != before.Epoch: // in the second case, this command has changed the partition already
+		return nil, &StaleError{ProposedEpoch: epoch, Current: cur.Clone()}
+	}
+	return cur, nil
+}
+
+// changePartition is a compare-and-set of the partition's epoch.
+func (t *txn) changePartition(c *partition.Change) error {
+	cur, err := t.unchangedPartition(c.Partition, c.Epoch)
+	if err != nil {
+		return err
 	}
 	if err := t.checkChange(c, cur); err != nil {
 		return fmt.Errorf("change %v in epoch %d: %w", c.Partition, c.Epoch, err)
@@ -51,6 +60,9 @@ func (t *txn) changePartition(c *partition.Change) error {
 
 // checkChange checks everything except the epoch.
 func (t *txn) checkChange(c *partition.Change, cur *partition.Configuration) error {
+	if promotesEligible(c, cur) {
+		return nil
+	}
 	if c.Proposer != "" && !cur.Contains(c.Proposer) {
 		return fmt.Errorf("%w: node %q has no replica of the partition", ErrProposerNotAllowed, c.Proposer)
 	}
@@ -69,6 +81,13 @@ func (t *txn) checkChange(c *partition.Change, cur *partition.Configuration) err
 		return fmt.Errorf("%w: %q must be in sync before and after the change", ErrNotInSync, c.Primary)
 	}
 	return nil
+}
+
+// promotesEligible reports whether the coordinators make an eligible replica the primary of a partition that has
+// lost all in-sync replicas (rule C5).
+func promotesEligible(c *partition.Change, cur *partition.Configuration) bool {
+	r, eligible := partition.FindReplica(cur.Eligible, c.Primary)
+	return eligible && c.Proposer == "" && len(cur.Replicas) == 0 && slices.Equal(c.Replicas, []partition.Replica{r})
 }
 
 // checkReplica checks one replica of the proposed in-sync set. It is in sync already, or it is
@@ -106,16 +125,33 @@ func (t *txn) partitionInEpoch(operation string, id partition.ID, epoch partitio
 	return cur, nil
 }
 
-func (t *txn) revokeEligibility(c RevokeEligibility) error {
-	cur, err := t.partitionInEpoch("revoke eligibility in", c.Partition, c.Epoch)
+func (t *txn) loseMarked(losses []Loss) []PartitionResult {
+	results := make([]PartitionResult, len(losses))
+	for i, l := range losses {
+		results[i] = PartitionResult{Partition: l.Partition, Err: t.applyLoss(l)}
+	}
+	return results
+}
+
+// applyLoss removes one marked replica, unless no other replica is in sync or eligible.
+func (t *txn) applyLoss(l Loss) error {
+	cur, err := t.unchangedPartition(l.Partition, l.Epoch)
 	if err != nil {
 		return err
 	}
-	r, found := partition.FindReplica(cur.Eligible, c.Node)
+	r, found := partition.FindReplica(union(cur.Replicas, cur.Learners), l.Node)
 	if !found {
-		return fmt.Errorf("revoke eligibility in %v of node %q: %w", c.Partition, c.Node, ErrNotEligible)
+		return fmt.Errorf("lose %v on node %q: %w", l.Partition, l.Node, ErrNoReplica)
 	}
-	t.setPartition(loseReplica(cur, r.Node, r.Store))
+	next := loseReplica(cur, r.Node, r.Store)
+	if len(next.Complete()) == 0 {
+		return fmt.Errorf("lose %v on node %q: %w: no other replica is in sync or eligible", l.Partition, l.Node, ErrInvalid)
+	}
+	if l.Primary != "" && !next.InSync(l.Primary) {
+		return fmt.Errorf("lose %v on node %q: %w: %q cannot be primary", l.Partition, l.Node, ErrNotInSync, l.Primary)
+	}
+	next.Primary = l.Primary
+	t.setPartition(next)
 	return nil
 }
 

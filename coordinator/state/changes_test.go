@@ -179,18 +179,27 @@ func TestEligibleReplicas(t *testing.T) {
 	})
 }
 
-func TestRevokeEligibility(t *testing.T) {
+func TestLoseReplicas(t *testing.T) {
 	t.Parallel()
 	c := threeReplicas(t, 3)
-	c.mustRefuse(RevokeEligibility{Node: "n2", Epoch: 1}, ErrNotEligible)
+	lose := func(l Loss, want error) {
+		t.Helper()
+		if err := c.apply(LoseReplicas{Losses: []Loss{l}}).Partitions[0].Err; !errors.Is(err, want) {
+			t.Fatalf("%+v: got %v, want %v", l, err, want)
+		}
+	}
 	c.mustApply(c.changePartition("n1", 1))
-	c.mustRefuse(RevokeEligibility{Node: "n2", Epoch: 1}, ErrStale)
-	c.mustRefuse(RevokeEligibility{Partition: 3, Node: "n2", Epoch: 2}, ErrNotPlaced)
-	c.mustApply(RevokeEligibility{Node: "n2", Epoch: 2})
+	lose(Loss{Node: "n2", Epoch: 1}, ErrStale)
+	lose(Loss{Partition: 3, Node: "n2", Epoch: 2}, ErrNotPlaced)
+	lose(Loss{Node: "n9", Epoch: 2}, ErrNoReplica)
+	lose(Loss{Node: "n1", Epoch: 2, Primary: "n2"}, ErrNotInSync)
+	lose(Loss{Node: "n2", Epoch: 2, Primary: "n1"}, nil)
 	c.wantPartition("3 n1 [n1] [n2 n3] [n3] []")
-	c.mustRefuse(c.recoverPartition("n2"), ErrNotEligible)
-	c.mustApply(c.changePartition("n1", 1)) // the next change does not bring it back
-	c.wantPartition("4 n1 [n1] [n2 n3] [n3] []")
+	lose(Loss{Node: "n1", Epoch: 3}, nil)
+	lose(Loss{Node: "n3", Epoch: 4}, ErrInvalid) // the last copy
+	eligible := c.partition(0).Eligible
+	c.mustApply(ChangePartitions{Changes: []partition.Change{{Epoch: 4, Primary: "n3", Replicas: eligible}}})
+	c.wantPartition("5 n3 [n3] [n1 n2] [] []")
 }
 
 func TestRecoverPartition(t *testing.T) {

@@ -39,7 +39,7 @@ func sampleCommands() []Command {
 			Ended:    []ConditionEnd{{Kind: NodeDown, Subject: "n1", Ago: 1 << 30}},
 			Election: Election{Leader: "c1", Term: 1 << 40, Leaderless: 1 << 33, IsOutage: true},
 		},
-		RevokeEligibility{Partition: 65535, Node: "n1", Epoch: 1 << 40},
+		LoseReplicas{Losses: []Loss{{Partition: 65535, Node: "n1", Epoch: 1 << 40, Primary: "n2"}}},
 		RecoverPartition{Partition: 65535, Node: "n1", Epoch: 1 << 40},
 		UnsafeRecoverPartition{Partition: 1, Node: "n1", Lineage: 1<<32 - 1, Epoch: 3},
 		ConfirmReplicas{Nodes: replicas(1, 2)},

@@ -103,12 +103,18 @@ type FailNode struct {
 	Silence   time.Duration
 }
 
-// RevokeEligibility takes an unusable replica off the eligible list. The replica stays a learner, and a
-// snapshot may then replace it (rule C5). The leader proposes the command from partition.SecondLevel on.
-type RevokeEligibility struct {
+// LoseReplicas treats marked replicas as lost (rule C9). Each becomes a learner that is not eligible, whatever
+// min-in-sync is, and its node then discards the copy. Each loss is accepted or rejected on its own.
+type LoseReplicas struct {
+	Losses []Loss
+}
+
+// Loss is one replica of LoseReplicas.
+type Loss struct {
 	Partition partition.ID
+	Epoch     partition.Epoch // in any other epoch the loss is rejected: the replica may be repaired
 	Node      partition.NodeID
-	Epoch     partition.Epoch // in any other epoch the command is refused: the replica may be repaired
+	Primary   partition.NodeID // the primary after the loss: another in-sync replica, or ""
 }
 
 // RecoverPartition makes an eligible replica the primary, and the only replica in sync. No

@@ -48,7 +48,7 @@ var commands = pack.Kinds[Command]{
 	32: ChangeSettings{},
 	33: AdjustMinInSync{},
 	34: SetRestore{},
-	35: RevokeEligibility{},
+	35: LoseReplicas{},
 }
 
 func (CreateCluster) isCommand()          {}
@@ -57,7 +57,7 @@ func (SetMetadata) isCommand()            {}
 func (PlacePartitions) isCommand()        {}
 func (ChangePartitions) isCommand()       {}
 func (FailNode) isCommand()               {}
-func (RevokeEligibility) isCommand()      {}
+func (LoseReplicas) isCommand()           {}
 func (RecoverPartition) isCommand()       {}
 func (UnsafeRecoverPartition) isCommand() {}
 func (ConfirmReplicas) isCommand()        {}

@@ -159,8 +159,8 @@ func (t *txn) execute(c Command) Result {
 		return Result{Partitions: t.changePartitions(c.Changes)}
 	case FailNode:
 		return t.failNode(c)
-	case RevokeEligibility:
-		return Result{Err: t.revokeEligibility(c)}
+	case LoseReplicas:
+		return Result{Partitions: t.loseMarked(c.Losses)}
 	case RecoverPartition:
 		return Result{Err: t.recoverPartition(c)}
 	case UnsafeRecoverPartition:

@@ -80,11 +80,8 @@ func (n *narrator) mapChange(c Command, r Result) {
 		n.say(Event{Kind: "setting", Subject: "cluster", Text: describeSettings(n.old.Settings, n.next.Settings)})
 	case AdjustMinInSync:
 		n.adjustMinInSync()
-	case RevokeEligibility:
-		n.sayOf(c.Node, Event{
-			Kind: "replica", Level: levelWarning, Code: conditionEvents[ReplicaCorrupt].code, Partitions: []partition.ID{c.Partition},
-			Text: "A corrupt replica is no longer eligible, and will be copied again",
-		})
+	case LoseReplicas:
+		n.losses(c.Losses, r)
 	case RemoveNode:
 		if c.DiskLost {
 			n.removeNode(c.Node, Event{Level: levelWarning, Text: "Removed with its disk: its replicas are given up"})

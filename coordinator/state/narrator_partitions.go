@@ -31,6 +31,15 @@ func (n *narrator) changes(list []partition.Change, r Result, failure *FailNode)
 	}
 }
 
+// losses records the accepted losses of marked replicas.
+func (n *narrator) losses(list []Loss, r Result) {
+	for i, loss := range list {
+		if r.Partitions[i].Err == nil {
+			n.partition(loss.Partition, fmt.Sprintf("the copy is corrupt on %s", loss.Node), nil)
+		}
+	}
+}
+
 // allPartitions records the changes of a command that may have changed any partition.
 func (n *narrator) allPartitions(reason string) {
 	for i := range n.old.Partitions {

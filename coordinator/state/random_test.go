@@ -16,9 +16,9 @@ import (
 func drawCommand(t *rapid.T, m *partition.Map) Command {
 	switch rapid.IntRange(0, 28).Draw(t, "command") {
 	case 27:
-		r := RevokeEligibility{Partition: drawID(t), Node: drawNode(t)}
-		r.Epoch = drawEpoch(t, m, r.Partition)
-		return r
+		l := Loss{Partition: drawID(t), Node: drawNode(t), Primary: drawNode(t)}
+		l.Epoch = drawEpoch(t, m, l.Partition)
+		return LoseReplicas{Losses: []Loss{l}}
 	case 24:
 		return ChangeSettings{Change: partition.SettingsChange{ReplicationFactor: new(rapid.IntRange(0, 4).Draw(t, "factor"))}}
 	case 25:

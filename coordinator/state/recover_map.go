@@ -164,7 +164,7 @@ func (v *recoveryPlanner) unlistedReplicas(from, next *partition.Configuration, 
 	var out []partition.Replica
 	for _, r := range v.reports {
 		replica, ok := r.replica(from.ID)
-		if _, there := partition.FindReplica(listed, r.Node.ID); there || !ok || replica.IsCorrupt() || next.InSync(r.Node.ID) {
+		if _, there := partition.FindReplica(listed, r.Node.ID); there || !ok || replica.IsLost() || next.InSync(r.Node.ID) {
 			continue
 		}
 		out = append(out, partition.Replica{Node: r.Node.ID, Store: r.Node.Store})
@@ -277,7 +277,7 @@ func (v *recoveryPlanner) addLostDisks(c *partition.Configuration, lost map[part
 		if !reported {
 			continue
 		}
-		if replica, ok := r.replica(c.ID); r.Node.Store != m.Store || ok && replica.IsCorrupt() {
+		if replica, ok := r.replica(c.ID); r.Node.Store != m.Store || ok && replica.IsLost() {
 			lost[m.Node] = true
 		}
 	}

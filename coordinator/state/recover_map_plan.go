@@ -282,7 +282,7 @@ func (v *recoveryPlanner) hasCountedReplica(from *partition.Configuration, m par
 		return false
 	}
 	replica, ok := r.replica(from.ID)
-	if !ok || replica.IsCorrupt() {
+	if !ok || replica.IsLost() {
 		return false
 	}
 	if replica.Lineage != from.Lineage { // an unsafe recovery may have chosen the replica, whose node has not learned of that yet

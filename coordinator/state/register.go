@@ -193,7 +193,7 @@ func (b *nodeUpdate) restartReplica(cur *partition.Configuration) partition.Conf
 		return next
 	}
 	replica, reported := b.replicas[cur.ID]
-	usable := reported && !replica.IsCorrupt() && b.bookkeeping.continuesLineage(cur, partition.Replica{Node: b.node.ID, Store: b.node.Store}, &replica)
+	usable := reported && !replica.IsLost() && b.bookkeeping.continuesLineage(cur, partition.Replica{Node: b.node.ID, Store: b.node.Store}, &replica)
 	counted := isCounted(cur, b.node.ID)
 	switch {
 	case counted && usable:
@@ -253,7 +253,7 @@ func (b *nodeUpdate) choosePrimary(c partition.Configuration) partition.Configur
 
 // returnedStore returns the partition's next configuration if the node registers with a store
 // that counted as lost and had the last in-sync replica. Nothing was committed since, so that
-// replica is eligible, and an operator can promote it with RecoverPartition. After RecoverMap,
+// replica is eligible, unless it is diverged, and the leader promotes it. After RecoverMap,
 // several replicas may be unavailable, and none is known to be the last one. The replica then
 // only becomes a learner, for UnsafeRecoverPartition.
 func (b *nodeUpdate) returnedStore(cur *partition.Configuration) (partition.Configuration, bool) {
@@ -262,13 +262,13 @@ func (b *nodeUpdate) returnedStore(cur *partition.Configuration) (partition.Conf
 	_, eligible := partition.FindReplica(cur.Eligible, b.node.ID)
 	replica, reported := b.replicas[cur.ID]
 	if !unavailable || last != self[0] || eligible || len(cur.Replicas) > 0 ||
-		!reported || replica.IsCorrupt() || replica.Lineage != cur.Lineage || replica.Epoch == 0 {
+		!reported || replica.IsLost() || replica.Lineage != cur.Lineage || replica.Epoch == 0 {
 		return partition.Configuration{}, false
 	}
 	next := *cur
 	next.Epoch++
 	next.Learners = union(exclude(cur.Learners, self), self)
-	if len(cur.Unavailable) == 1 && (replica.Configuration == nil || replica.Configuration.InSync(b.node.ID)) {
+	if len(cur.Unavailable) == 1 && replica.Mark != partition.Diverged && (replica.Configuration == nil || replica.Configuration.InSync(b.node.ID)) {
 		next.Eligible = union(cur.Eligible, self)
 	}
 	return next, true

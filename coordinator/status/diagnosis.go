@@ -50,7 +50,7 @@ func diagnose(f *facts) *Status {
 
 	// Causes come before their effects: the first fault that explains an absent node or a weak partition tells of it.
 	for _, check := range []func(){
-		d.checkFrozenMap, d.checkWaitingStarts, d.checkRefusals, d.checkCertificates, d.checkSlowNodes, d.checkAbsentNodes,
+		d.checkFrozenMap, d.checkUnverifiedReplicas, d.checkWaitingStarts, d.checkRefusals, d.checkCertificates, d.checkSlowNodes, d.checkAbsentNodes,
 		d.checkLeader, d.checkOwnMap, d.checkCoordinators, d.checkReports, d.checkPlacement, d.checkPeerAddresses, d.checkDisks, d.checkCorruptReplicas,
 		d.checkConnections, d.checkOtherPartitions, d.checkMoves, d.checkHotKeys, d.checkBackups, d.checkHTTPAddresses, d.checkSettings, d.checkUpgrade,
 	} {
@@ -142,6 +142,7 @@ func (d *diagnosis) describeNodes() {
 		if n := d.byID[known.ID]; n != nil {
 			n.CorruptReplicas, n.DiskFree, n.DiskFull = known.CorruptReplicas, known.DiskFree, known.DiskFull
 			n.UnreachableFrom, n.ReportedSlowBy = known.UnreachableFrom, known.ReportedSlowBy
+			n.DivergedReplicas, n.UnverifiedReplicas = known.DivergedReplicas, known.UnverifiedReplicas
 			if known.State != live || len(known.UnreachableFrom) > 0 {
 				n.State = known.State
 			}

@@ -233,9 +233,9 @@ func (d *diagnosis) checkCorruptReplicas() {
 		f.Detail = d.eachNode(f.Nodes, func(n *Node) string {
 			return fmt.Sprintf("%s has %s: %s.", n.ID, plural(len(n.CorruptReplicas), "corrupt replica", "corrupt replicas"), list(n.CorruptReplicas))
 		})
-		f.ToDo = fmt.Sprintf(cause+" If other nodes are down, start them. `holdfast partitions --partition %v` shows the other replicas.",
+		f.ToDo = fmt.Sprintf(cause+" If other nodes are down, start them. `holdfast partitions --partition %v` shows the other replicas. If all are corrupt, keep their directories for `holdfast salvage`.",
 			d.listWithHosts(f.Nodes), d.byID[f.Nodes[0]].CorruptReplicas[0])
-		f.Wait = "A corrupt replica is replaced as soon as enough other replicas are in sync."
+		f.Wait = "A corrupt replica is replaced as soon as an intact one with all writes is live. The last copy is kept."
 		d.addCause(f)
 	}
 	var past []*mapjson.Event

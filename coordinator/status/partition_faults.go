@@ -37,7 +37,7 @@ func (d *diagnosis) countPartitions() {
 			}
 		}
 		// A primary needs leases from all in-sync replicas, and only a new map takes one out of the set.
-		p.canRead = p.Primary != "" && p.inSync > 0 && (d.canChangeMap() || p.inSync == len(p.Replicas))
+		p.canRead = p.Primary != "" && p.inSync > 0 && (d.canChangeMap() || p.inSync == len(p.Replicas)) && !d.isBlocked(p.Configuration)
 		p.canWrite = p.canRead && p.inSync >= p.MinInSync
 		served.ReplicasInSync += min(p.inSync, m.Settings.ReplicationFactor)
 		if p.canRead {
@@ -50,6 +50,46 @@ func (d *diagnosis) countPartitions() {
 			d.weak = append(d.weak, p)
 		}
 	}
+}
+
+// isBlocked reports whether a partition's primary is diverged, or its only running replica is unverified.
+func (d *diagnosis) isBlocked(c *partition.Configuration) bool {
+	return slices.ContainsFunc(c.Replicas, func(r partition.Replica) bool {
+		n := d.byID[r.Node]
+		if n == nil {
+			return false
+		}
+		_, isUnverified := slices.BinarySearch(n.UnverifiedReplicas, c.ID)
+		return isUnverified || (n.ID == c.Primary && slices.Contains(n.DivergedReplicas, c.ID))
+	})
+}
+
+// checkUnverifiedReplicas finds restarted nodes that wait for another log to compare theirs with.
+func (d *diagnosis) checkUnverifiedReplicas() {
+	nodes := d.nodesWhere(func(n *Node) bool { return len(n.UnverifiedReplicas) > 0 })
+	if len(nodes) == 0 {
+		return
+	}
+	var waiting []partition.ID
+	var awaited []partition.NodeID
+	for _, node := range nodes {
+		for _, id := range d.byID[node].UnverifiedReplicas {
+			if c, placed := d.local.Map.Partition(id); placed {
+				waiting = append(waiting, id)
+				awaited = append(awaited, partition.NodeIDs(c.Complete())...)
+			}
+		}
+	}
+	slices.Sort(awaited)
+	awaited = slices.DeleteFunc(slices.Compact(awaited), func(id partition.NodeID) bool { return slices.Contains(nodes, id) })
+	d.add(Fault{
+		Code: "unverified-replica", Level: Critical, Nodes: nodes, Runbook: "A restarted node waits for another replica",
+		Title:  fmt.Sprintf(choose(len(nodes), "Node %s has restarted, and waits", "Nodes %s have restarted, and wait"), list(nodes)) + " for another replica.",
+		Detail: sentences("A node cannot tell whether its log has lost the last writes.", partitionsHave(waiting, "no other log to compare it with")),
+		ToDo:   fmt.Sprintf("Start %s. One more replica of each partition is enough. If they are gone for good, accept the risk: `holdfast unsafe-recover --all-lost`, which asks first.", list(awaited)),
+		Wait:   "These partitions serve nothing.",
+		Risk:   "If the end of the log is damaged, `unsafe-recover` loses the last acknowledged writes.",
+	})
 }
 
 // canChangeMap reports whether other nodes can take over from one that fails.
@@ -73,7 +113,7 @@ func (d *diagnosis) takeWeak(nodes []partition.NodeID) (taken []weakPartition) {
 	isSilent := func(r partition.Replica) bool { return isCause[r.Node] && isDown(d.byID[r.Node].State) }
 	d.weak = slices.DeleteFunc(d.weak, func(p weakPartition) bool {
 		lacks := slices.ContainsFunc(p.Replicas, isSilent) || slices.ContainsFunc(p.Learners, isOut) ||
-			slices.ContainsFunc(p.Eligible, isOut) || slices.ContainsFunc(p.Unavailable, isOut)
+			slices.ContainsFunc(p.Eligible, isOut) || slices.ContainsFunc(p.Unavailable, isOut) || (isCause[p.Primary] && !p.canRead)
 		if lacks {
 			taken = append(taken, p)
 		}
@@ -170,15 +210,23 @@ func (d *diagnosis) checkOtherPartitions() {
 	}
 	active := d.nodesWhere(func(n *Node) bool { return n.Membership == partition.Active })
 	switch factor := d.local.Map.Settings.ReplicationFactor; {
-	case slices.ContainsFunc(d.weak, func(p weakPartition) bool { return p.Primary == "" }):
+	case slices.ContainsFunc(d.weak, d.hasNoSuccessor):
 		f.Code, f.Title, f.Runbook = "no-primary", "No replica can become primary.", "A partition has no primary"
-		f.ToDo = "Start the nodes that had the partitions without a primary. If their data is lost: `holdfast unsafe-recover --all-lost`, which asks first."
-		f.Wait = "Only a replica that was in sync becomes primary without an operator."
+		f.ToDo = "Start the nodes that had the partitions without a primary. If their files are damaged, save the rest with `holdfast salvage`. If their data is lost: `holdfast unsafe-recover --all-lost`, which asks first."
+		f.Wait = "Only a replica that has every acknowledged write becomes primary without an operator."
 	case len(active) < factor:
 		f.Title = fmt.Sprintf("The cluster has %s for %d replicas of each partition.", plural(len(active), "active node", "active nodes"), factor)
 		f.ToDo, f.Wait = "Add a node, or end a drain with `holdfast undrain NODE`.", "Nothing changes."
 	}
 	d.add(d.withEffects(f, d.weak))
+}
+
+// hasNoSuccessor reports whether a partition has no primary, and no replica that the coordinators will promote.
+func (d *diagnosis) hasNoSuccessor(p weakPartition) bool {
+	return p.Primary == "" && !slices.ContainsFunc(p.Eligible, func(r partition.Replica) bool {
+		n := d.byID[r.Node]
+		return n != nil && !isDown(n.State) && !slices.Contains(n.DivergedReplicas, p.ID)
+	})
 }
 
 // checkPlacement finds a cluster that waits for its first nodes.

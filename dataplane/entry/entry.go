@@ -251,6 +251,8 @@ type Record struct {
 	// partition's configuration in that epoch.
 	Adopted       partition.Epoch
 	Configuration *partition.Configuration
+	// Mark is the copy's mark from this record on. It is ignored if Entry is set.
+	Mark partition.Mark
 }
 
 // KeyString returns the entry's key as a string, without a copy. That is safe because entries never change.

@@ -222,7 +222,7 @@ func (e *Executor) scheduleTick(t replica.Time, ticked bool) {
 		return
 	}
 	if e.ticks++; e.ticks%ticksPerStatus == 0 || next > soonest {
-		e.publishStatus()
+		e.PublishStatus()
 	}
 }
 

@@ -162,9 +162,14 @@ func (e *Executor) Trim(id partition.ID, sequence uint64) {
 	e.tell(id, func(shard *replica.Shard, _ replica.Time) { shard.Trim(id, sequence) })
 }
 
-// MarkDamaged reports that storage cannot read a part of the partition's file.
+// MarkDamaged reports that storage cannot read a part of the partition's file. A late report about a copy that
+// has been replaced is ignored.
 func (e *Executor) MarkDamaged(id partition.ID, reason string) {
-	e.tell(id, func(shard *replica.Shard, t replica.Time) { shard.MarkDamaged(t, id, reason) })
+	e.tell(id, func(shard *replica.Shard, t replica.Time) {
+		if at := e.Published.load(id); at != nil && at.state.IsCorrupt() {
+			shard.MarkDamaged(t, id, reason)
+		}
+	})
 }
 
 // tell calls f with a partition's shard, on the executor's goroutine.

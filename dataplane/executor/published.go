@@ -27,12 +27,16 @@ type publishedReplica struct {
 	view  *replica.View // nil: only stale reads are allowed
 }
 
-// load returns a partition's replica; nil if there is none, or no such partition.
+// load returns a partition's replica; nil if there is none, or no such partition. A diverged replica counts as none.
 func (p Published) load(id partition.ID) *publishedReplica {
 	if int(id) >= len(p) {
 		return nil
 	}
-	return p[id].Load()
+	at := p[id].Load()
+	if at != nil && at.view != nil && at.view.Diverged {
+		return nil
+	}
+	return at
 }
 
 // Install publishes the state of a new replica. Its view follows with the next Publish.

@@ -117,7 +117,7 @@ func (s Set) Replicas(frozenUpTo uint64) (all []partition.StoredReplica) {
 			e.Freeze(frozenUpTo)
 			for _, shard := range e.shards {
 				shard.Copies(func(c replica.Copy) {
-					all = append(all, partition.StoredReplica{Partition: c.Partition, Epoch: c.Adopted, Lineage: c.Lineage, Configuration: c.Configuration})
+					all = append(all, c.Stored())
 				})
 			}
 			return true
@@ -195,6 +195,7 @@ type Status struct {
 	PendingTakeovers []PendingTakeover
 	CatchingUp       []mapclient.Learner // the entries lack the progress of snapshots
 	Corrupt          []mapclient.CorruptReplica
+	Unverified       []partition.ID
 	SlowNodes        []partition.NodeID // these nodes delay writes; the list may have duplicates
 }
 
@@ -218,7 +219,8 @@ func (e *Executor) Answered() uint64 { return e.answered.Load() }
 // HeldBytes returns the memory of operations that are accepted and not answered.
 func (e *Executor) HeldBytes() int64 { return e.held.Load() }
 
-func (e *Executor) publishStatus() {
+// PublishStatus updates the status. It must be called before Run, or on the executor's goroutine.
+func (e *Executor) PublishStatus() {
 	var s Status
 	for _, shard := range e.shards {
 		resting := shard.AwakeStatuses(func(r replica.Status) { s.add(&r) })
@@ -247,8 +249,11 @@ func (s *Status) add(r *replica.Status) {
 	if r.NotServingSince != replica.NoTime {
 		s.PendingTakeovers = append(s.PendingTakeovers, PendingTakeover{Partition: r.Partition, Epoch: r.Epoch, Since: r.NotServingSince})
 	}
-	if r.CorruptReason != "" {
-		s.Corrupt = append(s.Corrupt, mapclient.CorruptReplica{Partition: r.Partition, Unusable: r.Invalid})
+	if r.Mark != partition.Unmarked {
+		s.Corrupt = append(s.Corrupt, mapclient.CorruptReplica{Partition: r.Partition, Epoch: r.MarkEpoch, Mark: r.Mark})
+	}
+	if r.Unverified {
+		s.Unverified = append(s.Unverified, r.Partition)
 	}
 	for i := range r.Learners {
 		s.LearnerBytes = max(s.LearnerBytes, r.Learners[i].RetainedBytes)

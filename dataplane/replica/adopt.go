@@ -2,7 +2,7 @@ package replica
 
 import (
 	"fmt"
-	"math"
+	"slices"
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/partition"
@@ -94,58 +94,18 @@ func (r *replica) adopt(c *partition.Configuration) {
 	if r.conf != nil && c.Epoch <= r.conf.Epoch || c.Epoch < r.adopted || r.shard.frozenUpTo != NotFrozen {
 		return // if the map is behind the disk, the partition waits for an operator
 	}
-	r.switchTo(c)
-}
-
-// followMap adopts the map's configuration. If this replica has another configuration of the same
-// epoch, that configuration came from a copy of the cluster. The replica's entries may come from there
-// too (C9). The replica keeps its role until the map has a higher epoch, or no longer relies on the
-// replica.
-func (r *replica) followMap(c *partition.Configuration) {
-	if r.conf == nil || r.state == nil || c.Epoch != r.conf.Epoch || c.Equal(r.conf) {
-		r.adopt(c)
-		return
-	}
-	r.foreign = true
-	r.noteCorrupt(r.applied, fmt.Sprintf("it has followed another configuration of epoch %d than the map's: "+
-		"a copy of this cluster has the same addresses, or the coordinators were restored without mark-restored", c.Epoch))
-	if r.isDispensableIn(c) {
-		r.switchTo(c)
-	}
-}
-
-// isDispensableIn reports whether the configuration has this replica as a learner that is not eligible (C5).
-func (r *replica) isDispensableIn(c *partition.Configuration) bool {
-	_, eligible := partition.FindReplica(c.Eligible, r.self())
-	return c.IsLearner(r.self()) && !eligible
-}
-
-// disownForeign gives a foreign, dispensable copy another lineage than the map's, and reports whether
-// the lineage changed. So the copy stays invalid after a restart, until a snapshot arrives.
-func (r *replica) disownForeign() bool {
-	if !r.foreign || !r.isDispensableIn(r.conf) {
-		return false
-	}
-	r.lineage, r.invalid = r.conf.Lineage%math.MaxUint32+1, true // no lineage is zero
-	r.foreign = r.installingSnapshot                             // a snapshot that is being installed may be foreign too
-	return true
-}
-
-// switchTo takes the role that a configuration gives this replica.
-func (r *replica) switchTo(c *partition.Configuration) {
 	r.wake()
 	old := r.conf
 	c = c.Clone() // a pointer into the map would keep the whole map in memory
 	c.Primary = r.shard.shared(c.Primary)
 	r.conf = c
-	mayRelease := !r.foreign // a takeover in another cluster has ended no lease of this one (L4)
 	r.refuseUnlogged()
 	r.follower = follower{}
 	r.change, r.attempts = nil, nil // the higher epoch has decided the change and the attempts (C1, Q4)
 	if c.InSync(r.self()) || c.IsLearner(r.self()) {
 		r.openState()
 		r.adoptLineage()
-		if r.disownForeign() || c.Epoch > r.adopted {
+		if c.Epoch > r.adopted {
 			r.adopted, r.adoptedConf = c.Epoch, r.conf
 			r.persistAdoption()
 		}
@@ -153,11 +113,24 @@ func (r *replica) switchTo(c *partition.Configuration) {
 	if c.Primary == r.self() && c.InSync(r.self()) {
 		r.adoptAsPrimary(old)
 	} else {
-		r.adoptAsFollower(old, mayRelease)
+		r.adoptAsFollower(old)
 	}
 	r.publish()
 	r.retryQueue()
 	r.queueSend()
+}
+
+// followMap adopts the map's configuration. If this replica has another configuration of the same
+// epoch, that configuration came from a copy of the cluster. The replica's entries may come from there
+// too (C9).
+func (r *replica) followMap(c *partition.Configuration) {
+	if r.conf == nil || r.state == nil || c.Epoch != r.conf.Epoch || c.Equal(r.conf) {
+		r.adopt(c)
+		return
+	}
+	r.release = release{} // a takeover in another cluster has ended no lease of this one (L4)
+	r.markCorrupt(partition.Diverged, fmt.Sprintf("it has followed another configuration of epoch %d than the map's: "+
+		"a copy of this cluster has the same addresses, or the coordinators were restored without mark-restored", c.Epoch))
 }
 
 // adoptAsPrimary starts a takeover, or continues as primary.
@@ -180,7 +153,7 @@ func (r *replica) adoptAsPrimary(old *partition.Configuration) {
 
 // adoptAsFollower takes the role that the configuration gives this node. A former primary releases its
 // successor from the successor's promises.
-func (r *replica) adoptAsFollower(old *partition.Configuration, mayRelease bool) {
+func (r *replica) adoptAsFollower(old *partition.Configuration) {
 	wasPrimary := r.isPrimary()
 	if wasPrimary || r.role == Waiting {
 		r.stepDown()
@@ -190,11 +163,10 @@ func (r *replica) adoptAsFollower(old *partition.Configuration, mayRelease bool)
 		r.role = Secondary
 	case r.conf.IsLearner(r.self()):
 		r.role = Learner
-		r.invalidateCorruptLearner()
 	default:
 		r.role = Idle
 	}
-	if wasPrimary && mayRelease {
+	if wasPrimary {
 		r.release.lastEpoch = old.Epoch
 	}
 	if wasPrimary || r.release.pending {
@@ -202,32 +174,31 @@ func (r *replica) adoptAsFollower(old *partition.Configuration, mayRelease bool)
 	}
 }
 
-// persistAdoption writes the adopted epoch and its configuration to the log. The coordinators can
+// persistAdoption writes the adopted epoch, its configuration and the mark to the log. The coordinators can
 // recover a lost map from these records.
 func (r *replica) persistAdoption() {
 	r.shard.writeRecords(r, entry.Position{}, r.adopted,
-		entry.Record{Partition: r.id, Lineage: r.lineage, Adopted: r.adopted, Configuration: r.adoptedConf})
+		entry.Record{Partition: r.id, Lineage: r.lineage, Adopted: r.adopted, Configuration: r.adoptedConf, Mark: r.mark})
 }
 
 func (r *replica) openState() {
 	if r.state == nil {
 		r.lineage = r.conf.Lineage
 		r.state = r.shard.cfg.Driver.Open(r.id, r.lineage)
+		r.unverified = r.conf.Epoch > 1 // the log may have lost all records of an earlier copy
 	}
 }
 
 // adoptLineage handles a new lineage, which an operator or an unsafe recovery gives. In-sync and eligible
-// copies keep their data. Any other copy is invalid until a snapshot arrives. Such a copy keeps its old
-// lineage, also on disk, and so is still invalid after a restart.
+// copies keep their data. Any other copy keeps its old lineage, also on disk, and so is obsolete.
 func (r *replica) adoptLineage() {
 	switch {
 	case r.lineage == r.conf.Lineage:
-	case r.conf.InSync(r.self()) && len(r.conf.Replicas)+len(r.conf.Eligible) == 1: // no other copy is left
-		r.lineage, r.invalid, r.corruptReason = r.conf.Lineage, false, ""
+	case r.conf.InSync(r.self()) && len(r.conf.Replicas)+len(r.conf.Eligible) == 1: // the operator accepts this copy
+		r.lineage = r.conf.Lineage
+		r.mark = partition.Unmarked
 	case r.conf.InSync(r.self()), r.isEligible():
 		r.lineage = r.conf.Lineage
-	default:
-		r.invalid = true
 	}
 }
 
@@ -292,21 +263,24 @@ func (r *replica) fence() {
 // replica stay in memory. The obligations bind a later copy in the same incarnation.
 func (r *replica) tryDrop() {
 	c := r.conf
-	if r.role != Idle || r.state == nil || c == nil || r.installingSnapshot || r.release.pending || !r.shard.registered ||
+	if r.role != Idle || r.state == nil || c == nil || r.isWriting() || r.release.pending || !r.shard.registered ||
 		c.Contains(r.self()) || c.Epoch < r.adopted || len(c.Replicas) < r.shard.current.Settings.ReplicationFactor {
 		return
 	}
-	for i := range r.shard.unsynced {
-		if r.shard.unsynced[i].replica == r {
-			return // the copy's last records are still on the way to the disk
-		}
-	}
 	r.shard.cfg.Driver.Drop(r.id)
-	r.clearDirtyKeys(r.applied + 1)
-	r.log.reset(entry.Position{})
-	r.state, r.lineage, r.invalid, r.corruptReason, r.foreign = nil, 0, false, "", false
-	r.durable, r.committed, r.applied, r.flushed, r.accepted = 0, 0, 0, 0, 0
-	r.clock = loggedClock{}
-	r.follower = follower{}
+	r.forgetCopy()
 	r.publish()
+}
+
+// isWriting reports whether records or a snapshot of the copy are on the way to the disk.
+func (r *replica) isWriting() bool {
+	return r.installingSnapshot || slices.ContainsFunc(r.shard.unsynced, func(u unsynced) bool { return u.replica == r })
+}
+
+// forgetCopy forgets the log, the state and the mark. The adopted epoch stays.
+func (r *replica) forgetCopy() {
+	r.clearDirtyKeys(r.applied + 1)
+	r.localData = localData{adopted: r.adopted, adoptedConf: r.adoptedConf, adoptedDurable: r.adoptedDurable, dirtyKeys: r.dirtyKeys}
+	r.follower = follower{}
+	r.view = nil // readers need a new view for the next state
 }

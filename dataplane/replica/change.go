@@ -29,10 +29,9 @@ const addReplicaTimeout = time.Second
 // maybeProposeChange proposes the most urgent change of the configuration, if none is in flight:
 //
 //  1. remove replicas that do not respond (C3);
-//  2. add learners that have caught up (K2), or raise the epoch for a learner's snapshot (K1);
-//  3. hand over from a corrupt copy, or remove it (C9);
-//  4. hand over, or remove a replica, as the map's move says;
-//  5. avoid a slow node (C7, C8).
+//  2. add learners that have caught up (K2);
+//  3. hand over, or remove a replica, as the map's move says;
+//  4. avoid a slow node (C7, C8).
 func (r *replica) maybeProposeChange() {
 	if r.adoptedDurable < r.conf.Epoch {
 		return
@@ -57,15 +56,13 @@ func (r *replica) maybeProposeChange() {
 		return
 	}
 	switch {
-	case slices.ContainsFunc(r.progress, r.snapshotNeedsEpoch):
-		r.proposeChange(r.conf.Replicas, r.self(), "a learner starts again", false)
-	case r.avoidCorrupt(), r.role != Serving:
+	case r.role != Serving:
 	case len(r.attempts) >= maxRequestsInDoubt:
 		r.proposeChange(r.conf.Replicas, r.self(), "many writes are in doubt", false)
 	case r.move.successor != noNode:
 		r.handOver(r.move.successor, fmt.Sprintf("move: hand over to %s", r.move.successor))
 	case r.move.outgoing != noNode:
-		if !r.isCorrupt() { // the outgoing copy may be the only intact one (C9)
+		if !r.isMarked() { // the outgoing copy may be the only intact one (C9)
 			r.removeReplica(r.move.outgoing, fmt.Sprintf("move: remove %s", r.move.outgoing))
 		}
 	default:
@@ -78,7 +75,7 @@ func (r *replica) proposeRemoval(accused []partition.NodeID) {
 	kept := slices.DeleteFunc(slices.Clone(r.conf.Replicas), func(c partition.Replica) bool {
 		return slices.Contains(accused, c.Node)
 	})
-	r.proposeChange(kept, r.self(), r.removalReason(accused), false)
+	r.proposeChange(kept, r.self(), "the primary gets no response from "+joinNodes(accused), false)
 	r.change.accused = accused
 }
 
@@ -175,14 +172,6 @@ func (r *replica) ackTimeout(pr *progress) time.Duration {
 		return 3 * r.shard.cfg.Timings.SecondaryTimeout
 	}
 	return r.shard.cfg.Timings.SecondaryTimeout
-}
-
-func (r *replica) removalReason(accused []partition.NodeID) string {
-	reason := "the primary gets no response from " + joinNodes(accused)
-	if corrupt := slices.DeleteFunc(slices.Clone(accused), func(n partition.NodeID) bool { return !r.progressOf(n).corrupt }); len(corrupt) > 0 {
-		reason += "; the copy is corrupt on " + joinNodes(corrupt)
-	}
-	return reason
 }
 
 // removeReplica proposes to remove a replica that responds, once no grant is out. Then no commit
@@ -293,7 +282,7 @@ func (r *replica) targetsOfMove(m *partition.Map) (t moveTargets) {
 // handOver proposes another primary if these conditions hold:
 //
 //   - All read grants have ended, so the successor waits for no grant (L4).
-//   - The successor is intact, has everything committed, and has answered in this epoch. A successor
+//   - The successor is in sync, has everything committed, and has answered in this epoch. A successor
 //     that missed the epoch would not know the epoch's grants, and would block commits (L6).
 //   - The successor may take partitions over. A node that started recently may not (L5).
 func (r *replica) handOver(successor partition.NodeID, reason string) {
@@ -301,7 +290,7 @@ func (r *replica) handOver(successor partition.NodeID, reason string) {
 	if reply.from != r.shard.peers[successor] || reply.starting {
 		return
 	}
-	if pr == nil || !pr.isIntact() || !pr.knowsEpoch || pr.state != stateReplicate || pr.match < r.committed || r.shard.now < max(r.lastGrantEnd(), r.unknownGrantsUntil) {
+	if pr == nil || !pr.inSync || !pr.knowsEpoch || pr.state != stateReplicate || pr.match < r.committed || r.shard.now < max(r.lastGrantEnd(), r.unknownGrantsUntil) {
 		return
 	}
 	r.proposeChange(r.conf.Replicas, successor, reason, false)

@@ -144,7 +144,7 @@ func (r *replica) hashSequence() uint64 {
 // maybeReportHash reports the requested hash if exactly the entries up to its sequence are applied.
 func (r *replica) maybeReportHash() {
 	sequence := r.hashSequence()
-	if sequence == noSequence || r.applied != sequence || r.invalid {
+	if sequence == noSequence || r.applied != sequence {
 		return
 	}
 	hash := r.state.Hash()

@@ -56,7 +56,8 @@ type Config struct {
 // Driver is the part of a shard's driver that the shard calls during an input. All other work is in the
 // Output. The methods must not block, and must not call the shard.
 type Driver interface {
-	// Open returns the empty state of a new replica.
+	// Open returns the empty state of a new replica. If the partition has a copy, that copy goes to the quarantine.
+	// The replacement may reach the disk later, but before the records that follow it.
 	Open(id partition.ID, lineage uint32) State
 	// Drop deletes a replica's data, so that the next Open starts empty. The deletion may reach the disk
 	// later, but before the records that follow it.
@@ -136,4 +137,10 @@ type Copy struct {
 	LoggedAt      entry.LoggedTime         // the logged time of State
 	Log           []*entry.Entry           // the entries after Applied, without gaps, all of them synced
 	State         State
+	Mark          partition.Mark
+}
+
+// Stored returns the copy as a registration reports it.
+func (c *Copy) Stored() partition.StoredReplica {
+	return partition.StoredReplica{Partition: c.Partition, Epoch: c.Adopted, Lineage: c.Lineage, Configuration: c.Configuration, Mark: c.Mark}
 }

@@ -1,8 +1,6 @@
 package replica
 
 import (
-	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -11,7 +9,7 @@ import (
 )
 
 // A corrupt copy is not used any more. The driver gets a finding with the reason, and the status
-// shows it until another copy has replaced this one.
+// shows the mark until another copy has replaced this one.
 func TestCorruptReplicaIsReported(t *testing.T) {
 	t.Parallel()
 	for _, test := range []struct {
@@ -44,43 +42,17 @@ func TestCorruptReplicaIsReported(t *testing.T) {
 		t.Run(test.name, func(t *testing.T) {
 			t.Parallel()
 			c, n := test.happen(t)
+			c.settle()
 			if len(n.findings) != 1 || n.findings[0].Kind != CorruptReplica || n.findings[0].Reason == "" {
 				t.Fatalf("got findings %+v, want CorruptReplica with a reason", n.findings)
 			}
-			if s := c.status(n.self.Node); !s.Invalid || s.CorruptReason != n.findings[0].Reason {
-				t.Errorf("got status invalid %t, reason %q; want true, %q", s.Invalid, s.CorruptReason, n.findings[0].Reason)
+			if s := c.status(n.self.Node); s.Mark != partition.Diverged {
+				t.Errorf("got mark %v, want diverged", s.Mark)
 			}
 			if n.view.GrantUntil() != 0 || n.view.Serving {
 				t.Errorf("got view %+v, want one that allows no reads", n.view)
 			}
 		})
-	}
-}
-
-// The primary removes a secondary whose copy is corrupt, and gives that as the reason. A snapshot
-// then replaces the copy.
-func TestCorruptSecondaryIsRemovedAndRebuilt(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 3)
-	c.waitUntilServing("n1")
-	c.settle()
-	c.forge("n1", "n2", Message{Kind: MarkCorrupt, Last: entry.Position{Sequence: 1, Epoch: 1}})
-	c.do("n1", c.operation("put", Put, "k", "v"))
-	c.advance(1500 * time.Millisecond)
-	c.want("put", Done)
-	if !slices.ContainsFunc(c.proposed, func(p partition.Change) bool { return strings.Contains(p.Reason, "the copy is corrupt on n2") }) {
-		t.Errorf("got proposals %+v, want one whose reason names the corrupt copy", c.proposed)
-	}
-	n2, at := c.nodes["n2"], entry.Position{Sequence: 2, Epoch: 1}
-	meta := SnapshotMeta{Epoch: c.m.Partitions[0].Epoch, Lineage: 7, Applied: at}
-	if !n2.shard.StartSnapshotInstall(meta) {
-		t.Fatal("n2 refuses the snapshot")
-	}
-	state := newTestState()
-	state.applied = at
-	n2.shard.FinishSnapshotInstall(c.now, meta, state)
-	if s := c.status("n2"); s.Invalid || s.CorruptReason != "" {
-		t.Errorf("got invalid %t, reason %q after the snapshot; want a valid copy", s.Invalid, s.CorruptReason)
 	}
 }
 
@@ -105,37 +77,20 @@ func TestReplicaWithDifferentBaseIsCorrupt(t *testing.T) { // T2
 	}
 }
 
-// A damaged copy leaves the in-sync set without a write that waits for it, also if it is primary and the
-// coordinators are away at first (C9).
-func TestDamagedCopyIsReplaced(t *testing.T) {
+// A damaged copy keeps its role until the map removes it. Then it returns as an empty learner.
+func TestDamagedCopyIsReplaced(t *testing.T) { // C9
 	t.Parallel()
 	for _, id := range []partition.NodeID{"n1", "n2"} {
 		c := clusterWithGrants(t, 3)
-		c.dropChanges = true
+		damaged := c.nodes[id].state
 		c.nodes[id].shard.MarkDamaged(c.now, 0, "a bad sector")
 		c.advance(3 * time.Second)
 		c.put("without coordinators")
-		c.dropChanges = false
+		c.setPrimary("n3", "n3")
 		c.advance(3 * time.Second)
-		if conf := c.m.Partitions[0]; conf.InSync(id) || len(conf.Replicas) != 2 || !c.status(conf.Primary).Serving {
-			t.Fatalf("%s is damaged: got %+v, want the two others to serve", id, conf)
+		if s := c.status(id); s.Role != Secondary || s.Mark != partition.Unmarked || c.nodes[id].state == damaged {
+			t.Errorf("%s was damaged: got %+v, want a secondary with a new copy", id, s)
 		}
-		if len(c.snapshotRequests) == 0 || !c.nodes[id].shard.WantsSnapshot(SnapshotMeta{Lineage: 7, Epoch: c.m.Partitions[0].Epoch}) {
-			t.Errorf("%s is damaged: got snapshot requests %+v, want one that it accepts", id, c.snapshotRequests)
-		}
-	}
-}
-
-// A replica that has just started cannot take over, so the next one does.
-func TestDamagedPrimaryHandsOverToReadyReplica(t *testing.T) {
-	t.Parallel()
-	c := clusterWithGrants(t, 3)
-	c.advance(corruptReportTime)
-	c.nodes["n2"].shard.cfg.EarlierPromise = time.Minute
-	c.nodes["n1"].shard.MarkDamaged(c.now, 0, "a bad sector")
-	c.advance(3 * time.Second)
-	if conf := c.m.Partitions[0]; conf.Primary != "n3" {
-		t.Errorf("got %+v, want primary n3", conf)
 	}
 }
 
@@ -157,6 +112,7 @@ func TestReplicaOfForeignConfigurationIsReplaced(t *testing.T) { // C9
 			c := clusterWithGrants(t, 3)
 			c.acceptChanges = false
 			n3, foreign := c.nodes["n3"], c.m.Partitions[0].Clone()
+			old := n3.state
 			foreign.Epoch, foreign.Primary = foreign.Epoch+1, test.primary
 			if test.installs {
 				foreign.Replicas, foreign.Learners = foreign.Replicas[:2], foreign.Replicas[2:]
@@ -173,15 +129,14 @@ func TestReplicaOfForeignConfigurationIsReplaced(t *testing.T) { // C9
 			if test.installs {
 				n3.shard.FinishSnapshotInstall(c.now, snapshot, newTestState())
 			}
+			c.settle()
+			if f := n3.findings; len(f) != 1 || f[0].Kind != CorruptReplica {
+				t.Errorf("got findings %+v, want CorruptReplica", f)
+			}
+			c.setPrimary("n1", "n1", "n2") // the coordinators have got the mark
 			c.advance(3 * time.Second)
-			if f := n3.findings; len(f) != 1 || f[0].Kind != CorruptReplica || !c.status("n3").Invalid {
-				t.Errorf("got findings %+v, want CorruptReplica, and an invalid copy", f)
-			}
-			if last := n3.disk[len(n3.disk)-1]; last.Lineage == 7 || !last.Configuration.Equal(&c.m.Partitions[0]) {
-				t.Errorf("got %+v on disk, want the map's configuration and another lineage", last)
-			}
-			if len(c.snapshotRequests) == 0 || !n3.shard.WantsSnapshot(SnapshotMeta{Lineage: 7, Epoch: c.m.Partitions[0].Epoch}) {
-				t.Errorf("got snapshot requests %+v, want one that n3 accepts", c.snapshotRequests)
+			if s := c.status("n3"); n3.state == old || s.Mark != partition.Unmarked || s.Last != c.status("n1").Last {
+				t.Errorf("got %+v, want a new copy with the log of n1", s)
 			}
 			c.put("with n3 as learner")
 		})
@@ -202,6 +157,7 @@ func TestForeignPrimaryReleasesNoPromiseToOthers(t *testing.T) { // L4
 		t.Fatal("n3 has not taken over")
 	}
 	c.setPrimary("n2", "n1", "n2")
+	c.setPrimary("n2", "n1", "n2") // the coordinators have got the mark
 	c.advance(3 * time.Second)
 	for _, d := range c.held {
 		if m := d.env.Message; m.Kind == ReleasePromise && m.Last.Epoch != 0 {
@@ -210,21 +166,7 @@ func TestForeignPrimaryReleasesNoPromiseToOthers(t *testing.T) { // L4
 	}
 }
 
-// With two damaged copies of three, both stay, and the intact one is primary.
-func TestDamagedCopiesStayWithoutEnoughOthers(t *testing.T) {
-	t.Parallel()
-	c := clusterWithGrants(t, 3)
-	c.nodes["n1"].shard.MarkDamaged(c.now, 0, "a bad sector")
-	c.nodes["n2"].shard.MarkDamaged(c.now, 0, "a bad sector")
-	c.advance(10 * time.Second)
-	if conf := c.m.Partitions[0]; conf.Primary != "n3" || len(conf.Replicas) != 3 {
-		t.Fatalf("got %+v, want three replicas and primary n3", conf)
-	}
-	c.do("n3", c.operation("put", Put, "k", "v"))
-	c.want("put", Done)
-}
-
-// The replication factor has fallen to 1. The new primary finds its copy damaged before it may hand over again.
+// The replication factor has fallen to 1. The new primary finds its copy damaged.
 func TestDamagedPrimaryKeepsOutgoingReplica(t *testing.T) {
 	t.Parallel()
 	c := clusterWithGrants(t, 3)
@@ -234,61 +176,29 @@ func TestDamagedPrimaryKeepsOutgoingReplica(t *testing.T) {
 	c.nodes["n2"].shard.MarkDamaged(c.now, 0, "a bad sector")
 	c.nodes["n3"].shard.MarkDamaged(c.now, 0, "a bad sector")
 	c.move(partition.Move{From: "n1"})
-	c.advance(corruptReportTime / 2)
+	c.advance(3 * time.Second)
 	if conf := c.m.Partitions[0]; conf.Primary != "n2" || !conf.InSync("n1") {
 		t.Errorf("got %+v, want primary n2, and the only intact replica n1 in sync", conf)
 	}
 }
 
-// The partition needs a third replica to commit anything, and only an intact primary can seed it.
-func TestDamagedPrimaryHandsOverBelowMinInSync(t *testing.T) {
-	t.Parallel()
-	c := clusterWithGrants(t, 3)
-	c.setMinInSync(3)
-	c.kill("n1")
-	c.setPrimary("n2", "n2", "n3")
-	c.nodes["n2"].shard.MarkDamaged(c.now, 0, "a bad sector")
-	c.advance(10 * time.Second)
-	if conf := c.m.Partitions[0]; conf.Primary != "n3" || len(conf.Replicas) != 2 {
-		t.Errorf("got %+v, want two replicas and primary n3", conf)
-	}
-}
-
-// The coordinators are away when a hash differs, and the replica forgets that with a restart.
+// The coordinators are away when a hash differs, and the replica restarts.
 func TestCopyThatDiffersServesNothingAfterRestart(t *testing.T) {
 	t.Parallel()
 	c := clusterWithGrants(t, 3)
 	c.dropChanges = true
 	n3 := c.nodes["n3"]
 	n3.state.hash = 1
-	for !c.status("n3").Invalid {
+	for c.status("n3").Mark != partition.Diverged {
 		c.advance(25 * time.Millisecond)
 	}
-	c.dropChanges = false
 	c.restart("n3")
-	n3.state.hash = 1
 	for range 200 {
 		if c.advance(25 * time.Millisecond); c.mayRead("n3") {
 			t.Fatal("n3 has a grant")
 		}
 	}
-	if c.m.Partitions[0].InSync("n3") {
-		t.Error("n3 is in sync after 5 s")
-	}
-}
-
-// A learner is damaged while the primary adds it. A late snapshot must not replace what it has acknowledged.
-func TestLateSnapshotReplacesNoEntryOfDamagedLearner(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 4)
-	c.waitUntilServing("n1")
-	c.put("a")
-	c.acceptChanges = false
-	c.addLearner("n4")
-	c.advance(500 * time.Millisecond)
-	shard := c.nodes["n4"].shard
-	shard.MarkDamaged(c.now, 0, "a bad sector")
-	if shard.WantsSnapshot(SnapshotMeta{Lineage: 7, Epoch: c.m.Partitions[0].Epoch, Applied: entry.Position{Sequence: 1, Epoch: 1}}) {
-		t.Error("n4 wants a snapshot without the entry that it has acknowledged")
+	if !n3.view.Diverged {
+		t.Error("n3 allows stale reads")
 	}
 }

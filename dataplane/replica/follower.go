@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -14,25 +15,24 @@ func (r *replica) isFollowing(from Peer) bool {
 	return (r.role == Secondary || r.role == Learner) && !r.isSilent() && r.conf.Primary == from.Node
 }
 
-// isSilent reports whether this is a learner on a node that shuts down. If the learner answered, the
-// primary would add the learner to the in-sync set.
-func (r *replica) isSilent() bool { return r.role == Learner && r.shard.shuttingDown }
+// isSilent reports whether the primary must not count on this replica: its copy is diverged or obsolete (C9), or it
+// is a learner on a node that shuts down.
+func (r *replica) isSilent() bool {
+	return r.isDiverged() || r.isObsolete() || (r.role == Learner && r.shard.shuttingDown)
+}
 
 // onProbe reports the end of this log to the primary (T1, K1).
 func (r *replica) onProbe(from Peer) {
 	if !r.isFollowing(from) {
 		return
 	}
-	r.ackedSinceProbe, r.toldInvalid = false, r.invalid
-	r.send(from.Node, Message{
-		Kind: ProbeReply, Last: r.log.last(), First: r.log.base.Sequence + 1,
-		Committed: r.committed, Mismatch: r.invalid,
-	})
+	r.ackedSinceProbe = false
+	r.send(from.Node, Message{Kind: ProbeReply, Last: r.log.last(), First: r.log.base.Sequence + 1, Committed: r.committed})
 }
 
 // onFetch sends a new primary the entries that the primary lacks (T1).
 func (r *replica) onFetch(from Peer, m *Message) {
-	if !r.isFollowing(from) || r.invalid {
+	if !r.isFollowing(from) {
 		return
 	}
 	reply := Message{Kind: FetchReply, Previous: m.Previous, Last: r.log.last()}
@@ -56,11 +56,6 @@ func (r *replica) onAppend(from Peer, m *Message) {
 	if !r.isFollowing(from) {
 		return
 	}
-	if r.invalid {
-		r.toldInvalid = true
-		r.send(from.Node, Message{Kind: Reject, Mismatch: true})
-		return
-	}
 	if !isContiguous(m.Previous, m.Entries, r.conf.Epoch) {
 		r.reportInvalidEntries(from, m)
 		r.send(from.Node, Message{Kind: Reject, Previous: m.Previous, Last: r.log.last()})
@@ -77,6 +72,8 @@ func (r *replica) onAppend(from Peer, m *Message) {
 	r.matched = max(r.matched, last)
 	r.accepted = max(r.accepted, last)
 	r.leaderCommit = max(r.leaderCommit, m.Committed)
+	r.primaryEnd = cmp.Or(r.primaryEnd, m.Last.Sequence)
+	r.maybeVerify()
 	r.applyCommitted()
 	if len(m.Entries) == 0 && r.state != nil { // only a commit update has the time; no entry may follow a snapshot
 		r.clock.observeUpdate(m.Logged, r.shard.now)
@@ -96,7 +93,7 @@ func (r *replica) onAppend(from Peer, m *Message) {
 // may match. If this log has a different committed entry there, the copy is corrupt.
 func (r *replica) rejectAppend(from Peer, m *Message) {
 	if here, known := r.log.position(m.Previous.Sequence); known && here.Sequence <= r.committed {
-		r.markCorrupt(here.Sequence, fmt.Sprintf("committed entry %d has epoch %d here, and epoch %d on primary %s",
+		r.markCorrupt(partition.Diverged, fmt.Sprintf("committed entry %d has epoch %d here, and epoch %d on primary %s",
 			here.Sequence, here.Epoch, m.Previous.Epoch, from.Node))
 		return
 	}
@@ -123,7 +120,7 @@ func (r *replica) storeEntries(primary partition.NodeID, m *Message) (last uint6
 		}
 		if e.Sequence <= r.log.last().Sequence {
 			if e.Sequence <= r.committed {
-				r.markCorrupt(e.Sequence, fmt.Sprintf("committed entry %d differs from that of primary %s", e.Sequence, primary))
+				r.markCorrupt(partition.Diverged, fmt.Sprintf("committed entry %d differs from that of primary %s", e.Sequence, primary))
 				return last, false
 			}
 			r.truncateFrom(e.Sequence)
@@ -136,7 +133,7 @@ func (r *replica) storeEntries(primary partition.NodeID, m *Message) (last uint6
 // applyCommitted applies the entries that the primary has committed, as far as the entries match and
 // are on disk here.
 func (r *replica) applyCommitted() {
-	if r.state != nil && !r.invalid {
+	if r.state != nil && !r.isDiverged() {
 		r.applyTo(min(r.leaderCommit, r.matched, r.durable))
 	}
 }
@@ -177,7 +174,7 @@ func (r *replica) tickAck() {
 // sendAck acknowledges the entries that are on disk and match the primary's log, once the epoch is
 // on disk too (W2, W4).
 func (r *replica) sendAck() {
-	if r.ackDue != ackNow || r.invalid || r.adoptedDurable < r.conf.Epoch || r.conf.Primary == noNode || r.isSilent() {
+	if r.ackDue != ackNow || r.adoptedDurable < r.conf.Epoch || r.conf.Primary == noNode || r.isSilent() {
 		return
 	}
 	r.ackDue, r.ackedSinceProbe = ackNone, true

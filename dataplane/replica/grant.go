@@ -88,11 +88,11 @@ func (r *replica) issueGrant(pr *progress, to *recipient, beacon uint64) time.Du
 // mayGrant reports whether the replica may get a read grant now.
 func (r *replica) mayGrant(pr *progress, to *recipient) bool {
 	switch {
-	case r.role != Serving, !pr.isIntact(), !to.takesGrants:
+	case r.role != Serving, !pr.inSync, !to.takesGrants:
 		return false
 	case pr.state != stateReplicate, pr.match < max(r.noopSequence, r.committed), pr.incarnation != to.incarnation:
 		return false // the keys of entries that the replica lacks would look clean (R1)
-	case r.recallingGrants, r.move.successor != noNode, r.move.outgoing == pr.node, r.shard.delays.disk.slow, to.isSlow && r.mayRemoveSlow(pr), r.hasIntactSuccessor():
+	case r.recallingGrants, r.move.successor != noNode, r.move.outgoing == pr.node, r.shard.delays.disk.slow, to.isSlow && r.mayRemoveSlow(pr), r.isMarked():
 		return false // the change that is planned would wait for the grant
 	}
 	// The grants of an earlier incarnation, at another address, must end first.
@@ -114,7 +114,7 @@ func (r *replica) receiveGrant(from Peer, c *Claim, since Time, known bool) {
 		return
 	}
 	r.grantUntil = NoTime
-	if known && c.Grant > 0 && c.Epoch == r.conf.Epoch && !r.invalid && !r.isCorrupt() {
+	if known && c.Grant > 0 && c.Epoch == r.conf.Epoch && !r.isMarked() {
 		r.grantUntil = since.Add(min(c.Grant, r.shard.cfg.Timings.Lease))
 	}
 	r.publish()

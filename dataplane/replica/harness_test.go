@@ -87,6 +87,7 @@ func (c *cluster) sorted() []*testNode {
 
 // Open implements Driver.
 func (n *testNode) Open(partition.ID, uint32) State {
+	n.disk = nil
 	n.state = newTestState()
 	return n.state
 }
@@ -110,6 +111,7 @@ func (n *testNode) start(earlierPromise time.Duration) {
 		for _, rec := range n.disk {
 			if rec.Adopted >= cp.Adopted && rec.Adopted != 0 {
 				cp.Adopted, cp.Lineage = rec.Adopted, rec.Lineage
+				cp.Mark = rec.Mark
 			}
 			if e := rec.Entry; e != nil && rec.Lineage == cp.Lineage {
 				cp.Log = append(cp.Log[:min(int(e.Sequence-1), len(cp.Log))], e)

@@ -12,6 +12,9 @@ import (
 // hashCheckTimeout is how long a primary waits for the hashes of one check.
 const hashCheckTimeout = 5 * time.Second
 
+// hashRecheckDelay is the time until the next check after a secondary has differed. MarkCorrupt may be lost.
+const hashRecheckDelay = time.Second
+
 // hashCheck is the state of a primary's hash checks. A check compares the rolling hashes of all
 // in-sync replicas at one sequence. The hashes differ only if a replica applied other entries than the
 // rest, because of a hardware fault or a defect.
@@ -25,7 +28,7 @@ type hashCheck struct {
 // checkHashes starts a check, or ends the one under way.
 func (r *replica) checkHashes() {
 	c, interval, now := &r.hashCheck, r.shard.cfg.Timings.HashCheckInterval, r.shard.now
-	// The first check is at once: only the last primary knew which copy differs. After the first check,
+	// The first check is at once: a finding of the last primary may be lost. After the first check,
 	// the partitions of a node take turns. Each turn wakes up idle nodes, so there are few turns.
 	if c.nextAt == NoTime {
 		interval = interval / 16 * time.Duration(1+r.id%16)
@@ -35,7 +38,7 @@ func (r *replica) checkHashes() {
 		if now.Sub(c.startedAt) >= hashCheckTimeout || r.hasAllHashes() {
 			r.compareHashes()
 		}
-	case (now >= c.nextAt || r.isSuspectDue()) && r.log.last().Sequence > 0 && len(r.conf.Replicas) > 1:
+	case now >= c.nextAt && r.log.last().Sequence > 0 && len(r.conf.Replicas) > 1:
 		*c = hashCheck{
 			nextAt: now.Add(interval), startedAt: now, sequence: r.log.last().Sequence,
 			hashes: map[partition.NodeID]uint64{},
@@ -49,7 +52,7 @@ func (r *replica) checkHashes() {
 	}
 }
 
-// nextHashCheck returns when checkHashes has work, if no replica is suspect.
+// nextHashCheck returns when checkHashes has work.
 func (r *replica) nextHashCheck() Time {
 	switch {
 	case r.hashCheck.sequence != noSequence:
@@ -58,14 +61,6 @@ func (r *replica) nextHashCheck() Time {
 		return never
 	}
 	return r.hashCheck.nextAt
-}
-
-// suspectCheckInterval replaces Timings.HashCheckInterval while a suspect replica is in sync.
-const suspectCheckInterval = time.Second
-
-func (r *replica) isSuspectDue() bool {
-	return r.shard.now.Sub(r.hashCheck.startedAt) >= suspectCheckInterval && r.mayLoseReplica() &&
-		slices.ContainsFunc(r.progress, func(pr *progress) bool { return pr.inSync && pr.suspect && !pr.corrupt })
 }
 
 // onHashCheck records the request. A replica that has already applied later entries does not
@@ -120,37 +115,24 @@ func (r *replica) compareHashes() {
 	if len(c.hashes) < 2 {
 		return
 	}
-	areEqual, hasMajority := len(counts) == 1, 2*counts[majority] > len(r.conf.Replicas)
-	for _, pr := range r.progress {
-		if hash, ok := c.hashes[pr.node]; ok && hash == majority && (areEqual || hasMajority) {
-			pr.suspect = false // a primary whose own copy differs needs such a replica as its successor
-		}
-	}
-	if areEqual {
+	if len(counts) == 1 {
 		finding.Kind = HashesEqual
 		r.report(finding)
 		return
 	}
 	finding.Kind = HashesDiffer
-	if hasMajority && r.mayLoseReplica() {
+	if 2*counts[majority] > len(r.conf.Replicas) {
 		finding.CorruptNode = r.firstOutlier(c.hashes, majority)
 	}
 	r.report(finding)
 	switch finding.CorruptNode {
 	case noNode:
 	case r.self():
-		// The primary continues until another replica takes over.
-		r.noteCorrupt(c.sequence, corruptHashReason(c.sequence))
+		r.markCorrupt(partition.Diverged, corruptHashReason(c.sequence))
 	default:
-		r.progressOf(finding.CorruptNode).suspect = true
+		r.hashCheck.nextAt = r.shard.now.Add(hashRecheckDelay)
 		r.send(finding.CorruptNode, Message{Kind: MarkCorrupt, Last: entry.Position{Sequence: c.sequence, Epoch: r.conf.Epoch}})
 	}
-}
-
-// mayLoseReplica reports whether enough replicas stay in sync after the loss of one replica. Too few
-// replicas are worse than a replica that is known to differ.
-func (r *replica) mayLoseReplica() bool {
-	return len(r.conf.Replicas)-1 >= max(2, r.conf.MinInSync) && r.change == nil
 }
 
 // firstOutlier returns the first replica whose hash differs from that of the majority. The next
@@ -166,10 +148,10 @@ func (r *replica) firstOutlier(hashes map[partition.NodeID]uint64, majority uint
 
 // onMarkCorrupt stops using this copy, because its hash differs from that of the majority.
 func (r *replica) onMarkCorrupt(from Peer, m *Message) {
-	if !r.isFollowing(from) || r.role != Secondary || r.invalid {
+	if !r.isFollowing(from) || r.role != Secondary {
 		return
 	}
-	r.markCorrupt(m.Last.Sequence, corruptHashReason(m.Last.Sequence))
+	r.markCorrupt(partition.Diverged, corruptHashReason(m.Last.Sequence))
 }
 
 func corruptHashReason(sequence uint64) string {

@@ -44,6 +44,7 @@ func TestHashesOfReplicasAreCompared(t *testing.T) {
 			c := newCluster(t, test.nodes)
 			c.waitUntilServing("n1")
 			c.do("n1", c.operation("put", Put, "k", "v"))
+			c.acceptChanges = false
 			for i, id := range test.wrong {
 				c.nodes[id].state.hash = uint64(i + 1)
 			}
@@ -60,7 +61,7 @@ func TestHashesOfReplicasAreCompared(t *testing.T) {
 				if marked != (id == test.corrupt) {
 					t.Errorf("%s: got findings %+v, want corrupt node %q", id, n.findings, test.corrupt)
 				}
-				if marked && id != "n1" && (!c.status(id).Invalid || n.view.GrantUntil() != 0) {
+				if marked && (!n.view.Diverged || n.view.Serving || n.view.GrantUntil() != 0) {
 					t.Errorf("%s still uses its corrupt copy", id)
 				}
 			}
@@ -84,22 +85,6 @@ func TestHashesAreComparedAtOneSequence(t *testing.T) {
 	}
 }
 
-func TestNoReplicaIsMarkedCorruptBelowMinInSync(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 3)
-	c.setMinInSync(3)
-	c.waitUntilServing("n1")
-	c.do("n1", c.operation("put", Put, "k", "v"))
-	c.nodes["n3"].state.hash = 1
-	for id, found := range c.findingsDuring(70 * time.Second) {
-		for _, f := range found {
-			if f.Kind != HashesDiffer || f.CorruptNode != "" {
-				t.Errorf("%s: got %+v, want HashesDiffer without a corrupt node", id, f)
-			}
-		}
-	}
-}
-
 // A replica ignores MarkCorrupt from other nodes, and from an older epoch.
 func TestOnlyThePrimaryMarksAReplicaCorrupt(t *testing.T) {
 	t.Parallel()
@@ -109,11 +94,11 @@ func TestOnlyThePrimaryMarksAReplicaCorrupt(t *testing.T) {
 	epoch := n2.shard.replicas[0].conf.Epoch
 	n2.shard.Step(c.now, c.nodes["n3"].self, &Message{Kind: MarkCorrupt, Epoch: epoch})
 	n2.shard.Step(c.now, c.nodes["n1"].self, &Message{Kind: MarkCorrupt, Epoch: epoch - 1})
-	if c.status("n2").Invalid {
+	if c.nodes["n2"].view.Diverged {
 		t.Fatal("n2's copy is invalid after a message of another sender or epoch")
 	}
 	n2.shard.Step(c.now, c.nodes["n1"].self, &Message{Kind: MarkCorrupt, Epoch: epoch})
-	if !c.status("n2").Invalid {
+	if !c.nodes["n2"].view.Diverged {
 		t.Fatal("n2's copy is valid after its primary marked it as corrupt")
 	}
 }
@@ -147,24 +132,5 @@ func TestHashOfReplacedCopyDoesNotCount(t *testing.T) {
 				t.Errorf("%s: got %+v, want equal hashes", id, f)
 			}
 		}
-	}
-}
-
-// Both secondaries differed once, and have new copies. Then the primary's copy differs, so no check finds all
-// hashes equal (simulator seed 1200200023).
-func TestSuspectThatAgreesWithMajorityTakesOver(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 3)
-	c.waitUntilServing("n1")
-	c.do("n1", c.operation("put", Put, "k", "v"))
-	r := c.nodes["n1"].shard.replicas[0]
-	r.wake()
-	for _, pr := range r.progress {
-		pr.suspect = true
-	}
-	c.nodes["n1"].state.hash = 1
-	c.advance(5 * time.Second)
-	if c.m.Partitions[0].Primary == "n1" {
-		t.Error("the primary with the corrupt copy has not handed over")
 	}
 }

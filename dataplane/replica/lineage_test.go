@@ -24,48 +24,45 @@ func (c *cluster) recoverUnsafely(id partition.NodeID, lineage uint32) {
 	c.settle()
 }
 
-// A copy of an old lineage has entries that the new lineage never had. It must be invalid after a
-// restart too.
-func TestCopyOfOldLineageIsInvalidAfterRestart(t *testing.T) { // lineages
+// A copy of an old lineage has entries that the new lineage never had. It is discarded when the new primary runs,
+// also after a restart.
+func TestCopyOfOldLineageIsDiscarded(t *testing.T) { // lineages
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
 	c.do("n1", c.operation("put", Put, "k", "v"))
 	c.acceptChanges = false
+	c.kill("n2")
 	c.recoverUnsafely("n2", 8)
 	c.advance(2 * time.Second)
 	c.kill("n3")
 	c.restart("n3")
-	c.advance(2 * time.Second)
-	if !c.status("n3").Invalid {
-		t.Fatal("a copy of the old lineage is valid after a restart")
-	}
-	if pr := c.nodes["n2"].shard.replicas[0].progressOf("n3"); pr.match != 0 {
-		t.Fatalf("n2 counts %d entries of n3's old copy, want 0", pr.match)
+	old := c.nodes["n3"].state
+	c.restart("n2")
+	c.advance(3 * time.Second)
+	if s := c.status("n3"); s.Lineage != 8 || c.nodes["n3"].state == old {
+		t.Fatalf("got n3 %+v, want a new copy of lineage 8", s)
 	}
 }
 
-func TestSecondUnsafeRecoveryMayChooseInvalidCopy(t *testing.T) { // lineages
+func TestSecondUnsafeRecoveryMayChooseObsoleteCopy(t *testing.T) { // lineages
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.waitUntilServing("n1")
 	c.do("n1", c.operation("put", Put, "k", "v"))
 	c.acceptChanges = false
+	c.kill("n2")
 	c.recoverUnsafely("n2", 8)
 	c.advance(time.Second)
-	if !c.status("n3").Invalid {
-		t.Fatal("n3's copy is valid after the first recovery")
-	}
-	c.kill("n2")
 	c.recoverUnsafely("n3", 9)
 	c.advance(2 * time.Second)
-	if s := c.status("n3"); s.Invalid || s.Role != Committing || s.Lineage != 9 {
-		t.Fatalf("got n3 %+v, want a valid copy of lineage 9 in role committing", s)
+	if s := c.status("n3"); s.Last != 3 || s.Role != Committing || s.Lineage != 9 {
+		t.Fatalf("got n3 %+v, want the old entries in lineage 9, in role committing", s)
 	}
 }
 
 // The map gets a new lineage while a snapshot of the old one is installed.
-func TestSnapshotOfOldLineageLeavesCopyInvalid(t *testing.T) { // K1, lineage
+func TestSnapshotOfOldLineageLeavesCopyObsolete(t *testing.T) { // K1, lineage
 	t.Parallel()
 	c, meta := clusterWithLearner(t)
 	n3 := c.nodes["n3"]
@@ -77,9 +74,10 @@ func TestSnapshotOfOldLineageLeavesCopyInvalid(t *testing.T) { // K1, lineage
 	n3.state.applied = meta.Applied
 	n3.shard.FinishSnapshotInstall(c.now, meta, n3.state)
 	c.settle()
-	if !c.status("n3").Invalid {
+	if !n3.shard.replicas[0].isObsolete() {
 		t.Fatal("a snapshot of lineage 7 is valid in lineage 8")
 	}
+	c.advance(2 * time.Second)
 	meta.Lineage, meta.Applied.Sequence = 8, meta.Applied.Sequence+1
 	if !n3.shard.StartSnapshotInstall(meta) {
 		t.Fatal("the learner refuses a snapshot of the new lineage")
@@ -87,7 +85,7 @@ func TestSnapshotOfOldLineageLeavesCopyInvalid(t *testing.T) { // K1, lineage
 	n3.shard.FinishSnapshotInstall(c.now, meta, n3.state)
 	c.settle()
 	last := n3.disk[len(n3.disk)-1]
-	if s := c.status("n3"); s.Invalid || s.Lineage != 8 || last.Lineage != 8 || last.Adopted != s.Epoch {
+	if s := c.status("n3"); s.Lineage != 8 || last.Lineage != 8 || last.Adopted != s.Epoch {
 		t.Fatalf("got n3 %+v, last record %+v; want a valid copy of lineage 8 in both", s, last)
 	}
 }
@@ -114,7 +112,7 @@ func TestNoTakeoverDuringSnapshotInstall(t *testing.T) { // K1, T1
 	n3.state.applied = meta.Applied
 	n3.shard.FinishSnapshotInstall(c.now, meta, n3.state)
 	c.advance(time.Second)
-	if s := c.status("n3"); s.Invalid || s.Lineage != 8 || s.Role != Committing || s.Last != meta.Applied.Sequence+1 {
+	if s := c.status("n3"); s.Lineage != 8 || s.Role != Committing || s.Last != meta.Applied.Sequence+1 {
 		t.Fatalf("got n3 %+v, want a valid copy of lineage 8 in role committing", s)
 	}
 }
@@ -135,24 +133,13 @@ func clusterWithLearner(t *testing.T) (*cluster, SnapshotMeta) {
 	return c, SnapshotMeta{Epoch: 2, Lineage: 7, ID: 1, Applied: entry.Position{Sequence: 4, Epoch: 1}}
 }
 
-func TestUnsafeRecoveryInvalidatesOtherCopies(t *testing.T) { // lineages
+func TestUnsafeRecoveryClearsMarkOfChosenCopy(t *testing.T) { // C9
 	t.Parallel()
-	c := newCluster(t, 3)
-	c.waitUntilServing("n1")
-	c.do("n1", c.operation("put", Put, "k", "v"))
-	c.acceptChanges = false
-	c.configure(func(conf *partition.Configuration) {
-		conf.Lineage, conf.Primary = 8, "n2"
-		conf.Replicas = conf.Replicas[1:2]
-	})
-	c.advance(2 * time.Second)
-	if s := c.status("n3"); !s.Invalid || s.Lineage != 7 {
-		t.Fatalf("got n3 %+v, want an invalid copy of lineage 7", s)
-	}
-	if s := c.status("n2"); s.Invalid || s.Role != Committing {
-		t.Fatalf("got n2 %+v, want a valid copy in role committing", s)
-	}
-	if len(c.snapshotRequests) == 0 {
-		t.Fatal("got no snapshot request for the invalid copies")
+	c := clusterWithGrants(t, 3)
+	c.nodes["n2"].shard.replicas[0].markCorrupt(partition.Diverged, "a wrong hash")
+	c.recoverUnsafely("n2", 8)
+	c.advance(5 * time.Second)
+	if s := c.status("n2"); s.Mark != partition.Unmarked || !s.Serving {
+		t.Errorf("got n2 %+v, want it to serve without a mark", s)
 	}
 }

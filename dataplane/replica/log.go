@@ -56,13 +56,14 @@ type unsynced struct {
 	replica *replica
 	last    entry.Position  // the last entry in the records, or zero
 	adopted partition.Epoch // the epoch that the records adopt, or noEpoch
+	mark    partition.Mark  // the mark of the copy after the records
 }
 
 // writeRecords hands records of one replica to the driver.
 func (s *Shard) writeRecords(r *replica, last entry.Position, adopted partition.Epoch, records ...entry.Record) {
 	s.out.Records = append(s.out.Records, records...)
 	s.lastRecord += uint64(len(records))
-	s.unsynced = append(s.unsynced, unsynced{record: s.lastRecord, replica: r, last: last, adopted: adopted})
+	s.unsynced = append(s.unsynced, unsynced{record: s.lastRecord, replica: r, last: last, adopted: adopted, mark: r.mark})
 }
 
 // Synced reports that the records numbered after+1 to upTo are on disk. The records of one
@@ -74,6 +75,7 @@ func (s *Shard) Synced(now Time, after, upTo uint64) {
 	for n < len(s.unsynced) && s.unsynced[n].record <= upTo {
 		run := s.unsynced[n]
 		run.replica.wake()
+		run.replica.markDurable = run.mark
 		run.replica.synced(run.last, run.adopted)
 		n++
 	}
@@ -96,6 +98,7 @@ func (r *replica) synced(last entry.Position, adopted partition.Epoch) {
 		r.durable = last.Sequence
 		r.diskTimer.stop(r.durable, r.shard.now, &r.shard.delays.disk)
 	}
+	r.maybeVerify()
 	switch r.role {
 	case Secondary, Learner:
 		r.scheduleAck(ackNow)

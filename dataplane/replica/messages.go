@@ -26,12 +26,11 @@ const (
 	Fetch
 	// FetchReply has these entries. Mismatch is set if Previous is not in the log.
 	FetchReply
-	// Append has the entries after Previous, and Committed (W2, T2).
+	// Append has the entries after Previous, and Committed (W2, T2). Last is the end of the primary's log (T4).
 	Append
 	// Ack reports that all entries up to Last are on disk, and match the primary's log (W2).
 	Ack
 	// Reject reports that Previous is not in the log. Last is a hint where the logs may match (T2).
-	// Mismatch is set if the replica's copy is invalid.
 	Reject
 	// WrongEpoch answers a message of another epoch. For a lower epoch the answer has the newer
 	// configuration (W4).

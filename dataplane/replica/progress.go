@@ -13,12 +13,7 @@ type progress struct {
 	store       partition.StoreID
 	incarnation partition.Incarnation // the fields below are about this incarnation; zero: none has answered since the takeover
 	inSync      bool
-	corrupt     bool // the replica is in sync, but has reported in this epoch that its copy is corrupt
-	// suspect is true from a hash check in which the replica's copy differed until a check in which the
-	// copy is equal. The flag outlives the replica's process, which forgets that its copy is corrupt
-	// (C9).
-	suspect    bool
-	knowsEpoch bool // the replica has answered in this epoch, so messages need no configuration
+	knowsEpoch  bool // the replica has answered in this epoch, so messages need no configuration
 
 	lease peerLease
 	replication
@@ -51,7 +46,6 @@ type replication struct {
 	sentAt     Time   // when the oldest such message was sent, or the latest answer since arrived
 	progressAt Time   // when the replica last made progress, or last lacked nothing
 	lastSent   uint64 // the last entry sent, however often; zero after a Reject
-	mayAck     uint64 // the last entry that the replica may have acknowledged for this epoch (K1)
 	sentCommit uint64 // the committed sequence that the replica was sent
 
 	lastLarge  uint64 // the last entry with a large value that was sent
@@ -110,16 +104,20 @@ func (r *replica) nextProgress(c partition.Replica, inSync bool) *progress {
 	if pr == nil || pr.store != c.Store || pr.incarnation != current && (!inSync || !pr.incarnation.IsZero()) {
 		fresh := &progress{node: r.shard.shared(c.Node), store: c.Store}
 		if pr != nil && pr.store == c.Store {
-			fresh.suspect, fresh.lease.unpromisedUntil = pr.suspect, pr.lease.unpromisedUntil
+			fresh.lease.unpromisedUntil = pr.lease.unpromisedUntil
 			if inSync { // the node restarted at the same address, and still keeps its promises (L5)
 				fresh.lease.until = pr.lease.until
 			}
 		}
 		pr = fresh
 	}
-	pr.inSync, pr.knowsEpoch, pr.corrupt, pr.mayAck = inSync, false, false, pr.match
+	pr.inSync = inSync
+	pr.knowsEpoch = false
 	if inSync {
-		pr.pace, pr.snapshot.deferred = pace{}, false
+		pr.pace = pace{}
+	} else { // a learner may discard its copy in the new epoch, so its acknowledgements no longer count (K2)
+		pr.sendFrom(pr.resumePoint())
+		pr.match = 0
 	}
 	pr.progressAt, pr.lease.repliedAt, pr.probe.sentAt = r.shard.now, r.shard.now, NoTime
 	pr.resendUnacked(r.shard.now)
@@ -135,7 +133,7 @@ func (r *replica) recordReply(from Peer) *progress {
 	}
 	if !pr.incarnation.IsZero() && from.Incarnation != pr.incarnation {
 		// A newer incarnation may have lost unsynced entries, so the logs are compared again.
-		pr.state, pr.match, pr.probe.answered, pr.corrupt = stateProbe, 0, false, false
+		pr.state, pr.match, pr.probe.answered = stateProbe, 0, false
 	}
 	pr.incarnation = from.Incarnation
 	if !pr.knowsEpoch {

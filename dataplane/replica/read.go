@@ -15,6 +15,7 @@ type View struct {
 	Lineage     uint32
 	Serving     bool // the replica is a primary whose no-op entry is committed: its applied values are the newest acknowledged
 	SoleReplica bool // no other replica is in sync, so reads need no lease
+	Diverged    bool // the copy serves nothing, not even stale reads (C9)
 	DirtyKeys   *DirtyKeys
 
 	until atomic.Int64 // the end of the lease if Serving is set, otherwise of the grant
@@ -72,11 +73,11 @@ func (r *replica) publish() {
 	} else if r.role == Secondary {
 		until = r.grantUntil
 	}
-	if v := r.view; v != nil && v.Epoch == epoch && v.Lineage == r.lineage && v.Serving == serving && v.SoleReplica == alone {
+	if v := r.view; v != nil && v.Epoch == epoch && v.Lineage == r.lineage && v.Serving == serving && v.SoleReplica == alone && v.Diverged == r.isDiverged() {
 		v.Until(until)
 		return
 	}
-	r.view = &View{Epoch: epoch, Lineage: r.lineage, Serving: serving, SoleReplica: alone, DirtyKeys: r.dirtyKeys}
+	r.view = &View{Epoch: epoch, Lineage: r.lineage, Serving: serving, SoleReplica: alone, Diverged: r.isDiverged(), DirtyKeys: r.dirtyKeys}
 	r.shard.cfg.Driver.Publish(r.id, r.view.Until(until))
 }
 
@@ -107,6 +108,9 @@ func (r *replica) read(op Operation) {
 // lease returns when this primary's lease ends: the earliest end of the leases that commits need
 // (L3, C2). A sole in-sync replica needs no lease.
 func (r *replica) lease() (until Time, alone bool) {
+	if r.isMarked() && len(r.conf.Eligible) > 0 {
+		return NoTime, false // the coordinators may promote an eligible replica, which has promised nothing (C9)
+	}
 	until, alone = 0, true
 	for _, pr := range r.progress {
 		if !r.mustWaitFor(pr) {

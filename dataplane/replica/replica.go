@@ -80,10 +80,13 @@ type localData struct {
 	// the entries up to there, or will after their sync, so primaries may rely on these entries.
 	accepted uint64
 
-	invalid            bool   // the copy is unusable until a snapshot replaces it, or an unsafe recovery chooses it
-	corruptReason      string // why the copy is corrupt; "": no corruption is known
-	foreign            bool   // the copy may have entries from a copy of the cluster: see followMap
-	installingSnapshot bool   // storage is replacing the copy
+	mark        partition.Mark  // what is wrong with the copy (C9)
+	markDurable partition.Mark  // the mark on disk
+	markedIn    partition.Epoch // the epoch of the finding; noEpoch: an earlier incarnation set the mark
+
+	// unverified means that the log may have lost its end before this incarnation started (T4).
+	unverified         bool
+	installingSnapshot bool // storage is replacing the copy
 }
 
 // obligations are what this replica has promised and granted to other nodes. The obligations outlive
@@ -100,12 +103,11 @@ type obligations struct {
 type follower struct {
 	matched         uint64 // entries up to this sequence match the primary's log
 	leaderCommit    uint64 // the primary has committed up to this sequence
+	primaryEnd      uint64 // the end of the primary's log in its first Append, or noSequence (T4)
 	ackDue          ackUrgency
 	ackDueSince     Time
 	ackedSinceProbe bool           // the follower has sent an acknowledgement since the last Probe or Reject
 	hashRequest     entry.Position // the primary wants the hash of the state there; zero: no request
-	toldInvalid     bool           // the follower has told this epoch's primary that the copy is invalid
-	tellCorruptAt   Time           // when a corrupt secondary tells its primary next (C9)
 	grantUntil      Time           // the end of the read grant of this epoch's primary (L6), or NoTime
 }
 
@@ -141,13 +143,7 @@ func (r *replica) self() partition.NodeID { return r.shard.cfg.Self.Node }
 func (r *replica) isPrimary() bool { return r.role >= Comparing }
 
 // isEligible reports whether the map relies on this copy although it is not in sync (C5).
-func (r *replica) isEligible() bool {
-	_, ok := partition.FindReplica(r.conf.Eligible, r.self())
-	return ok
-}
-
-// isCorrupt reports whether this copy is known to be corrupt (C9).
-func (r *replica) isCorrupt() bool { return r.corruptReason != "" }
+func (r *replica) isEligible() bool { return r.conf.IsEligible(r.self()) }
 
 // resetPrimary forgets the state of a primary, except for queued operations and recent removals.
 func (r *replica) resetPrimary() { r.primary = primary{queue: r.queue, removals: r.removals} }
@@ -174,6 +170,9 @@ func (r *replica) step(from Peer, m *Message) {
 		// configuration first.
 		r.send(from.Node, Message{Kind: WrongEpoch})
 		return
+	}
+	if from.Node == r.conf.Primary {
+		r.tryDiscard()
 	}
 	switch m.Kind {
 	case Probe:
@@ -226,7 +225,6 @@ func (r *replica) tick() {
 	case Secondary, Learner:
 		r.tryRelease()
 		r.tickAck()
-		r.tellCorrupt()
 	}
 	r.trim(r.flushed) // a learner may no longer need the entries that were kept for it
 	r.timeOutOperations()

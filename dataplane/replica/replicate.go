@@ -16,7 +16,7 @@ func (r *replica) broadcastAppend() {
 		switch {
 		case pr.state == stateSnapshot || r.isPaused(pr):
 		case pr.state == stateProbe || r.role == Comparing:
-			if r.role == Comparing && (!pr.inSync || pr.probe.answered) {
+			if r.role == Comparing && (!r.comparesWith(pr) || pr.probe.answered) {
 				continue
 			}
 			if pr.probe.sentAt == NoTime || r.shard.now.Sub(pr.probe.sentAt) >= r.shard.cfg.Timings.ResendAfter {
@@ -68,7 +68,7 @@ func (r *replica) sendAppend(pr *progress, entries []*entry.Entry) {
 	if len(entries) > 0 && r.log.bytes(pr.resumePoint(), pr.next-1) <= maxTimedBytes {
 		pr.ackTimer.start(pr.next-1, r.shard.now)
 	}
-	pr.lastSent, pr.mayAck = max(pr.lastSent, pr.next-1), max(pr.mayAck, pr.next-1)
+	pr.lastSent = max(pr.lastSent, pr.next-1)
 	large := slices.ContainsFunc(entries, hasLargeValue)
 	if large {
 		pr.lastLarge = pr.next - 1
@@ -81,7 +81,7 @@ func (r *replica) sendAppend(pr *progress, entries []*entry.Entry) {
 	pr.sentCommit = r.committed
 	m := Message{
 		Kind: Append, Configuration: r.configurationFor(pr),
-		Previous: previous, Entries: entries, Committed: r.committed, Large: large,
+		Previous: previous, Entries: entries, Last: r.log.last(), Committed: r.committed, Large: large,
 	}
 	if len(entries) == 0 {
 		m.Logged = r.loggedNow()
@@ -204,11 +204,6 @@ func (r *replica) onReject(from Peer, m *Message) {
 		return
 	}
 	pr.lastSent = 0
-	if m.Mismatch {
-		pr.corrupt = pr.inSync
-		r.requestSnapshot(pr)
-		return
-	}
 	if pr.state != stateReplicate || m.Previous.Sequence+1 > pr.next || m.Previous.Sequence <= pr.match ||
 		pr.awaitingMatch && m.Previous.Sequence != pr.assumedMatch {
 		return // the rejection answers an older message

@@ -97,6 +97,8 @@ func (s *Shard) Load(c Copy) {
 	r.lineage = c.Lineage
 	r.adopted, r.adoptedDurable, r.adoptedConf = c.Adopted, c.Adopted, c.Configuration
 	r.state = c.State
+	r.mark, r.markDurable = c.Mark, c.Mark
+	r.unverified = true
 	r.log.reset(c.Applied)
 	r.clock.observeEntry(c.LoggedAt, s.cfg.StartedAt)
 	for _, e := range c.Log {
@@ -108,6 +110,9 @@ func (s *Shard) Load(c Copy) {
 	r.accepted = r.durable
 	r.committed, r.applied = c.Applied.Sequence, c.Applied.Sequence
 	r.flushed = c.Applied.Sequence
+	if r.isDiverged() {
+		r.publish() // stale reads need no view
+	}
 }
 
 // Step handles a message of another node's replica. It drops messages from superseded incarnations, and

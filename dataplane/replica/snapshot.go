@@ -20,7 +20,6 @@ type SnapshotRequest struct {
 // snapshotSend is the state of the snapshots for one learner.
 type snapshotSend struct {
 	id          uint64 // the ID of the latest request, or noID
-	deferred    bool   // the learner needs a snapshot, but the request waits: see isAheadOfSnapshot
 	started     bool   // the driver has begun to send the snapshot
 	retainAfter uint64 // once the snapshot has started, the entries after this sequence stay in memory for the learner
 	retainUntil Time   // after the snapshot, these entries stay until this time, or until the learner answers
@@ -36,8 +35,7 @@ func (r *replica) requestSnapshot(pr *progress) {
 	if pr.inSync || pr.state == stateSnapshot || r.role < Committing {
 		return
 	}
-	pr.snapshot.deferred = r.isAheadOfSnapshot(pr)
-	if pr.snapshot.deferred || pr.snapshot.failures > 0 && r.shard.now.Sub(pr.snapshot.failedAt) < r.snapshotRetryDelay(pr) {
+	if pr.snapshot.failures > 0 && r.shard.now.Sub(pr.snapshot.failedAt) < r.snapshotRetryDelay(pr) {
 		pr.state, pr.match, pr.lastSent = stateProbe, 0, 0
 		return
 	}
@@ -49,15 +47,6 @@ func (r *replica) requestSnapshot(pr *progress) {
 	r.shard.out.SnapshotRequests = append(r.shard.out.SnapshotRequests, SnapshotRequest{
 		Partition: r.id, To: pr.node, Epoch: r.conf.Epoch, ID: pr.snapshot.id,
 	})
-}
-
-// isAheadOfSnapshot reports whether a snapshot would lack entries that a learner may have acknowledged. The
-// acknowledgement could still make the learner in sync, so the snapshot waits for commits or the next epoch (K1).
-func (r *replica) isAheadOfSnapshot(pr *progress) bool { return pr.mayAck > r.applied }
-
-// snapshotNeedsEpoch reports whether a learner's snapshot waits for commits that need the learner.
-func (r *replica) snapshotNeedsEpoch(pr *progress) bool {
-	return r.needsReplicas() && pr.snapshot.deferred && r.isAheadOfSnapshot(pr)
 }
 
 // requestedSnapshot returns the primary and the progress that a request belongs to; nil if the
@@ -141,25 +130,14 @@ type SnapshotMeta struct {
 	EstimatedBytes int64            // the rough size of all chunks, for progress displays
 }
 
-// WantsSnapshot reports whether a learner on this node can use a snapshot. A snapshot never
-// replaces a copy that the map relies on, in sync or eligible (C5), nor entries that a primary may
-// rely on (K1).
+// WantsSnapshot reports whether a learner on this node can use a snapshot. A copy never goes backwards, so the
+// snapshot must be ahead of every entry that a primary may rely on (K1). A marked copy is discarded first (C9).
 func (s *Shard) WantsSnapshot(meta SnapshotMeta) bool {
 	r := s.replicas[meta.Partition]
-	if r == nil || r.conf == nil || r.role != Learner || r.installingSnapshot || meta.Lineage != r.conf.Lineage {
+	if r == nil || r.role != Learner || r.installingSnapshot || r.isMarked() {
 		return false
 	}
-	// The coordinators take an invalid copy off the eligible list first. At the first level they cannot.
-	if r.isEligible() && (!r.invalid || s.level >= partition.SecondLevel) {
-		return false
-	}
-	if !r.invalid {
-		return meta.Applied.Sequence > max(r.applied, r.accepted)
-	}
-	// A primary that has not heard of the corruption may still rely on what the copy has accepted. Any primary may
-	// rely on the acknowledgements of its epoch.
-	return r.lineage != meta.Lineage || meta.Applied.Sequence >= r.accepted ||
-		r.toldInvalid && meta.Epoch == r.conf.Epoch && meta.Applied.Sequence >= r.matched
+	return meta.Lineage == r.conf.Lineage && meta.Lineage == r.lineage && meta.Applied.Sequence > max(r.applied, r.accepted)
 }
 
 // StartSnapshotInstall reports whether the driver may replace the copy on disk with a snapshot. If
@@ -181,14 +159,14 @@ func (s *Shard) AbortSnapshotInstall(id partition.ID) {
 }
 
 // FinishSnapshotInstall reports that the snapshot has replaced the old copy, and is synced. The map may
-// have a new lineage by now. Then the copy is invalid, unless the recovery chose this copy.
+// have a new lineage by now. Then the copy is obsolete, unless the recovery chose this copy.
 func (s *Shard) FinishSnapshotInstall(now Time, meta SnapshotMeta, state State) {
 	s.advanceClock(now)
 	r := s.replica(meta.Partition)
 	r.wake()
 	at := meta.Applied.Sequence
 	r.state, r.lineage = state, meta.Lineage
-	r.invalid, r.corruptReason, r.installingSnapshot = false, "", false
+	r.installingSnapshot = false
 	r.clearDirtyKeys(r.applied + 1)
 	r.log.reset(meta.Applied)
 	r.clock = loggedClock{last: meta.LoggedAt, at: s.now, entry: meta.LoggedAt} // the old copy's time may be ahead (Q5)
@@ -198,7 +176,6 @@ func (s *Shard) FinishSnapshotInstall(now Time, meta SnapshotMeta, state State) 
 	s.unsynced = slices.DeleteFunc(s.unsynced, func(u unsynced) bool { return u.replica == r && u.adopted == noEpoch })
 	if r.conf != nil {
 		r.adoptLineage()
-		r.disownForeign()
 		r.persistAdoption() // the record of the adopted epoch on disk has the old copy's lineage
 	}
 	r.view = nil // publish must hand out a view even if nothing in the view has changed: readers need the new state

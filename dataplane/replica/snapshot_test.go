@@ -66,10 +66,9 @@ func TestRecordsBeforeSnapshotAreNotDurableAfterIt(t *testing.T) { // K1, W2
 		r.appendEntry(&entry.Entry{Kind: entry.Noop, Position: entry.Position{Sequence: s, Epoch: 1}})
 	}
 	r.appendEntry(e)
-	r.invalid = true
 	c.settle()
 	if !n3.shard.StartSnapshotInstall(meta) {
-		t.Fatal("the learner refuses the snapshot although its copy is invalid")
+		t.Fatal("the learner refuses the snapshot")
 	}
 	old := n3.lastRecord
 	n3.state = newTestState()
@@ -110,98 +109,6 @@ func TestSnapshotRequestIDsAreUnique(t *testing.T) { // K1
 	}
 }
 
-func TestEligibleReplicaTakesNoSnapshot(t *testing.T) { // C5
-	t.Parallel()
-	c := newCluster(t, 3)
-	c.waitUntilServing("n1")
-	c.acceptChanges = false
-	c.configure(func(conf *partition.Configuration) {
-		conf.Eligible = []partition.Replica{conf.Replicas[2]}
-		conf.Replicas = conf.Replicas[:1]
-	})
-	c.settle()
-	if c.nodes["n3"].shard.WantsSnapshot(SnapshotMeta{Lineage: 7, Applied: entry.Position{Sequence: 100, Epoch: 1}}) {
-		t.Fatal("WantsSnapshot is true for an eligible replica")
-	}
-}
-
-// The new primary n2 cannot apply the committed entry below min-in-sync, so its snapshot lacks that entry. The
-// corrupt n3 is the only learner, and must get this snapshot, but not while the map relies on its copy.
-func TestInvalidReplicaTakesSnapshotWhenNoLongerEligible(t *testing.T) { // C5, C9
-	t.Parallel()
-	for _, level := range []partition.Level{partition.FirstLevel, partition.SecondLevel} {
-		c := newCluster(t, 3)
-		c.waitUntilServing("n1")
-		c.hold = func(_ partition.NodeID, e Envelope) bool {
-			return e.Message.Kind == Append && len(e.Message.Entries) == 0
-		}
-		c.put("k")
-		c.kill("n1")
-		c.hold, c.acceptChanges = nil, false
-		n3 := c.nodes["n3"].shard
-		n3.level = level
-		n3.replicas[0].markCorrupt(1, "a wrong hash")
-		c.configure(func(conf *partition.Configuration) {
-			conf.Primary, conf.Replicas, conf.Eligible = "n2", conf.Replicas[1:2], conf.Replicas[2:]
-		})
-		wantsSnapshot := func() bool {
-			c.advance(3 * time.Second)
-			if s := c.status("n2"); s.Applied != 1 || len(c.snapshotRequests) == 0 {
-				t.Fatalf("got n2 %+v and %+v, want a snapshot of one entry", s, c.snapshotRequests)
-			}
-			request := c.snapshotRequests[len(c.snapshotRequests)-1]
-			c.snapshotRequests = nil
-			c.nodes["n2"].shard.FinishSnapshotSend(c.now, request, errors.New("not installed"))
-			return n3.WantsSnapshot(SnapshotMeta{Epoch: request.Epoch, Lineage: 7, Applied: entry.Position{Sequence: 1, Epoch: 1}})
-		}
-		if got, want := wantsSnapshot(), level == partition.FirstLevel; got != want { // the first level has no revocation
-			t.Errorf("level %d, eligible: got WantsSnapshot %v, want %v", level, got, want)
-		}
-		c.configure(func(conf *partition.Configuration) { conf.Eligible = nil })
-		if !wantsSnapshot() {
-			t.Errorf("level %d: the learner refuses the snapshot although it is no longer eligible", level)
-		}
-	}
-}
-
-// n1 has committed an entry. The new primary n2 cannot apply the entry below min-in-sync. So a snapshot of n2 would
-// take the entry from the learner, while the learner's acknowledgement still counts.
-func TestSnapshotTakesBackNoAcknowledgementOfEpoch(t *testing.T) { // K1, K2
-	t.Parallel()
-	for name, isAckLate := range map[string]bool{"the addition is in flight": false, "the acknowledgement is on its way": true} {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			c := newCluster(t, 3)
-			c.waitUntilServing("n1")
-			c.hold = func(_ partition.NodeID, e Envelope) bool {
-				return e.Message.Kind == Append && len(e.Message.Entries) == 0
-			}
-			c.put("k")
-			c.kill("n1")
-			c.hold = func(_ partition.NodeID, e Envelope) bool { return isAckLate && e.Message.Kind == Ack }
-			c.acceptChanges = false
-			c.setPrimary("n2", "n2")
-			c.advance(3 * time.Second)
-			if s, learner := c.status("n2"), c.status("n3"); s.Applied != 1 || learner.Durable != 3 || (len(c.proposed) == 0) != isAckLate {
-				t.Fatalf("got n2 %+v, n3 %+v, proposals %+v", s, learner, c.proposed)
-			}
-			c.nodes["n3"].shard.MarkDamaged(c.now, 0, "a bad sector")
-			c.nodes["n2"].shard.replicas[0].progressOf("n3").state = stateProbe // as after learnerIdleTimeout
-			c.advance(2 * time.Second)
-			if len(c.snapshotRequests) > 0 {
-				t.Fatalf("got %+v in the epoch of the acknowledgement", c.snapshotRequests)
-			}
-			c.acceptChanges = true
-			c.advance(2 * time.Second)
-			conf := c.m.Partitions[0]
-			meta := SnapshotMeta{Epoch: conf.Epoch, Lineage: 7, Applied: entry.Position{Sequence: 1, Epoch: 1}}
-			if conf.InSync("n3") || len(c.snapshotRequests) != 1 || c.snapshotRequests[0].Epoch != 3 || !c.nodes["n3"].shard.WantsSnapshot(meta) {
-				t.Errorf("got %+v and %+v, want a snapshot in epoch 3 that the learner accepts", conf, c.snapshotRequests)
-			}
-		})
-	}
-}
-
 // The former primary n1 has entries that differ, from before the start of the new primary's log. So each attempt
 // with the log sends it entries that are not applied, and they are rejected.
 func TestLearnerWithOtherEntriesGetsSnapshotBelowMinInSync(t *testing.T) { // K1
@@ -230,37 +137,6 @@ func TestLearnerWithOtherEntriesGetsSnapshotBelowMinInSync(t *testing.T) { // K1
 	}
 }
 
-// A late report of a repaired corruption defers a snapshot. Then the coordinators apply the learner's addition.
-func TestAdditionEndsDeferredSnapshot(t *testing.T) { // K1
-	t.Parallel()
-	c := clusterAddingLearner(t, false)
-	c.nodes["n3"].stalled = true
-	c.do("n1", c.operation("put", Put, "k", "v"))
-	c.forge("n3", "n1", Message{Kind: Reject, Epoch: 2, Mismatch: true})
-	if !c.nodes["n1"].shard.replicas[0].progressOf("n3").snapshot.deferred {
-		t.Fatal("got no deferred snapshot")
-	}
-	c.nodes["n3"].stalled = false
-	c.applyChange(c.proposed[0])
-	c.advance(500 * time.Millisecond)
-	c.want("put", Done)
-}
-
-// The snapshot was requested earlier in this epoch, and its last part is late.
-func TestLateSnapshotTakesBackNoAcknowledgementOfCorruptLearner(t *testing.T) { // K1
-	t.Parallel()
-	c := clusterAddingLearner(t, false)
-	c.put("k")
-	n3 := c.nodes["n3"].shard
-	n3.MarkDamaged(c.now, 0, "a bad sector")
-	c.do("n1", c.operation("rejected", Put, "k", "v"))
-	for sequence, want := range map[uint64]bool{1: false, 2: true} {
-		if got := n3.WantsSnapshot(SnapshotMeta{Epoch: 2, Lineage: 7, Applied: entry.Position{Sequence: sequence, Epoch: 1}}); got != want {
-			t.Errorf("snapshot at sequence %d: got %v, want %v", sequence, got, want)
-		}
-	}
-}
-
 // clusterNeedingSnapshot returns a cluster in which n3 restarts with an empty disk, and the logs of
 // the others no longer have its entries in memory. With onlyPrimary, n1 is the only replica in
 // sync.
@@ -276,6 +152,7 @@ func clusterNeedingSnapshot(t *testing.T, onlyPrimary bool) *cluster {
 		c.kill("n2")
 		c.configure(func(conf *partition.Configuration) { conf.Replicas = conf.Replicas[:1] })
 	}
+	c.advance(learnerIdleTimeout + time.Second) // the primary keeps no more entries for n3
 	shard.Trim(0, shard.replicas[0].applied)
 	c.nodes["n3"].disk = nil
 	c.restart("n3")

@@ -16,11 +16,12 @@ type Status struct {
 	// NotServingSince is when a takeover began that is not finished, although enough replicas are
 	// in sync; otherwise NoTime.
 	NotServingSince   Time
-	Invalid           bool   // the copy is unusable until a snapshot replaces it, or an unsafe recovery chooses it
-	CorruptReason     string // why the copy is corrupt; "": no corruption is known
-	FirstSequence     uint64 // entries up to this one are not in memory
-	Last              uint64 // the end of the log
-	Durable           uint64 // entries up to this one are on disk
+	Mark              partition.Mark  // the mark on disk (C9)
+	MarkEpoch         partition.Epoch // the epoch from which the coordinators may remove the copy; zero: they have done so
+	Unverified        bool            // the log may have lost its end, and has not been compared with another one yet (T4)
+	FirstSequence     uint64          // entries up to this one are not in memory
+	Last              uint64          // the end of the log
+	Durable           uint64          // entries up to this one are on disk
 	Committed         uint64
 	KnownCommitted    uint64 // the primary has committed so far; a learner may lack these entries
 	Applied           uint64
@@ -52,35 +53,43 @@ func (s *Shard) Status(id partition.ID) (Status, bool) {
 	return r.status(), true
 }
 
-// Statuses calls yield for every replica that has a configuration, in the order of partitions.
+// Statuses calls yield for every replica that has a configuration or a copy, in the order of partitions.
 func (s *Shard) Statuses(yield func(Status)) {
 	for _, r := range s.sorted {
-		if r.conf != nil {
+		if r.hasStatus() {
 			yield(r.status())
 		}
 	}
 }
 
 // Copies calls yield for each copy on this node, in the order of partitions. Only Partition,
-// Lineage, Adopted and Configuration are set.
+// Lineage, Adopted, Configuration and Mark are set.
 func (s *Shard) Copies(yield func(Copy)) {
 	for _, r := range s.sorted {
 		if r.state != nil {
-			yield(Copy{Partition: r.id, Lineage: r.lineage, Adopted: r.adopted, Configuration: r.adoptedConf})
+			yield(Copy{Partition: r.id, Lineage: r.lineage, Adopted: r.adopted, Configuration: r.adoptedConf, Mark: r.markDurable})
 		}
 	}
 }
 
+func (r *replica) hasStatus() bool { return r.conf != nil || r.state != nil }
+
 func (r *replica) status() Status {
 	s := Status{
-		Partition: r.id, Epoch: r.conf.Epoch, Lineage: r.lineage, Role: r.role,
-		Serving: r.role == Serving, Invalid: r.invalid, CorruptReason: r.corruptReason,
+		Partition: r.id, Lineage: r.lineage, Role: r.role,
+		Serving: r.role == Serving, Mark: min(r.mark, r.markDurable), Unverified: r.unverified,
 		FirstSequence: r.log.base.Sequence, Last: r.log.last().Sequence, Durable: r.durable,
 		Committed: r.committed, KnownCommitted: max(r.committed, r.leaderCommit), Applied: r.applied,
 		LogBytes:         r.logBytes(),
 		QueuedOperations: len(r.queue), PendingOperations: len(r.waiters) + len(r.leaseWaiters),
 	}
-	if r.role >= Waiting && r.role < Serving && !r.isBelowMinInSync() {
+	if r.conf != nil {
+		s.Epoch = r.conf.Epoch
+	}
+	if !r.isObsolete() {
+		s.MarkEpoch = s.Epoch
+	}
+	if r.role >= Waiting && r.role < Serving && !r.isBelowMinInSync() && !r.isDiverged() {
 		s.NotServingSince = r.takeoverStartedAt
 	}
 	if r.role >= Waiting {
@@ -114,10 +123,9 @@ const (
 	// HashesEqual means that all replicas that answered a hash check have the same hash.
 	HashesEqual FindingKind = iota + 1
 	// HashesDiffer means that the hashes of these replicas differ. If CorruptNode is empty, there is no
-	// majority, or too few replicas would be left: an operator must compare the replicas.
+	// majority: an operator must compare the replicas.
 	HashesDiffer
-	// CorruptReplica means that this node's copy is corrupt. A snapshot replaces the copy, if enough
-	// other replicas are in sync (C9).
+	// CorruptReplica means that this node's copy has got a mark (C9).
 	CorruptReplica
 	// InvalidEntries means that Sender sent entries with a gap or out of order. No entry was written.
 	InvalidEntries

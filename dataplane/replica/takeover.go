@@ -40,7 +40,7 @@ func (r *replica) promisesCoverGrants(old *partition.Configuration) bool {
 // maybeBecomePrimary continues the takeover once all promises have ended or were released, the
 // startup wait is over, and the epoch is on disk (L4, L5).
 func (r *replica) maybeBecomePrimary() {
-	if r.role != Waiting || r.invalid || r.installingSnapshot || r.hasActivePromise() || r.shard.inStartupWait() || r.adoptedDurable < r.conf.Epoch {
+	if r.role != Waiting || r.isDiverged() || r.installingSnapshot || r.hasActivePromise() || r.shard.inStartupWait() || r.adoptedDurable < r.conf.Epoch {
 		return
 	}
 	r.role = Comparing
@@ -85,21 +85,12 @@ func (r *replica) onProbeReply(from Peer, m *Message) {
 		return
 	}
 	if r.role == Comparing {
-		if m.Mismatch {
-			pr.corrupt = true // the takeover waits until this replica is removed from the in-sync set
-			return
-		}
 		pr.probe.logEnd, pr.probe.answered = m.Last, true
 		r.compareLogs()
 		r.queueSend()
 		return
 	}
 	if pr.state == stateReplicate || pr.state == stateSnapshot || r.isPaused(pr) {
-		return
-	}
-	if m.Mismatch || pr.snapshot.deferred { // more entries would defer the snapshot again
-		pr.corrupt = pr.inSync
-		r.requestSnapshot(pr)
 		return
 	}
 	r.startReplicating(pr, m.Last)
@@ -124,33 +115,60 @@ func (r *replica) startReplicating(pr *progress, last entry.Position) {
 	}
 }
 
-// compareLogs continues the takeover once every in-sync replica has reported the end of its log. If
-// another log is newer, this replica first fetches the entries that it lacks (T1).
+// compareLogs continues the takeover once every in-sync replica has reported the end of its log (T1), or one
+// eligible replica if needsEligibleLog. If another log is newer, this replica first fetches the entries that it
+// lacks.
 func (r *replica) compareLogs() {
-	if r.role != Comparing || r.invalid || r.adoptedDurable < r.conf.Epoch {
+	if r.role != Comparing || r.adoptedDurable < r.conf.Epoch {
 		return
 	}
 	newest, holder := r.log.last(), noNode
+	hasReply := false
 	for _, pr := range r.progress {
-		if !pr.inSync {
-			continue
-		}
-		if !pr.probe.answered {
+		if pr.inSync && !pr.probe.answered {
 			r.queueSend()
 			return
 		}
+		if !pr.probe.answered {
+			continue
+		}
+		hasReply = true
 		if newest.Less(pr.probe.logEnd) {
 			newest, holder = pr.probe.logEnd, pr.node
 		}
 	}
-	if holder == noNode {
+	switch {
+	case !hasReply && r.needsEligibleLog():
+		r.queueSend()
+	case holder == noNode:
 		r.startCommitting()
-		return
+	case r.fetchingFrom != holder:
+		r.fetch(holder, r.log.last())
+	case r.shard.now.Sub(r.fetchSentAt) >= r.shard.cfg.Timings.ResendAfter:
+		r.fetch(holder, r.log.last())
+		if !r.conf.InSync(holder) { // no change removes an eligible replica that has failed, so another one may do
+			r.progressOf(holder).probe.answered = false
+		}
 	}
-	if r.fetchingFrom == holder && r.shard.now.Sub(r.fetchSentAt) < r.shard.cfg.Timings.ResendAfter {
-		return
+}
+
+// needsEligibleLog reports whether only an eligible replica can show that this log has lost no entries (T4).
+func (r *replica) needsEligibleLog() bool {
+	return r.unverified && len(r.conf.Replicas) == 1 && len(r.conf.Eligible) > 0
+}
+
+// comparesWith reports whether a new primary asks the replica for the end of its log.
+func (r *replica) comparesWith(pr *progress) bool {
+	return pr.inSync || (r.needsEligibleLog() && r.conf.IsEligible(pr.node))
+}
+
+// maybeVerify notices when the disk has all entries that the primary had at some time in this incarnation (T4).
+func (r *replica) maybeVerify() {
+	hasOwnLog := r.role >= Committing && r.durable >= r.noopSequence
+	hasPrimaryLog := r.primaryEnd != noSequence && min(r.matched, r.durable) >= r.primaryEnd
+	if hasOwnLog || hasPrimaryLog {
+		r.unverified = false
 	}
-	r.fetch(holder, r.log.last())
 }
 
 func (r *replica) fetch(holder partition.NodeID, after entry.Position) {
@@ -170,9 +188,8 @@ func (r *replica) onFetchReply(from Peer, m *Message) {
 		position, ok := r.log.position(at)
 		if !ok || position.Sequence+1 < m.First {
 			// The other log no longer has the entries in memory that this log lacks. This replica
-			// cannot be primary. The coordinators see that the partition is not served, and choose
-			// another primary.
-			r.markCorrupt(r.log.last().Sequence, fmt.Sprintf("the log lacks entries that %s no longer has in memory", from.Node))
+			// cannot be primary. The coordinators see the mark, and choose another primary.
+			r.markCorrupt(partition.Diverged, fmt.Sprintf("the log lacks entries that %s no longer has in memory", from.Node))
 			return
 		}
 		r.fetch(from.Node, position)

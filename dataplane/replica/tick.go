@@ -136,7 +136,7 @@ func (r *replica) dueAt() Time {
 // any tick. Only a replica in a plain state rests: all of its operations, messages and changes have ended.
 func (r *replica) restsUntil() Time {
 	switch {
-	case len(r.queue)+len(r.waiters)+len(r.leaseWaiters) > 0, r.release.pending, r.isCorrupt(), r.isHeld():
+	case len(r.queue)+len(r.waiters)+len(r.leaseWaiters) > 0, r.release.pending, r.isMarked(), r.unverified, r.isHeld():
 		return NoTime
 	case r.role == Idle && r.state == nil, r.role == Secondary && r.ackDue == ackNone:
 		return never
@@ -153,7 +153,7 @@ func (r *replica) restsUntil() Time {
 // needsAttention reports whether a primary may have to send something to another replica, or propose a change
 // for that replica.
 func (r *replica) needsAttention(pr *progress) bool {
-	return !pr.isIntact() || pr.state != stateReplicate || !pr.knowsEpoch || pr.inflight ||
+	return !pr.inSync || pr.state != stateReplicate || !pr.knowsEpoch || pr.inflight ||
 		pr.match < r.committed || pr.sentCommit < r.committed || !r.shard.connections[pr.node].up
 }
 
@@ -169,7 +169,7 @@ func (s *Shard) AwakeStatuses(yield func(Status)) (sum Resting) {
 	for i := range s.schedule.slots {
 		slot := &s.schedule.slots[i]
 		if slot.dueAt == NoTime {
-			if slot.replica.conf != nil {
+			if slot.replica.hasStatus() {
 				yield(slot.replica.status())
 			}
 			continue

@@ -21,9 +21,16 @@ func (w *world) checkCommand(c state.Command, before, after *partition.Map) {
 		return
 	}
 	switch v := c.(type) {
-	case state.RevokeEligibility:
-		w.coverage[eligibilitiesRevoked]++
+	case state.LoseReplicas:
+		w.coverage[markedReplicasLost]++
+	case state.ChangePartitions:
+		for _, change := range v.Changes {
+			if len(before.Partitions[change.Partition].Replicas) == 0 {
+				w.coverage[recoveries]++
+			}
+		}
 	case state.RecoverPartition:
+		w.coverage[recoveries]++
 		w.checkRecovery(v.Partition, seenMap, before)
 	case state.UnsafeRecoverPartition:
 		w.checkRecovery(v.Partition, seenMap, before)

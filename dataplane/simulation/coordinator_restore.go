@@ -299,7 +299,7 @@ func (p *process) reportCopies(frozen uint64) {
 	p.forEachShard(func(g *replica.Shard, _ replica.Time) {
 		g.Freeze(frozenUpTo)
 		g.Copies(func(c replica.Copy) {
-			p.reportedCopies = append(p.reportedCopies, copyReport{c.Partition, c.Adopted, c.Lineage, c.Configuration})
+			p.reportedCopies = append(p.reportedCopies, c.Stored())
 		})
 	})
 	r := p.registration()

@@ -73,23 +73,20 @@ func (p *process) hearCopy(m *partition.Map) {
 		foreign := c.Clone()
 		foreign.Primary, foreign.Replicas, foreign.Unavailable = "", nil, c.Replicas
 		sender, _ := m.Node(c.Primary)
-		n.hearsCopy, d.isForeign, d.wasForeign = false, true, true
+		n.hearsCopy = false
 		w.foreignConfigurations = append(w.foreignConfigurations, foreign)
 		w.coverage[faultForeignConfiguration]++
 		w.logf("%s hears from a copy of the cluster: %s", n.id, describeConfiguration(foreign))
 		p.shard(c.ID).input(func(g *replica.Shard, now replica.Time) {
+			if s, _ := g.Status(c.ID); s.Epoch >= c.Epoch || p.states[c.ID] == nil || n.disk.isDropping(c.ID) {
+				return // the replica has moved on while this input waited
+			}
+			d.isForeign = true
 			g.Step(now, replica.Peer{Node: sender.ID, Store: sender.Store, Incarnation: sender.Incarnation()},
 				&replica.Message{Kind: replica.WrongEpoch, Partition: c.ID, Epoch: c.Epoch, Configuration: foreign})
 			g.SetMap(now, m) // the replica gets the map before it can pass the configuration on
 		})
 	}
-}
-
-// isDisowned reports whether a copy still has the lineage that marks a foreign one. A crash during the
-// installation of a snapshot leaves that mark, and the copy then needs another snapshot.
-func (p *process) isDisowned(id partition.ID) bool {
-	c := &p.n.disk.copies[id]
-	return c.wasForeign && c.lineage != p.n.w.raft.machine.Map().Partitions[id].Lineage
 }
 
 // readFile fails if the key is in a damaged part of the file. A nil key stands for the whole file. As in a
@@ -147,7 +144,7 @@ func (p *process) scrub() {
 // wrong hash needs a majority against it.
 func (w *world) checkCorruptRemoved() {
 	for _, c := range w.raft.machine.Map().Partitions {
-		if len(c.Replicas) <= c.MinInSync || w.mapNamesMissingProcess || w.now < w.configuredAt[c.ID].add(replacementTime) {
+		if w.hasOnlyDamagedReplicas(c.ID) || w.mapNamesMissingProcess || w.now < w.configuredAt[c.ID].add(replacementTime) {
 			continue
 		}
 		for _, r := range c.Replicas {
@@ -183,21 +180,8 @@ func (p *process) handleFinding(f replica.Finding) {
 		if w.corruptAt[f.Partition] = w.now; !n.disk.copies[f.Partition].isCorrupt() && !slices.Contains(p.shard(f.Partition).justDropped, f.Partition) {
 			w.fail("%s gives up its copy of %s, which is not corrupt: %s", n.id, f.Partition, f.Reason)
 		}
-		if n.disk.copies[f.Partition].hashCorruption != intactHash && w.chance(0.5) {
-			w.after(0, func() { w.crashOthers(n) })
-		}
 	case replica.InvalidEntries:
 		w.fail("%s sends %s entries of %s with a gap after sequence %d", f.Sender, n.id, f.Partition, f.Sequence)
-	}
-}
-
-// crashOthers crashes all nodes but the one with a corrupt copy. Its replica may then be eligible, beside a primary
-// that has applied less than is committed (rule C5).
-func (w *world) crashOthers(corrupt *node) {
-	for _, n := range w.regularNodes() {
-		if n != corrupt && w.allowsFaults() {
-			w.injectCrash(n, false)
-		}
 	}
 }
 

@@ -124,7 +124,7 @@ var counterNames = [counters]string{
 	minInSyncLowered:              "partitions that got a lower min-in-sync",
 	epochsRaised:                  "epochs raised without another change",
 	configurationsWithEligible:    "configurations with eligible replicas",
-	eligibilitiesRevoked:          "unusable replicas taken off the eligible list",
+	markedReplicasLost:            "marked replicas removed",
 	configurationsWithoutReplica:  "configurations without an in-sync replica",
 	recoveries:                    "recovered partitions",
 	unsafeRecoveries:              "unsafe recoveries",

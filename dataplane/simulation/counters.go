@@ -136,7 +136,7 @@ const (
 	minInSyncRaised
 	minInSyncLowered
 	configurationsWithEligible
-	eligibilitiesRevoked
+	markedReplicasLost
 	configurationsWithoutReplica
 	recoveries
 	unsafeRecoveries

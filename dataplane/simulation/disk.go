@@ -6,6 +6,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/model"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -51,8 +52,8 @@ type diskCopy struct {
 	matched        uint64         // this copy is known to equal the committed log up to here
 	unreadable     bool           // a part of the file is damaged: see damageFile
 	isForeign      bool           // the copy has adopted a configuration from a copy of the cluster
-	wasForeign     bool           // isForeign has been set, now or earlier
-	hashCorruption uint64         // XOR with this value changes the rolling hash, unless the value is intactHash
+	mark           partition.Mark
+	hashCorruption uint64 // XOR with this value changes the rolling hash, unless the value is intactHash
 }
 
 func (w *world) newDisk() *disk {
@@ -95,10 +96,10 @@ func (d *disk) dropCopy(p *process, id partition.ID) {
 	d.sync(p)
 }
 
-// isDropping reports whether the deletion of a copy is not synced yet. Until then, copies has the deleted copy, and
+// isDropping reports whether the deletion or replacement of a copy is not synced yet. Until then, copies has the deleted copy, and
 // the process may have a new replica.
 func (d *disk) isDropping(id partition.ID) bool {
-	return slices.ContainsFunc(d.pending, func(r pendingRecord) bool { return r.dropped && r.Partition == id })
+	return slices.ContainsFunc(d.pending, func(r pendingRecord) bool { return (r.dropped || r.opened) && r.Partition == id })
 }
 
 // neutralizeRecords changes the pending records of a copy so that they have no effect, because a
@@ -263,6 +264,9 @@ func (d *disk) write(r *pendingRecord) {
 	if r.Adopted > 0 && r.Adopted >= c.adopted && !slices.ContainsFunc(d.w.foreignConfigurations, r.Configuration.Equal) {
 		c.adopted, c.configuration = r.Adopted, r.Configuration
 	}
+	if r.Adopted > 0 {
+		c.mark = r.Mark
+	}
 	if r.Entry != nil {
 		c.append(d, r.Entry)
 	}
@@ -310,7 +314,7 @@ func (c *diskCopy) matchCommitted(t *groundTruth) uint64 {
 	}
 	for first := c.log[0].Sequence; c.matched < uint64(len(t.log)); c.matched++ {
 		at := c.matched + 1 - first
-		if c.matched+1 < first || at >= uint64(len(c.log)) || !sameEntry(c.log[at], t.log[c.matched]) {
+		if c.matched+1 < first || at >= uint64(len(c.log)) || !model.SameEntry(c.log[at], t.log[c.matched]) {
 			break
 		}
 	}
@@ -333,7 +337,7 @@ func (d *disk) loadCopies(p *process) []replica.Copy {
 		}
 		out = append(out, replica.Copy{
 			Partition: partition.ID(id), Lineage: c.lineage, Adopted: c.adopted, Configuration: c.configuration,
-			Applied: state.applied, LoggedAt: state.logged, Log: append([]*entry.Entry(nil), c.log[from:]...), State: state,
+			Applied: state.applied, LoggedAt: state.logged, Log: append([]*entry.Entry(nil), c.log[from:]...), State: state, Mark: c.mark,
 		})
 	}
 	return out

@@ -1,7 +1,6 @@
 package simulation
 
 import (
-	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/state"
@@ -115,14 +114,6 @@ func (n *node) isReplaced() bool {
 	return n.replacedPID != 0 && (n.pid == n.replacedPID || n.w.raft.isRegistrationPending(n.id))
 }
 
-// hasUnawareProcess reports whether a process runs that does not know yet that another
-// incarnation has replaced the process. The process may be the primary and the only in-sync replica. An
-// operator who recovers its partitions must know that the process has ended.
-func (w *world) hasUnawareProcess() bool {
-	m := w.raft.machine.Map()
-	return slices.ContainsFunc(w.nodes, func(n *node) bool { return n.up && n.process.wasRegistered && !n.isLatestIn(m) })
-}
-
 // registerSecondProcess registers a second process with the node's ID: on a clone of the
 // directory at another address, or with a disk of its own at the node's address.
 func (w *world) registerSecondProcess(n *node, copied bool) {
@@ -140,7 +131,7 @@ func (w *world) registerSecondProcess(n *node, copied bool) {
 		r.AcceptedIncarnation, r.SilentIncarnation = mapped.Incarnation(), mapped.Incarnation()
 		second.IncarnationNumber, second.PeerAddr = mapped.IncarnationNumber+1, "elsewhere:7071"
 		for _, c := range n.process.reportedCopies {
-			r.Replicas = append(r.Replicas, partition.StoredReplica{Partition: c.partition, Epoch: c.epoch, Lineage: c.lineage})
+			r.Replicas = append(r.Replicas, partition.StoredReplica{Partition: c.Partition, Epoch: c.Epoch, Lineage: c.Lineage})
 		}
 	} else {
 		second.Store, second.IncarnationNumber = partition.StoreID(w.random.Uint64()|1), 1

@@ -7,6 +7,7 @@ import (
 	"github.com/holdfast-io/holdfast/dataplane/entry"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
 	"github.com/holdfast-io/holdfast/dataplane/routing"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/model"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -75,15 +76,6 @@ func (t *groundTruth) key(name []byte) *keyHistory {
 	return k
 }
 
-func sameEntry(a, b *entry.Entry) bool {
-	return a == b || a.Position == b.Position && a.Kind == b.Kind && a.Existed == b.Existed && a.Refreshed == b.Refreshed && a.Format == b.Format && a.Request == b.Request &&
-		a.LowestOpen == b.LowestOpen && a.LoggedAt == b.LoggedAt && a.Expires == b.Expires && sameIdempotency(a.Idempotency, b.Idempotency) && bytes.Equal(a.Key, b.Key) && bytes.Equal(a.Value, b.Value)
-}
-
-func sameIdempotency(a, b *entry.Idempotency) bool {
-	return a == b || a != nil && b != nil && *a == *b
-}
-
 // checkApplied checks an entry that a replica applied. The first replica defines the
 // committed log, and all others must apply the same entries.
 func (t *groundTruth) checkApplied(by *replicaState, e *entry.Entry) {
@@ -91,22 +83,18 @@ func (t *groundTruth) checkApplied(by *replicaState, e *entry.Entry) {
 	if t.recoveredAt != never && by.owner.n.id == t.recoverySource && t.isNextLost(e) {
 		t.extendRecovered(e.Sequence)
 	}
-	switch {
-	case t.recoveredAt != never && by.lineage != t.lineage && by.owner.n.id != t.recoverySource:
+	if t.recoveredAt != never && by.lineage != t.lineage && by.owner.n.id != t.recoverySource {
 		return // the replica does not know about the recovery yet
-	case e.Sequence <= uint64(len(t.log)):
-		if !sameEntry(t.log[e.Sequence-1], e) {
-			w.fail("%s applies %s to %s, but %s is committed at that sequence", by.owner.n.id, describeEntry(e), t.id, describeEntry(t.log[e.Sequence-1]))
-		} else if t.hashes[e.Sequence-1] != by.hash {
+	}
+	if err := model.CheckApplied(t.log, e); err != nil {
+		w.fail("%s applies %s to %s: %v", by.owner.n.id, describeEntry(e), t.id, err)
+		return
+	}
+	if e.Sequence <= uint64(len(t.log)) {
+		if t.hashes[e.Sequence-1] != by.hash {
 			w.fail("%s has a different state of %s after sequence %d than other replicas", by.owner.n.id, t.id, e.Sequence)
 		}
 		return
-	case e.Sequence > uint64(len(t.log))+1:
-		w.fail("%s applies sequence %d of %s, but the last committed one is %d", by.owner.n.id, e.Sequence, t.id, len(t.log))
-		return
-	}
-	if n := len(t.log); n > 0 && e.LoggedAt < t.log[n-1].LoggedAt {
-		w.fail("%s: logged time goes back from %d to %d at sequence %d", t.id, t.log[n-1].LoggedAt, e.LoggedAt, e.Sequence)
 	}
 	t.log, t.hashes, t.committedBy = append(t.log, e), append(t.hashes, by.hash), by.owner
 	w.coverage[entriesCommitted]++
@@ -146,21 +134,15 @@ func (t *groundTruth) checkCopies(when string) {
 	if !ok || len(t.log) == 0 {
 		return
 	}
-	for _, list := range [2][]partition.Replica{c.Replicas, c.Eligible} {
-		if w.restore.mapBehind {
-			break // the map is outdated
+	err := model.CheckComplete(c, uint64(len(t.log)), func(r partition.Replica) (uint64, bool) {
+		d := w.machineOf(r.Node).mappedDisk()
+		if w.restore.mapBehind || d.store != r.Store || d.copies[t.id].damaged {
+			return 0, false // the map is outdated, or the coordinators have not noticed the loss of the copy yet
 		}
-		for _, r := range list {
-			n := w.machineOf(r.Node)
-			d := n.mappedDisk()
-			if d.store != r.Store || d.copies[t.id].damaged {
-				continue // the copy is lost, and the coordinators have not noticed yet
-			}
-			if has := d.copies[t.id].matchCommitted(t); has < uint64(len(t.log)) {
-				w.fail("%s, %s: %s has the committed log up to sequence %d on disk, want %d (epoch %d, in sync %v, eligible %v)", t.id, when, r.Node, has,
-					len(t.log), c.Epoch, partition.NodeIDs(c.Replicas), partition.NodeIDs(c.Eligible))
-			}
-		}
+		return d.copies[t.id].matchCommitted(t), true
+	})
+	if err != nil {
+		w.fail("%s, %s: %v", t.id, when, err)
 	}
 	if when != whenCommitted {
 		return
@@ -212,12 +194,12 @@ func (t *groundTruth) checkExclusive(p *process, epoch partition.Epoch) {
 		if !n.up || n.process == p {
 			continue
 		}
-		if v := n.process.views[t.id]; v != nil && v.Epoch < epoch && v.MayRead(n.process.now()) {
-			w.fail("%s serves %s in epoch %d while %s may still answer reads in epoch %d", p.n.id, t.id, epoch, n.id, v.Epoch)
-		} else if v != nil && v.MayReadClean(n.process.now()) {
-			if s, ok := n.process.replicasWith(t.id).Status(t.id); ok && t.recoveredAt == never && s.Last < uint64(len(t.log)) {
-				w.fail("%s has committed sequence %d of %s in epoch %d, but %s may answer reads in epoch %d with a log up to %d", p.n.id, len(t.log), t.id, epoch, n.id, v.Epoch, s.Last)
-			}
+		logEnd := uint64(len(t.log))
+		if s, ok := n.process.replicasWith(t.id).Status(t.id); ok && t.recoveredAt == never {
+			logEnd = s.Last
+		}
+		if err := model.CheckReader(n.process.views[t.id], n.process.now(), logEnd, epoch, uint64(len(t.log))); err != nil {
+			w.fail("%s serves %s beside %s: %v", p.n.id, t.id, n.id, err)
 		}
 	}
 }

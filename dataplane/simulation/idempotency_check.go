@@ -1,11 +1,14 @@
 package simulation
 
-import "github.com/holdfast-io/holdfast/dataplane/entry"
+import (
+	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/model"
+)
 
 // checkIdempotency checks that an entry has the Idempotency-Key of its request, and that no two
 // committed entries have the same one within the time for which keys are remembered (rule Q2).
 func (t *groundTruth) checkIdempotency(e *entry.Entry) {
-	if c := t.w.callsByRequest[e.Request]; c != nil && !sameIdempotency(e.Idempotency, c.idempotency) {
+	if c := t.w.callsByRequest[e.Request]; c != nil && !model.SameIdempotency(e.Idempotency, c.idempotency) {
 		t.w.fail("%s is applied at sequence %d of %s without its Idempotency-Key", c, e.Sequence, t.id)
 	}
 	if e.Idempotency == nil {

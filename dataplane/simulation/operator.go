@@ -8,8 +8,8 @@ import (
 )
 
 // runOperator does periodically what an operator does after faults: the operator recovers the map,
-// accepts directories and corrects addresses. It also recovers partitions whose in-sync
-// disks are lost or unusable from an eligible replica.
+// accepts directories and corrects addresses. It also recovers partitions that have no usable
+// in-sync or eligible replica.
 func (w *world) runOperator() {
 	w.after(300*time.Millisecond, w.runOperator)
 	asked := w.coordinators[w.pick(coordinatorCount)]
@@ -31,27 +31,17 @@ func (w *world) runOperator() {
 	for i := range m.Partitions {
 		c := &m.Partitions[i]
 		unusable := w.onlyUnusableReplica(c)
-		if len(c.Replicas) > 0 && unusable == nil {
-			continue
-		}
-		if len(c.Eligible) == 0 {
-			if unusable == nil && w.profile.unsafeRecovery {
-				w.recoverUnsafely(c)
-			} else if unusable != nil && c.MinInSync == 1 && w.healed && w.raft.leader() != nil {
-				w.profile.unsafeRecovery = true // with min-in-sync 1 no replica is eligible, so this is the only way
-				w.stopForRecovery(unusable)
-				w.recoverUnsafely(c)
+		switch {
+		case len(c.Eligible) > 0:
+			if r := c.Eligible[w.pick(len(c.Eligible))]; len(c.Replicas) == 0 && !w.healed { // the command races the coordinators' own promotion
+				w.runAdminCommand(state.RecoverPartition{Partition: c.ID, Node: r.Node, Epoch: c.Epoch})
 			}
-			continue
-		}
-		r := c.Eligible[w.pick(len(c.Eligible))]
-		n := w.machineOf(r.Node)
-		if n.up && n.disk.store == r.Store && n.originalDisk == nil && !w.hasUnawareProcess() {
-			if unusable != nil {
-				w.stopForRecovery(unusable)
-			}
-			w.coverage[recoveries]++
-			w.runAdminCommand(state.RecoverPartition{Partition: c.ID, Node: r.Node, Epoch: c.Epoch})
+		case len(c.Replicas) == 0 && w.profile.unsafeRecovery:
+			w.recoverUnsafely(c)
+		case unusable != nil && c.MinInSync == 1 && w.healed && w.raft.leader() != nil:
+			w.profile.unsafeRecovery = true // with min-in-sync 1 no replica is eligible, so this is the only way
+			w.stopForRecovery(unusable)
+			w.recoverUnsafely(c)
 		}
 	}
 }
@@ -69,7 +59,7 @@ func (w *world) onlyUnusableReplica(c *partition.Configuration) *node {
 		return nil
 	}
 	if n := w.machineOf(c.Replicas[0].Node); n.up {
-		if s, ok := n.process.replicasWith(c.ID).Status(c.ID); ok && s.Epoch == c.Epoch && s.Invalid && s.CorruptReason != "" {
+		if s, ok := n.process.replicasWith(c.ID).Status(c.ID); ok && s.Epoch == c.Epoch && s.Mark == partition.Diverged {
 			return n
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/replica"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/model"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -61,12 +62,12 @@ func (p *process) loadCopies() {
 	d := p.n.disk
 	for _, c := range d.loadCopies(p) {
 		p.states[c.Partition] = c.State.(*replicaState)
-		p.reportedCopies = append(p.reportedCopies, copyReport{c.Partition, c.Adopted, c.Lineage, c.Configuration})
+		p.reportedCopies = append(p.reportedCopies, c.Stored())
 		p.replicasWith(c.Partition).Load(c)
 	}
 	for id := range d.copies {
 		if d.copies[id].damaged {
-			p.reportedCopies = append(p.reportedCopies, copyReport{partition: partition.ID(id)})
+			p.reportedCopies = append(p.reportedCopies, partition.StoredReplica{Partition: partition.ID(id)})
 		}
 	}
 }
@@ -124,6 +125,10 @@ func (p *process) throttleLearners(g *replica.Shard, now replica.Time) {
 
 // Open implements replica.Driver.
 func (p *process) Open(id partition.ID, lineage uint32) replica.State {
+	if p.states[id] != nil {
+		p.n.w.coverage[copiesReplaced]++
+		p.endCopy(id)
+	}
 	p.n.disk.openCopy(id, lineage)
 	t := &replicaState{w: p.n.w, owner: p, id: id, lineage: lineage, history: p.watches.log.Begin(0)}
 	p.states[id] = t
@@ -133,9 +138,18 @@ func (p *process) Open(id partition.ID, lineage uint32) replica.State {
 // Drop implements replica.Driver.
 func (p *process) Drop(id partition.ID) {
 	p.n.w.coverage[copiesDropped]++
+	p.endCopy(id)
+	p.n.disk.dropCopy(p, id)
+	p.states[id] = nil
+}
+
+// endCopy checks and records the deletion or replacement of a copy.
+func (p *process) endCopy(id partition.ID) {
 	p.n.w.logf("%s deletes its copy of %s", p.n.id, id)
-	if c, placed := p.n.w.raft.machine.Map().Partition(id); placed && !p.n.w.restore.mapBehind && p.n.isLatestIn(p.n.w.raft.machine.Map()) && slices.Contains(slices.Concat(c.Replicas, c.Eligible), partition.Replica{Node: p.n.id, Store: p.self.Store}) {
-		p.n.w.fail("%s deletes its copy of %s, which is in sync or eligible: %s", p.n.id, id, describeConfiguration(c))
+	if c, placed := p.n.w.raft.machine.Map().Partition(id); placed && !p.n.w.restore.mapBehind && p.n.isLatestIn(p.n.w.raft.machine.Map()) {
+		if err := model.CheckDiscard(c, partition.Replica{Node: p.n.id, Store: p.self.Store}); err != nil {
+			p.n.w.fail("%s: %v", id, err)
+		}
 	}
 	if p.n.disk.copies[id].hashCorruption != intactHash {
 		p.n.w.lostWrongHash[id] = true
@@ -143,8 +157,6 @@ func (p *process) Drop(id partition.ID) {
 	if s := p.shard(id); p.n.disk.copies[id].isCorrupt() {
 		s.justDropped = append(s.justDropped, id)
 	}
-	p.n.disk.dropCopy(p, id)
-	p.states[id] = nil
 }
 
 // Publish implements replica.Driver.

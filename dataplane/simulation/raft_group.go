@@ -209,8 +209,8 @@ func (w *world) describePartition(id partition.ID) string {
 			continue
 		}
 		if status, ok := n.process.replicasWith(id).Status(id); ok {
-			s += fmt.Sprintf("; %s: %s epoch %d invalid %v log %d to %d durable %d committed %d queued %d", n.id, status.Role,
-				status.Epoch, status.Invalid, status.FirstSequence, status.Last, status.Durable, status.Committed, status.QueuedOperations)
+			s += fmt.Sprintf("; %s: %s epoch %d %v log %d to %d durable %d committed %d queued %d", n.id, status.Role,
+				status.Epoch, status.Mark, status.FirstSequence, status.Last, status.Durable, status.Committed, status.QueuedOperations)
 			if status.CommitWait.Cause != replica.NoWait {
 				s += fmt.Sprintf(" commits wait for %+v", status.CommitWait)
 			}

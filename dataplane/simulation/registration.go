@@ -1,7 +1,6 @@
 package simulation
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 	"time"
@@ -10,6 +9,7 @@ import (
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/state"
 	"github.com/holdfast-io/holdfast/dataplane/replica"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/model"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -19,15 +19,7 @@ type registrationState struct {
 	accepted        partition.Incarnation // the last incarnation that the coordinators accepted
 	acceptedVersion uint64                // the version of the map that showed that incarnation
 	unaccepted      []partition.Incarnation
-	reportedCopies  []copyReport
-}
-
-// copyReport is a partition's copy, as the node reports it.
-type copyReport struct {
-	partition     partition.ID
-	epoch         partition.Epoch
-	lineage       uint32
-	configuration *partition.Configuration // the configuration of that epoch
+	reportedCopies  []partition.StoredReplica
 }
 
 // sendToLeader runs a function at the leader. The request goes through a random
@@ -88,9 +80,7 @@ func (p *process) registration() state.RegisterNode {
 		r.MapStamp, r.Level = p.currentMap.Stamp(), max(r.Level, p.currentMap.Level)
 	}
 	r.Settings = p.n.disk.settings
-	for _, c := range p.reportedCopies {
-		r.Replicas = append(r.Replicas, partition.StoredReplica{Partition: c.partition, Epoch: c.epoch, Lineage: c.lineage, Configuration: c.configuration})
-	}
+	r.Replicas = p.reportedCopies
 	return p.n.w.recodeRegistration(r)
 }
 
@@ -223,24 +213,6 @@ func (p *process) healthReport() liveness.Report {
 	if p.currentMap != nil {
 		r.MapVersion, r.MapHistory = p.currentMap.Version, p.currentMap.History
 	}
-	now := p.now()
-	p.statuses(func(s replica.Status) {
-		// Only corruption or a new lineage makes a copy invalid. During the installation
-		// of a snapshot the replica has no state.
-		if s.Invalid && !p.n.w.profile.unsafeRecovery && p.n.w.coverage[faultNewLineage] == 0 && !p.n.disk.copies[s.Partition].isCorrupt() && !p.isDisowned(s.Partition) && p.states[s.Partition] != nil {
-			w := p.n.w
-			w.fail("%s reports an invalid copy, but it is not corrupt: %s", p.n.id, w.describePartition(s.Partition))
-		}
-		if s.CorruptReason != "" {
-			r.CorruptReplicas = append(r.CorruptReplicas, liveness.CorruptReplica{Partition: s.Partition, Unusable: s.Invalid})
-			if s.Role == replica.Learner { // only revocations need learners here
-				r.Learners = append(r.Learners, liveness.Learner{Partition: s.Partition, Epoch: s.Epoch})
-			}
-		}
-		if s.NotServingSince != 0 {
-			r.NotServing = append(r.NotServing, liveness.NotServing{Partition: s.Partition, Epoch: s.Epoch, For: now.Sub(s.NotServingSince)})
-		}
-	})
-	slices.SortFunc(r.CorruptReplicas, func(a, b liveness.CorruptReplica) int { return cmp.Compare(a.Partition, b.Partition) })
+	model.ReportReplicas(&r, p.now(), p.statuses)
 	return r
 }

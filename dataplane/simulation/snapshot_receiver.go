@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/replica"
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 // incomingSnapshot is a snapshot that a learner has received in part.
@@ -111,7 +112,6 @@ func (p *process) installSnapshot(meta replica.SnapshotMeta, image *replicaState
 	p.n.disk.discardEntries(meta.Partition)
 	c := &p.n.disk.copies[meta.Partition]
 	if c.isCorrupt() {
-		w.coverage[copiesReplaced]++
 		s := p.shard(meta.Partition)
 		s.justDropped = append(s.justDropped, meta.Partition)
 	}
@@ -119,11 +119,12 @@ func (p *process) installSnapshot(meta replica.SnapshotMeta, image *replicaState
 		w.lostWrongHash[meta.Partition] = true
 	}
 	if !c.exists || c.lineage != meta.Lineage {
-		*c = diskCopy{exists: true, lineage: meta.Lineage, wasForeign: c.wasForeign}
+		*c = diskCopy{exists: true, lineage: meta.Lineage}
 	}
 	p.n.disk.neutralizeRecords(meta.Partition, meta.Lineage)
 	c.file = image
 	c.log = nil
+	c.mark = partition.Unmarked // the record that discards a marked copy may have been pending
 	c.hashCorruption, c.unreadable, c.isForeign = intactHash, false, false
 	c.matched = min(c.matched, meta.Applied.Sequence)
 	w.coverage[snapshotsInstalled]++

@@ -5,6 +5,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator/state"
 	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/dataplane/simulation/model"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -89,7 +90,7 @@ type beforeRecovery struct {
 // isNextLost reports whether an entry is the first that the recovery has lost, and no new entry has taken its place.
 func (t *groundTruth) isNextLost(e *entry.Entry) bool {
 	kept := t.before.kept
-	return uint64(len(t.log)) == kept && kept < uint64(len(t.before.log)) && sameEntry(t.before.log[kept], e)
+	return uint64(len(t.log)) == kept && kept < uint64(len(t.before.log)) && model.SameEntry(t.before.log[kept], e)
 }
 
 // extendRecovered extends the true state by entries from before the recovery: the recovered

@@ -107,6 +107,7 @@ func (e *Engine) watchDisk(quit <-chan struct{}) {
 				filesMeasured = now
 				e.disk.files.Store(e.measureFiles())
 				e.measureDiskSize()
+				e.enforceQuarantineLimit()
 			}
 			if !e.DiskFull() && now.After(reserveRetry) && e.ensureReserve() != nil {
 				reserveRetry = now.Add(noSpaceDuration)

@@ -76,10 +76,11 @@ type RecoveredReplica struct {
 	Logged        entry.LoggedTime         // logged time of State
 	Log           []*entry.Entry           // the entries after Applied, without gaps; all are synced
 	State         *Partition
+	Mark          partition.Mark
 }
 
 // LostReplica is a replica that was in the data directory and cannot be used. The coordinators
-// treat a lost replica like a replica on a lost disk.
+// treat a lost replica like a replica on a lost disk. Its file is in the quarantine.
 type LostReplica struct {
 	Partition partition.ID
 	Lineage   uint32

@@ -132,6 +132,7 @@ func (e *Engine) createFile(h *partitionHandle, id partition.ID) (*partitionfile
 	if !e.writer.barrier(id) {
 		return nil, ErrClosed
 	}
+	e.quarantineDiscarded(h, id)
 	path := partitionPath(e.partitionsDir(), id)
 	if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
 		return nil, err

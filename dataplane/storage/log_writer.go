@@ -204,7 +204,7 @@ func newRecord(r *entry.Record) record {
 	if r.Entry != nil {
 		return record{kind: entryRecord, partition: r.Partition, lineage: r.Lineage, entry: r.Entry}
 	}
-	return record{kind: adoptedRecord, partition: r.Partition, lineage: r.Lineage, epoch: r.Adopted, configuration: r.Configuration}
+	return record{kind: adoptedRecord, partition: r.Partition, lineage: r.Lineage, epoch: r.Adopted, configuration: r.Configuration, mark: r.Mark}
 }
 
 // commit writes and syncs the batch that was gathered. It waits as long as there is no disk space.

@@ -20,6 +20,7 @@ import (
 //	lineage        4
 //	adopted epoch  uvarint
 //	configuration           see appendConfiguration
+//	mark           1
 //	flushed        uvarint  sequence
 //	               uvarint  epoch
 type replicaMeta struct {
@@ -31,8 +32,9 @@ type replicaMeta struct {
 	lineage       uint32
 	adoptedEpoch  partition.Epoch
 	configuration *partition.Configuration // the configuration of adoptedEpoch; nil if it is unknown
-	hasFile       bool                     // the partition's file must exist
-	flushed       entry.Position           // the file has at least the entries up to here
+	mark          partition.Mark
+	hasFile       bool           // the partition's file must exist
+	flushed       entry.Position // the file has at least the entries up to here
 }
 
 const (
@@ -41,7 +43,7 @@ const (
 )
 
 // minReplicaMetaSize is the encoded size with every uvarint of 1 byte and no configuration.
-const minReplicaMetaSize = 1 + 1 + 1 + 4 + 1 + 1 + 2
+const minReplicaMetaSize = 1 + 1 + 1 + 4 + 1 + 1 + 1 + 2
 
 func (r *replicaMeta) appendTo(dst []byte) []byte {
 	dst = binary.AppendUvarint(dst, uint64(r.partition))
@@ -57,6 +59,7 @@ func (r *replicaMeta) appendTo(dst []byte) []byte {
 	dst = binary.LittleEndian.AppendUint32(dst, r.lineage)
 	dst = binary.AppendUvarint(dst, uint64(r.adoptedEpoch))
 	dst = appendConfiguration(dst, r.configuration)
+	dst = append(dst, byte(r.mark))
 	return disk.AppendPosition(dst, r.flushed)
 }
 
@@ -70,6 +73,7 @@ func decodeReplicaMeta(r *codec.Reader) replicaMeta {
 	meta.lineage = r.Uint32("lineage")
 	meta.adoptedEpoch = partition.Epoch(r.Uvarint("epoch"))
 	meta.configuration = readConfiguration(r, meta.partition, meta.adoptedEpoch)
+	meta.mark = readMark(r)
 	meta.flushed = disk.ReadPosition(r)
 	return meta
 }
@@ -143,6 +147,7 @@ func (m *manifest) apply(r *record) effect {
 func (m *manifest) adoptLocked(r *record) {
 	if f := m.replicas[r.partition]; f.exists && r.epoch >= f.adoptedEpoch {
 		f.adoptedEpoch, f.lineage, f.configuration = r.epoch, r.lineage, r.configuration
+		f.mark = r.mark
 		m.replicas[r.partition] = f
 	}
 }
@@ -168,6 +173,7 @@ func (m *manifest) replaceLocked(r *record) effect {
 	}
 	if r.kind == installedRecord { // the new replica keeps the adopted epoch
 		n.adoptedEpoch, n.configuration = f.adoptedEpoch, f.configuration
+		n.mark = f.mark
 		n.hasFile, n.flushed = true, r.applied
 	}
 	m.replicas[r.partition] = n

@@ -193,6 +193,12 @@ func (p *Partition) currentFile() *partitionfile.File {
 	return p.file
 }
 
+// IsCorrupt reports whether an operation has found this replica's file corrupt.
+func (p *Partition) IsCorrupt() bool {
+	f := p.currentFile()
+	return f != nil && f.IsCorrupt()
+}
+
 // reportError adds the operation to an error. If the error is corruption, reportError calls
 // Options.OnCorruption.
 func (p *Partition) reportError(operation string, err error) error {

@@ -12,36 +12,50 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-// QuarantineDir is the name of the quarantine in the data directory. The quarantine has the files of corrupt
-// replicas, for inspection. Holdfast never reads these files, and an operator may remove them at any
-// time.
+// QuarantineDir is the name of the quarantine in the data directory. The quarantine has the files of lost
+// and discarded replicas, for inspection and salvage. A file stays at least until its partition is whole.
 const QuarantineDir = "quarantine"
 
-// Quarantine links the partition's file to the quarantine, and removes an earlier one of the partition.
-// The replica stays in use until a snapshot replaces the replica.
-func (e *Engine) Quarantine(id partition.ID) error {
-	h, _, err := e.lookup(id)
-	if err != nil {
-		return err
+// quarantineName is the format of a file's name in the quarantine: its partition, and its generation.
+const quarantineName = "%05d.%d.db"
+
+// quarantine links the partition's file to the quarantine, durably. The file may be missing, or be there already.
+func (e *Engine) quarantine(id partition.ID, generation uint64) error {
+	dir := filepath.Join(e.options.Dir, QuarantineDir)
+	if err := disk.MakeDir(dir); err != nil {
+		return disk.MarkTransient(err)
+	}
+	err := os.Link(partitionPath(e.partitionsDir(), id), filepath.Join(dir, fmt.Sprintf(quarantineName, uint32(id), generation)))
+	if err != nil && !errors.Is(err, os.ErrNotExist) && !errors.Is(err, os.ErrExist) {
+		return disk.MarkTransient(err)
+	}
+	return disk.SyncDir(dir)
+}
+
+// finishDiscard calls quarantineDiscarded as soon as the log has the replacement of the replica.
+func (e *Engine) finishDiscard(h *partitionHandle, id partition.ID) {
+	if !e.writer.barrier(id) {
+		return
 	}
 	h.fileMu.Lock()
 	defer h.fileMu.Unlock()
-	if h.fileGeneration == noFile {
-		return nil
+	e.quarantineDiscarded(h, id)
+}
+
+// quarantineDiscarded moves the partition's file to the quarantine, if CreatePartition has replaced its replica.
+// Another node has a complete copy then, so an error does not stop the repair. The caller holds fileMu.
+func (e *Engine) quarantineDiscarded(h *partitionHandle, id partition.ID) {
+	if h.fileGeneration == noFile || h.fileGeneration > h.discarded.Load() {
+		return
 	}
-	dir := filepath.Join(e.options.Dir, QuarantineDir)
-	if err := disk.MakeDir(dir); err != nil {
-		return err
+	err := e.quarantine(id, h.fileGeneration)
+	if err == nil {
+		h.fileGeneration = noFile
+		err = os.Remove(partitionPath(e.partitionsDir(), id))
 	}
-	to := partitionPath(dir, id)
-	if err := os.Remove(to); err != nil && !errors.Is(err, os.ErrNotExist) {
-		return err
+	if err != nil && !errors.Is(err, os.ErrNotExist) {
+		e.options.Logger.Warn("file of a discarded replica not moved to the quarantine; the new replica replaces it", "partition", id.String(), "err", err)
 	}
-	if err := os.Link(partitionPath(e.partitionsDir(), id), to); err != nil {
-		return err
-	}
-	e.enforceQuarantineLimit()
-	return disk.SyncDir(dir)
 }
 
 // QuarantinedFile is a file in the quarantine.
@@ -61,9 +75,10 @@ func (e *Engine) QuarantinedFiles() ([]QuarantinedFile, error) {
 	}
 	var files []QuarantinedFile
 	for _, n := range names {
-		id, receiving, ok := parseFileName(n.Name())
+		var id partition.ID
+		_, nameErr := fmt.Sscanf(n.Name(), quarantineName, &id, new(uint64))
 		info, err := n.Info()
-		if !ok || receiving || err != nil { // the file is no partition's, or was removed meanwhile
+		if nameErr != nil || err != nil { // the file is no partition's, or was removed meanwhile
 			continue
 		}
 		files = append(files, QuarantinedFile{Partition: id, Path: filepath.Join(QuarantineDir, n.Name()), Bytes: info.Size(), Modified: info.ModTime()})
@@ -72,10 +87,13 @@ func (e *Engine) QuarantinedFiles() ([]QuarantinedFile, error) {
 	return files, nil
 }
 
-// EmptyQuarantine removes all files in the quarantine and returns them.
+// EmptyQuarantine removes the files of all partitions that are whole, and returns these files.
 func (e *Engine) EmptyQuarantine() (removed []QuarantinedFile, err error) {
 	files, err := e.QuarantinedFiles()
 	for _, f := range files {
+		if !e.options.IsWhole(f.Partition) {
+			continue
+		}
 		if removeErr := os.Remove(filepath.Join(e.options.Dir, f.Path)); removeErr != nil && !errors.Is(removeErr, os.ErrNotExist) {
 			err = errors.Join(err, removeErr)
 			continue
@@ -88,7 +106,7 @@ func (e *Engine) EmptyQuarantine() (removed []QuarantinedFile, err error) {
 	return removed, err
 }
 
-// enforceQuarantineLimit removes the oldest files until the quarantine is within
+// enforceQuarantineLimit removes the oldest files of whole partitions until the quarantine is within
 // Options.QuarantineLimit.
 func (e *Engine) enforceQuarantineLimit() {
 	files, err := e.QuarantinedFiles()
@@ -99,6 +117,9 @@ func (e *Engine) enforceQuarantineLimit() {
 	for _, f := range files {
 		if total <= e.options.QuarantineLimit {
 			return
+		}
+		if !e.options.IsWhole(f.Partition) {
+			continue
 		}
 		total -= f.Bytes
 		if err := os.Remove(filepath.Join(e.options.Dir, f.Path)); err != nil {

@@ -24,13 +24,13 @@ const (
 	// on. Fields: lineage 4, the entry as package entry encodes it.
 	entryRecord recordKind = iota + 1
 	// adoptedRecord says that the replica has adopted an epoch, its configuration and its
-	// lineage. Fields: lineage 4, epoch uvarint, configuration (see appendConfiguration).
+	// lineage, or has got a mark. Fields: lineage 4, epoch uvarint, configuration (see appendConfiguration), mark 1.
 	adoptedRecord
 	// createdRecord begins an empty replica. Earlier records of the partition are void. Fields:
 	// lineage 4, generation uvarint.
 	createdRecord
 	// installedRecord begins a replica with the file of a received snapshot. Earlier entries of the
-	// partition are void, but the adopted epoch and its configuration stay. Fields: lineage 4,
+	// partition are void, but the adopted epoch, its configuration and the mark stay. Fields: lineage 4,
 	// generation uvarint, position of the snapshot.
 	installedRecord
 	// droppedRecord ends the replica. Fields: generation uvarint.
@@ -62,6 +62,7 @@ type record struct {
 	generation    uint64
 	epoch         partition.Epoch
 	configuration *partition.Configuration // the configuration of epoch; nil if it is unknown
+	mark          partition.Mark
 	applied       entry.Position
 	entry         *entry.Entry
 	replicas      []replicaMeta
@@ -94,6 +95,7 @@ func (r *record) appendBody(dst []byte) []byte {
 		dst = binary.LittleEndian.AppendUint32(dst, r.lineage)
 		dst = binary.AppendUvarint(dst, uint64(r.epoch))
 		dst = appendConfiguration(dst, r.configuration)
+		dst = append(dst, byte(r.mark))
 	case createdRecord:
 		dst = binary.LittleEndian.AppendUint32(dst, r.lineage)
 		dst = binary.AppendUvarint(dst, r.generation)
@@ -150,6 +152,7 @@ func (r *record) decodeBody(body []byte) error {
 		r.lineage = b.Uint32("lineage")
 		r.epoch = partition.Epoch(b.Uvarint("epoch"))
 		r.configuration = readConfiguration(&b, r.partition, r.epoch)
+		r.mark = readMark(&b)
 	case createdRecord:
 		r.lineage = b.Uint32("lineage")
 		r.generation = b.Uvarint("generation")
@@ -236,6 +239,14 @@ func readConfiguration(r *codec.Reader, id partition.ID, epoch partition.Epoch) 
 		return nil
 	}
 	return c
+}
+
+func readMark(r *codec.Reader) partition.Mark {
+	mark := partition.Mark(r.Byte("mark"))
+	if mark > partition.Diverged {
+		r.Fail("mark")
+	}
+	return mark
 }
 
 func readBool(r *codec.Reader, field string) bool {

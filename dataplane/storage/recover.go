@@ -64,20 +64,23 @@ func (e *Engine) recoverPartition(meta replicaMeta, h *partitionHandle, l *recov
 		return err
 	}
 	if lost != nil {
-		e.options.Logger.Warn("replica lost; it is rebuilt from other nodes", "partition", meta.partition.String(), "err", lost)
 		e.lost = append(e.lost, LostReplica{Partition: meta.partition, Lineage: meta.lineage, Reason: lost})
 		e.retention.forget(meta.partition)
 		files.retain(meta.partition, meta.generation)
-		return nil
+		return e.quarantine(meta.partition, meta.generation)
 	}
 	e.retention.flushed(meta.partition, meta.generation, p.applied.Sequence)
 	h.current = p
 	if p.file != nil {
 		h.fileGeneration = meta.generation
+	} else if replaced := files.main[meta.partition]; replaced != nil { // a crash has interrupted CreatePartition
+		if err := e.quarantine(meta.partition, replaced.meta.Generation); err != nil {
+			return err
+		}
 	}
 	e.recovered = append(e.recovered, RecoveredReplica{
 		Partition: meta.partition, Lineage: meta.lineage, AdoptedEpoch: meta.adoptedEpoch, Configuration: meta.configuration,
-		Applied: p.applied, Logged: p.loggedTime, Log: l.entries, State: p,
+		Applied: p.applied, Logged: p.loggedTime, Log: l.entries, State: p, Mark: meta.mark,
 	})
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/holdfast-io/holdfast/dataplane/storage/partitionfile"
 	"github.com/holdfast-io/holdfast/partition"
@@ -16,8 +17,9 @@ import (
 // partitionHandle has a partition's present replica, and guards the partition's file. A handle stays the
 // same when the replica is dropped or replaced.
 type partitionHandle struct {
-	current    *Partition // Engine.mu guards the replica, which is nil if there is none
-	generation uint64     // Engine.mu guards the highest generation that a replica was given
+	current    *Partition    // Engine.mu guards the replica, which is nil if there is none
+	generation uint64        // Engine.mu guards the highest generation that a replica was given
+	discarded  atomic.Uint64 // the generation of the last replica that CreatePartition has replaced
 
 	// fileMu is held during I/O. Flush, drop, compaction and snapshot installation take fileMu before
 	// they write or replace the partition's file.
@@ -25,12 +27,17 @@ type partitionHandle struct {
 	fileGeneration uint64 // fileMu guards the generation of the partition's file, or noFile
 }
 
-// CreatePartition creates an empty replica, in place of any that exists. It does not wait for the
-// disk. Records that are appended for the replica later never become durable before the creation.
+// CreatePartition creates an empty replica, in place of any that exists, whose file goes to the
+// quarantine. It does not wait for the disk.
+// Records that are appended for the replica later never become durable before the creation.
 func (e *Engine) CreatePartition(id partition.ID, lineage uint32) *Partition {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	h := e.handleLocked(id)
+	if h.current != nil && !e.closed {
+		h.discarded.Store(h.current.generation)
+		defer e.tasks.Go(func() { e.finishDiscard(h, id) }) // the created record comes first
+	}
 	p := e.newPartitionLocked(h, id)
 	e.writer.append(appendRequest{internal: &record{kind: createdRecord, partition: id, lineage: lineage, generation: p.generation}})
 	return p
@@ -40,8 +47,7 @@ func (e *Engine) CreatePartition(id partition.ID, lineage uint32) *Partition {
 const noFile = 0
 
 // newPartitionLocked gives the handle an empty partition of the next generation. The previous
-// file is closed in the background; the first flush of the new partition removes that file. The caller
-// holds mu.
+// file is closed in the background. The caller holds mu.
 func (e *Engine) newPartitionLocked(h *partitionHandle, id partition.ID) *Partition {
 	h.generation++
 	e.retireLocked(h)

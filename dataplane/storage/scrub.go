@@ -123,8 +123,7 @@ func (s *scrubber) scrubFile(id partition.ID) (compacted, running bool) {
 }
 
 // reportCorruption marks a partition's file as corrupt, and calls Options.OnCorruption. The scrub changes no
-// such file, and continues with the next one. The data node then quarantines the file, and a snapshot
-// replaces the replica once enough others are in sync.
+// such file, and continues with the next one.
 func (s *scrubber) reportCorruption(p *Partition, err error) {
 	if partitionfile.IsClosed(err) {
 		return // the replica was replaced

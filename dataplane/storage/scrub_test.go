@@ -167,27 +167,3 @@ func TestScrubRate(t *testing.T) {
 		}
 	})
 }
-
-// The quarantine keeps the content of a file after its replica is replaced.
-func TestQuarantineKeepsFile(t *testing.T) {
-	t.Parallel()
-	f := open(t, smallOptions(t.TempDir()))
-	for i, value := range []string{"precious", "other"} {
-		f.write(1, f.CreatePartition(1, lineage), put(1, "k", value))
-		if err := f.flush(1, true); err != nil {
-			t.Fatal(err)
-		}
-		if i == 0 {
-			if err := f.Quarantine(1); err != nil {
-				t.Fatal(err)
-			}
-		}
-	}
-	kept, err := os.ReadFile(partitionPath(filepath.Join(f.dir, QuarantineDir), 1))
-	if err != nil || !bytes.Contains(kept, []byte("precious")) {
-		t.Errorf("read the quarantined file: %v, want the old content", err)
-	}
-	if err := f.Quarantine(7); !errors.Is(err, ErrNoReplica) {
-		t.Errorf("quarantine a partition without a replica: %v, want ErrNoReplica", err)
-	}
-}

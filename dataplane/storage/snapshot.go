@@ -203,6 +203,7 @@ func (r *Installer) appendInstalled(h *partitionHandle, p *Partition) error {
 }
 
 func (e *Engine) renameReceived(h *partitionHandle, p *Partition) error {
+	e.quarantineDiscarded(h, p.id)
 	if err := p.file.Rename(partitionPath(e.partitionsDir(), p.id)); err != nil {
 		return err
 	}

@@ -51,6 +51,11 @@ type Node struct {
 	// CorruptReplicas are the partitions whose replicas on the node are corrupt, as its
 	// last heartbeat reported.
 	CorruptReplicas []partition.ID `json:"corrupt_replicas,omitempty"`
+	// DivergedReplicas are those of CorruptReplicas that serve nothing.
+	DivergedReplicas []partition.ID `json:"diverged_replicas,omitempty"`
+	// UnverifiedReplicas are the partitions that serve nothing until the node, which has restarted, can compare
+	// its log with that of a replica that is down.
+	UnverifiedReplicas []partition.ID `json:"unverified_replicas,omitempty"`
 	// DiskFree is the free space of the node's disk in bytes. If DiskFull is set, the
 	// disk's reserve is used up and the node takes no writes.
 	DiskFree uint64 `json:"disk_free,omitempty"`

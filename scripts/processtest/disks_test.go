@@ -278,8 +278,7 @@ func TestCorruptFileIsQuarantinedAndRebuilt(t *testing.T) {
 	file := corruptFile(t, n2)
 	waitUntil(t, 30*time.Second, "the file is in quarantine", func() error {
 		_ = readAll(n2) // errors are allowed here
-		_, err := os.Stat(filepath.Join(n2.Data, "quarantine", filepath.Base(file)))
-		return err
+		return isQuarantined(n2, file)
 	})
 	waitForReplicas(t, c)
 	waitUntil(t, 30*time.Second, "every node serves all keys", func() error {

@@ -46,7 +46,7 @@ func parseOptions(args []string) (*options, error) {
 	f.BoolVar(&o.noShrink, "raw", false, "do not shrink failing schedules")
 
 	f.BoolVar(&o.rules, "rules", false, "leave out each rule of the protocol in turn, and count the schedules until a check fails")
-	f.StringVar(&o.rulePrefix, "rule", "", "with -rules: only rules whose name begins with this text")
+	f.StringVar(&o.rulePrefix, "rule", "", "with -rules: only rules whose name begins with this text; walk: those of the random walk")
 	f.IntVar(&o.sample, "sample", 0, "with -rules: only this number of rules, drawn at random")
 
 	f.StringVar(&o.cpuProfile, "cpuprofile", "", "write a CPU profile to this file")

@@ -74,6 +74,9 @@ func (c *ruleCheck) run() error {
 // selectRules returns the rules to check.
 func (c *ruleCheck) selectRules() ([]rule, error) {
 	rules := slices.DeleteFunc(allRules(), func(r rule) bool { return !strings.HasPrefix(r.name, c.prefix) })
+	if c.prefix == "walk" {
+		rules = slices.Clone(walkRules)
+	}
 	if len(rules) == 0 {
 		return nil, fmt.Errorf("-rule %q: no rule has a name that begins with this", c.prefix)
 	}
@@ -114,7 +117,7 @@ func (c *ruleCheck) search(program string) (schedules string, isNoticed bool) {
 	return "1", errors.As(err, &exit) && exit.ExitCode() == 2 // a panic names no seed
 }
 
-// runTest is search for a test. It returns the number of schedules, or the name of the test that has failed.
+// runTest is search for a test. It returns the number of schedules, the time, or the name of the failed test.
 func (c *ruleCheck) runTest(program string, t test) (result string, isNoticed bool) {
 	ctx, cancel := context.WithTimeout(context.Background(), 30*time.Minute)
 	defer cancel()

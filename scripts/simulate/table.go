@@ -22,12 +22,13 @@ const (
 	routingDir   = "dataplane/routing/"
 	watchDir     = "dataplane/watch/"
 	stateDir     = "coordinator/state/"
+	livenessDir  = "coordinator/liveness/"
 	libraryDir   = "coordinator/cluster/"
 	ownershipDir = "coordinator/ownership/"
 )
 
 func allRules() []rule {
-	return slices.Concat(nodeRules, coordinatorRules, levelRules, ownerRules, libraryWriteRules)
+	return slices.Concat(nodeRules, walkRules, coordinatorRules, levelRules, ownerRules, libraryWriteRules)
 }
 
 // nodeRules has the rules of data nodes. Without one of them the cluster loses a write, returns an
@@ -69,8 +70,6 @@ var nodeRules = []rule{
 	{"C5 replicas stay eligible beside enough in-sync replicas", []edit{{stateDir + "txn.go",
 		"	if len(replicas) >= minInSync {\n		return nil\n	}\n	return exclude(union(cur.Eligible, removed), replicas)",
 		"	return exclude(union(exclude(cur.Eligible, removed), removed), replicas)"}}},
-	{"C5 a snapshot replaces an eligible replica that is corrupt", []edit{{replicaDir + "snapshot.go",
-		" || s.level >= partition.SecondLevel", ""}}},
 	{"C10 a primary uses the min-in-sync of an earlier epoch", []edit{
 		{replicaDir + "takeover.go", "type takeover struct {\n", "type takeover struct {\n	minInSync int\n"},
 		{replicaDir + "takeover.go", "	r.takeoverStartedAt = r.shard.now\n", "	r.takeoverStartedAt, r.minInSync = r.shard.now, r.conf.MinInSync\n"},
@@ -168,9 +167,6 @@ var nodeRules = []rule{
 		"	if !s.registered {\n		return\n	}\n	for i := range m.Partitions", "	for i := range m.Partitions"}}},
 	{"K2 a learner counts as caught up when everything was sent to it", []edit{{replicaDir + "promotion.go",
 		"pr.match >= r.committed && pr.match >= r.noopSequence", "pr.next > r.committed && pr.next > r.noopSequence"}}},
-	{"C9 a corrupt secondary stays in sync", []edit{{replicaDir + "replica.go", "		r.tellCorrupt()\n", ""}}},
-	{"C9 a corrupt primary does not hand over", []edit{{replicaDir + "corrupt.go",
-		"	if r.hasIntactSuccessor() {", "	if false {"}}},
 	{"C9 a replica that followed a copy of the cluster refuses its primary", []edit{{replicaDir + "adopt.go", "r.followMap(c)", "r.adopt(c)"}}},
 	{"5 rolling hashes of different sequences are compared", []edit{{replicaDir + "commit.go",
 		"r.applied != sequence ||", "r.applied < sequence ||"}}},

@@ -18,7 +18,7 @@ var coordinatorRules = []rule{
 	{"4 the failure detector identifies processes by their incarnation number only", []edit{{"coordinator/liveness/detector.go",
 		"return NodeIncarnation{n.ID, n.Store, n.Incarnation()}", "return NodeIncarnation{n.ID, n.Store, partition.Incarnation{Number: n.IncarnationNumber}}"}}},
 	{"4 a damaged copy counts as present", []edit{{stateDir + "register.go",
-		"usable := reported && !replica.IsCorrupt() && ", "usable := true || reported && "}}},
+		"usable := reported && !replica.IsLost() && ", "usable := true || reported && "}}},
 	{"4 recover-map ignores configurations newer than the coordinators' map", []edit{{stateDir + "recover_map_plan.go",
 		"case c == nil || s.configuration != nil && c.Epoch < s.configuration.Epoch:", "case c == nil || s.configuration != nil:"}}},
 	{"4 recover-map runs before all nodes have reported", []edit{{stateDir + "recover_map_plan.go",
@@ -103,12 +103,14 @@ type test struct {
 
 var (
 	failedSchedule = regexp.MustCompile(`found by schedule (\d+)`)
+	failedWalk     = regexp.MustCompile(`found after (\S+ s)`)
 	failedTest     = regexp.MustCompile(`--- FAIL: (\w+)`)
 )
 
 // testedRules has the rules that a test notices.
 var testedRules = map[test][]rule{
-	{stateDir, "Level", failedTest}: levelRules,
+	{"dataplane/simulation/walk", "^TestWalk$", failedWalk}:                                         walkRules,
+	{stateDir, "Level", failedTest}:                                                                 levelRules,
 	{libraryDir + "simulation", "^TestLeasesNeverOverlap$/^owners$", failedSchedule}:                ownerRules,
 	{libraryDir + "simulation", "^TestDropsLoseNoAcknowledgedWrite$/^with_stores$", failedSchedule}: libraryWriteRules,
 }

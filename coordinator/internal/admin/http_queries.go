@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 	"weak"
@@ -66,6 +67,12 @@ func (s *Server) nodes(m *partition.Map) mapjson.Nodes {
 		report := s.Detector.Report(&m.Nodes[i])
 		n.CorruptReplicas, n.DiskFree, n.DiskFull = report.CorruptPartitions(), h.FreeBytes, h.DiskFull
 		n.UnreachableFrom, n.ReportedSlowBy = h.UnreachableFrom, h.ReportedSlowBy
+		n.DivergedReplicas = slices.DeleteFunc(report.CorruptPartitions(), func(id partition.ID) bool { return h.Mark(id) != partition.Diverged })
+		for _, id := range h.UnverifiedReplicas {
+			if c, placed := m.Partition(id); placed && liveness.AwaitsComparison(c, n.ID, health) {
+				n.UnverifiedReplicas = append(n.UnverifiedReplicas, id)
+			}
+		}
 	}
 	return nodes
 }

@@ -100,13 +100,19 @@ func (c *Commands) planPartitionRecovery(current *partition.Map, m *protocol.Rec
 	}
 	preview.Epoch = config.Epoch
 	health := c.Detector.Health(current)
-	if config.Primary != "" && health[config.Primary].State == liveness.Live && config.Primary != m.Node {
+	if hasWorkingPrimary(config, health) && config.Primary != m.Node {
 		return nil, preview, errNothingToRecover
 	}
 	if m.AllowDataLoss {
 		return c.planUnsafeRecovery(config, health, preview)
 	}
 	return planSafeRecovery(config, health, preview)
+}
+
+// hasWorkingPrimary reports whether the primary is live, and needs no operator to serve.
+func hasWorkingPrimary(c *partition.Configuration, health map[partition.NodeID]liveness.Health) bool {
+	h := health[c.Primary]
+	return h.State == liveness.Live && h.Mark(c.ID) != partition.Diverged && !liveness.AwaitsComparison(c, c.Primary, health)
 }
 
 // planSafeRecovery chooses an eligible replica, which has every acknowledged write unless it is corrupt.
@@ -182,6 +188,7 @@ type candidate struct {
 	inSync                bool
 	eligible              bool
 	corrupt               bool
+	unverified            bool
 	hasReported           bool   // the node has reported the replica's progress in this epoch
 	entries, knownEntries uint64 // the log entries that the replica has, and knows to be committed
 }
@@ -197,6 +204,7 @@ func (c *Commands) recoveryCandidates(config *partition.Configuration, health ma
 		v := candidate{node: r.Node, live: health[r.Node].State == liveness.Live, inSync: config.InSync(r.Node)}
 		_, v.eligible = partition.FindReplica(config.Eligible, r.Node)
 		v.corrupt = health[r.Node].IsCorrupt(config.ID)
+		v.unverified = health[r.Node].IsUnverified(config.ID)
 		v.entries, v.knownEntries, v.hasReported = c.learnerEntries(config, r.Node)
 		out = append(out, v)
 	}
@@ -250,6 +258,8 @@ func (a candidate) possibleLoss() string {
 		text = "whatever is corrupt in this replica"
 	case a.corrupt:
 		text += ", and whatever is corrupt in it"
+	case a.unverified && (a.inSync || a.eligible):
+		text = "the last writes before its node restarted, if the disk has damaged the end of the log"
 	case a.inSync:
 		text = "no acknowledged write, because the replica is in sync"
 	case a.eligible:

@@ -14,7 +14,7 @@ func TestRecoverPromotesNoCorruptReplica(t *testing.T) {
 	t.Parallel()
 	config := &partition.Configuration{Eligible: []partition.Replica{{Node: "n2"}, {Node: "n3"}}}
 	intact, down := liveness.Health{State: liveness.Live}, liveness.Health{State: liveness.Suspected}
-	corrupt := liveness.Health{State: liveness.Live, CorruptReplicas: []liveness.CorruptReplica{{}}}
+	corrupt := liveness.Health{State: liveness.Live, CorruptReplicas: []liveness.CorruptReplica{{Mark: partition.Damaged}}}
 	corruptAndDown := liveness.Health{State: liveness.Suspected, CorruptReplicas: corrupt.CorruptReplicas}
 	for name, test := range map[string]struct {
 		n2, n3       liveness.Health

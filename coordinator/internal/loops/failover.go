@@ -25,14 +25,14 @@ func (l *Loops) HandleHeartbeat(sender protocol.Handshake, report protocol.Repor
 
 // logCorruptReplicas logs a change of a node's corrupt replicas, on the leader.
 func (l *Loops) logCorruptReplicas(node partition.NodeID, previous, current *protocol.Report) {
-	if !l.Member.Leading() || slices.Equal(previous.CorruptReplicas, current.CorruptReplicas) {
+	if !l.Member.Leading() || slices.Equal(previous.CorruptPartitions(), current.CorruptPartitions()) {
 		return
 	}
 	if len(current.CorruptReplicas) == 0 {
 		l.log.Info("node has no more corrupt replicas", "node", node)
 		return
 	}
-	l.log.Error("node has corrupt replicas; each is rebuilt when enough others are in sync", "node", node, "corrupt", current.CorruptPartitions())
+	l.log.Error("node has corrupt replicas; each is rebuilt as soon as an intact one is live", "node", node, "corrupt", current.CorruptPartitions())
 }
 
 // livenessLoop ticks the detector. Only the leader's commands are committed, by detectorCommitLoop.

@@ -79,7 +79,7 @@ func (v *survey) addNode(n *partition.Node, report liveness.Report) {
 func (v *survey) addNotice(node string, n liveness.Notice) {
 	switch n.Kind {
 	case state.ReplicaCorrupt:
-		v.add(n.Kind, node, "Corrupt data found: the replica is copied again when enough others are in sync", n.Partition)
+		v.add(n.Kind, node, "Corrupt data found: the replica is copied again as soon as an intact one is live", n.Partition)
 	case state.LearnerGivenUp:
 		if c, placed := v.m.Partition(n.Partition); placed && string(c.Primary) == node && c.IsLearner(n.Learner) {
 			v.add(n.Kind, string(n.Learner), "Learner given up: writes arrive faster than it stores them. Its primary tries again after a pause", n.Partition)

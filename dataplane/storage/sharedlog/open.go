@@ -217,7 +217,7 @@ func (r *recovery) repair(l *Log) error {
 		return err
 	}
 	if r.unfinished != "" {
-		r.options.Logger.Warn("unfinished file at the end of the log removed; it was never acknowledged", "file", r.unfinished)
+		r.options.Logger.Warn("unfinished or damaged file at the end of the log removed; the replicas compare their logs with other nodes", "file", r.unfinished)
 		if err := r.options.FS.Remove(r.unfinished); err != nil {
 			return disk.MarkTransient(err)
 		}
@@ -250,7 +250,7 @@ func (r *recovery) rewriteTail(file WritableFile) error {
 	}
 	unfinished := trimZeros(rest)
 	if len(unfinished) > 0 {
-		r.options.Logger.Warn("unfinished write at the end of the log removed; it was never acknowledged",
+		r.options.Logger.Warn("unfinished or damaged write at the end of the log removed; the replicas compare their logs with other nodes",
 			"file", tail.path, "offset", tail.end, "bytes", len(unfinished), "batch", tail.next)
 		clear(unfinished)
 	}

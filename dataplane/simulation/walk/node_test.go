@@ -1,0 +1,201 @@
+package walk
+
+import (
+	"slices"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/state"
+	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/dataplane/replica"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+// node is a machine with its disk. It drives the shard of its process.
+type node struct {
+	w         *walk
+	self      replica.Peer
+	earlier   []partition.Incarnation // the earlier incarnations on this disk
+	now       replica.Time
+	clockRate float64
+	isDeaf    bool // no message and no map reaches the node
+	disk      disk
+	process
+}
+
+// process is what a crash ends.
+type process struct {
+	shard      *replica.Shard // nil: the node is down
+	state      *appliedState
+	view       *replica.View
+	mapVersion uint64
+	unsynced   []func(*disk)
+	lastRecord uint64
+	out        replica.Output
+}
+
+func (w *walk) node(id partition.NodeID) *node { return w.nodes[slices.Index(nodeIDs, id)] }
+
+func (n *node) String() string { return string(n.self.Node) }
+
+func (n *node) replica() partition.Replica {
+	return partition.Replica{Node: n.self.Node, Store: n.self.Store}
+}
+
+// start starts a new process, and returns its registration.
+func (n *node) start() state.RegisterNode {
+	w := n.w
+	w.notef("%s starts", n)
+	n.self.Incarnation = partition.Incarnation{Number: uint64(len(n.earlier) + 1), ID: partition.IncarnationID(w.Uint64())}
+	c := state.RegisterNode{LaterIncarnations: n.earlier, Node: partition.Node{
+		ID: n.self.Node, Store: n.self.Store, PeerAddr: n.String() + ":1", HighestLevel: partition.LatestLevel,
+		IncarnationNumber: n.self.Incarnation.Number, IncarnationID: n.self.Incarnation.ID,
+	}}
+	c.LiveNodes = w.detector.ReadyToLead(w.now, w.machine.Map(), &c.Node)
+
+	config := replica.Config{Self: n.self, Timings: replica.DefaultTimings(), StartedAt: n.now, Driver: n, LogRetention: 1}
+	config.Timings.HashCheckInterval = time.Second
+	config.Timings.ReadmitBackoff = 100 * time.Millisecond
+	config.Timings.SlowReplicaAfter = -1
+	if w.now > 0 || len(n.earlier) > 0 {
+		config.EarlierPromise = config.Timings.Promise
+	}
+	if w.IntN(2) == 0 {
+		config.MaxAppendBytes = 1
+	}
+	n.earlier = append(n.earlier, n.self.Incarnation)
+	n.process = process{shard: replica.NewShard(config)}
+	if stored := n.disk.Copy; stored.Lineage != 0 {
+		stored.State = n.newState(stored.Applied.Sequence, n.disk.file)
+		n.shard.Load(stored)
+		c.Replicas = []partition.StoredReplica{stored.Stored()}
+	}
+	for _, id := range nodeIDs {
+		n.shard.SetConnected(n.now, id, true)
+	}
+	return c
+}
+
+// later adds an input for the node's present process.
+func (n *node) later(kind eventKind, input func()) { n.w.later(kind, n.bind(input)) }
+
+// bind returns an event that has no effect after the node's present process has ended.
+func (n *node) bind(input func()) func() {
+	shard := n.shard
+	return func() {
+		if shard != nil && n.shard == shard {
+			input()
+			n.takeOutput()
+		}
+	}
+}
+
+func (n *node) takeOutput() {
+	w := n.w
+	n.shard.TakeOutput(&n.out)
+	for _, r := range n.out.Records {
+		n.unsynced = append(n.unsynced, func(d *disk) { d.write(r) })
+	}
+	if len(n.out.Records) > 0 {
+		n.lastRecord = n.out.LastRecord
+		n.later(syncEvent, func() {
+			n.sync(len(n.unsynced))
+			n.shard.Synced(n.now, 0, n.lastRecord)
+		})
+	}
+	for _, e := range n.out.Messages {
+		n.send(w.node(e.To), e.Message)
+	}
+	for _, a := range n.out.Answers {
+		n.checkAnswer(a.CheckLease(n.now))
+	}
+	for _, c := range n.out.Changes {
+		w.proposeChange(c)
+	}
+	for _, request := range n.out.SnapshotRequests {
+		n.later(snapshotEvent, func() { n.sendSnapshot(request) })
+	}
+	for _, f := range n.out.Findings {
+		n.checkFinding(f)
+	}
+}
+
+// sync makes that many writes durable.
+func (n *node) sync(count int) {
+	for _, write := range n.unsynced[:count] {
+		write(&n.disk)
+	}
+	n.unsynced = n.unsynced[count:]
+}
+
+func (n *node) send(to *node, m replica.Message) {
+	w := n.w
+	from := n.self
+	isBeacon := m.Beacon != nil || m.Reply != nil
+	deliver := to.bind(func() {
+		if to.isDeaf {
+			return
+		}
+		if *showMessages && !isBeacon {
+			w.notef("  %s to %s: %s in epoch %d, previous %v, %d entries, last %v, committed %d",
+				n, to, replica.MessageKindNames()[m.Kind], m.Epoch, m.Previous, len(m.Entries), m.Last, m.Committed)
+		}
+		to.shard.Step(to.now, from, &m)
+	})
+	w.later(messageEvent, deliver)
+	if !isBeacon {
+		w.sent = append(w.sent, deliver)
+	}
+}
+
+func (n *node) sendSnapshot(request replica.SnapshotRequest) {
+	if !n.shard.StartSnapshotSend(n.now, request) {
+		return
+	}
+	if n.state.file.isDamaged {
+		n.shard.FinishSnapshotSend(n.now, request, errDamaged)
+		n.scrub()
+		return
+	}
+	meta := replica.SnapshotMeta{Epoch: request.Epoch, Lineage: lineage, ID: request.ID}
+	meta.Applied, meta.LoggedAt = n.w.at(n.state.applied)
+	to := n.w.node(request.To)
+	to.later(snapshotEvent, func() { to.installSnapshot(meta) })
+	n.later(snapshotEvent, func() { n.shard.FinishSnapshotSend(n.now, request, nil) })
+}
+
+func (n *node) installSnapshot(meta replica.SnapshotMeta) {
+	if n.isDeaf || !n.shard.StartSnapshotInstall(meta) {
+		return
+	}
+	n.w.notef("%s installs a snapshot of %d entries", n, meta.Applied.Sequence)
+	n.sync(len(n.unsynced))
+	n.disk.Applied, n.disk.LoggedAt = meta.Applied, meta.LoggedAt
+	n.disk.Log = nil
+	n.disk.file = new(file)
+	n.later(snapshotEvent, func() { n.shard.FinishSnapshotInstall(n.now, meta, n.newState(meta.Applied.Sequence, n.disk.file)) })
+}
+
+// at returns the position and the logged time of the state after that many committed entries.
+func (w *walk) at(sequence uint64) (entry.Position, entry.LoggedTime) {
+	if sequence == 0 {
+		return entry.Position{}, 0
+	}
+	return w.committed[sequence-1].Position, w.committed[sequence-1].LoggedAt
+}
+
+// Open implements replica.Driver.
+func (n *node) Open(_ partition.ID, lineage uint32) replica.State {
+	if n.state != nil {
+		n.w.notef("%s discards its copy", n)
+		n.checkDiscard()
+	}
+	f := new(file)
+	n.unsynced = append(n.unsynced, func(d *disk) { *d = disk{Copy: replica.Copy{Lineage: lineage}, file: f} })
+	return n.newState(0, f)
+}
+
+// Drop implements replica.Driver.
+func (n *node) Drop(partition.ID) { n.w.failf("%s deletes a copy that the map lists", n) }
+
+// Publish implements replica.Driver.
+func (n *node) Publish(_ partition.ID, v *replica.View) { n.view = v }

@@ -1,0 +1,196 @@
+// Package walk tests the replication protocol with random walks. A walk runs three real shards with one partition,
+// and the coordinators' real state machine and failure detector. Nothing has a delay: each step takes one pending
+// event or one fault, by weights that the walk draws again and again. ../DESIGN.md compares it with the simulator.
+package walk
+
+import (
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/holdfast-io/holdfast/coordinator/liveness"
+	"github.com/holdfast-io/holdfast/coordinator/state"
+	"github.com/holdfast-io/holdfast/dataplane/entry"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+var (
+	searchTime   = flag.Duration("search", 10*time.Second, "CPU time for walks with new seeds")
+	replaySeed   = flag.Uint64("seed", 0, "run only the walk with this seed, and print its whole trace")
+	showMessages = flag.Bool("messages", false, "add the messages between replicas to the trace")
+)
+
+const (
+	faultySteps     = 3000
+	stepsPerWeights = 100
+	shortTrace      = 30 // lines
+)
+
+func TestWalk(t *testing.T) {
+	t.Parallel()
+	if *replaySeed != 0 {
+		w := run(*replaySeed, true)
+		t.Log("\n" + strings.Join(w.trace, "\n"))
+		if w.failure != nil {
+			t.Fatal(w.failure)
+		}
+		return
+	}
+	defer debug.SetGCPercent(debug.SetGCPercent(1600)) // a walk keeps little memory
+	walks, commits := 0, 0
+	for ; cpuTime(t) < *searchTime; walks++ {
+		seed := rand.Uint64()
+		w := run(seed, false)
+		if w.failure != nil {
+			trace := run(seed, true).trace
+			t.Fatalf("found after %.1f s: %v\n\n%s\n\nreplay: go test ./dataplane/simulation/walk -seed %d",
+				cpuTime(t).Seconds(), w.failure, strings.Join(trace[max(0, len(trace)-shortTrace):], "\n"), seed)
+		}
+		commits += len(w.committed)
+	}
+	t.Logf("%d walks with %d commits", walks, commits)
+}
+
+func TestSeedDeterminesWalk(t *testing.T) {
+	t.Parallel()
+	for seed := range uint64(10) {
+		if !slices.Equal(run(seed, true).trace, run(seed, true).trace) {
+			t.Errorf("two walks with seed %d differ", seed)
+		}
+	}
+}
+
+func cpuTime(t *testing.T) time.Duration {
+	t.Helper()
+	var u syscall.Rusage
+	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &u); err != nil {
+		t.Fatal(err)
+	}
+	return time.Duration(u.Utime.Nano() + u.Stime.Nano())
+}
+
+// walk is the state of one walk.
+type walk struct {
+	*rand.Rand
+	now      time.Duration // the coordinators' clock
+	machine  *state.Machine
+	index    uint64 // the last entry of Raft's log
+	detector *liveness.Detector
+	nodes    []*node
+	pending  [eventKinds][]func()
+	sent     []func() // the deliveries of all messages but beacons
+
+	committed     []*entry.Entry
+	servedEpoch   partition.Epoch // the highest epoch in which a primary has served
+	reads, writes int             // the successful operations
+	failure       error
+
+	isTraced bool
+	trace    []string
+}
+
+func run(seed uint64, isTraced bool) (w *walk) {
+	w = &walk{Rand: rand.New(rand.NewPCG(seed, 1)), machine: state.New(), detector: liveness.New(maxTick), isTraced: isTraced}
+	defer func() {
+		if p := recover(); p != nil {
+			w.failf("panic: %v\n%s", p, debug.Stack())
+		}
+	}()
+	w.createCluster()
+	// Each walk leaves out some faults, so that the others go deep (Groce et al., "Swarm Testing", 2012).
+	enabled := slices.DeleteFunc(slices.Clone(faults), func(step) bool { return w.IntN(3) == 0 })
+	steps := slices.Concat(ordinarySteps, enabled)
+	for range faultySteps / stepsPerWeights {
+		w.takeSteps(steps)
+	}
+	w.checkProgress()
+	return w
+}
+
+// eventKind is a kind of pending events.
+type eventKind int
+
+const (
+	messageEvent eventKind = iota
+	syncEvent
+	mapEvent
+	heartbeatEvent
+	commandEvent
+	snapshotEvent
+	eventKinds
+)
+
+var eventWeights = [eventKinds]float64{60, 30, 20, 40, 10, 20}
+
+// takeSteps draws new weights, and takes stepsPerWeights events and steps by them.
+func (w *walk) takeSteps(steps []step) {
+	weights := slices.Clone(eventWeights[:])
+	for _, s := range steps {
+		weights = append(weights, s.weight)
+	}
+	for i := range weights {
+		weights[i] *= [...]float64{0.02, 1, 1, 4}[w.IntN(4)]
+	}
+	weights[messageEvent] = max(weights[messageEvent], 20) // otherwise old messages crowd out everything else
+	sums := make([]float64, len(weights))
+	for n := 0; n < stepsPerWeights && w.failure == nil; n++ {
+		sum := 0.0
+		for i, weight := range weights {
+			if i >= len(w.pending) || len(w.pending[i]) > 0 {
+				sum += weight
+			}
+			sums[i] = sum
+		}
+		if i, _ := slices.BinarySearch(sums, (1-w.Float64())*sum); i < len(w.pending) {
+			w.take(eventKind(i))()
+		} else {
+			steps[i-len(w.pending)].take(w.nodes[w.IntN(len(w.nodes))])
+		}
+		w.checkInvariants()
+	}
+}
+
+func (w *walk) later(kind eventKind, event func()) { w.pending[kind] = append(w.pending[kind], event) }
+
+// take removes a pending event, mostly the oldest.
+func (w *walk) take(kind eventKind) func() {
+	i := 0
+	if w.IntN(4) == 0 {
+		i = w.IntN(len(w.pending[kind]))
+	}
+	event := w.pending[kind][i]
+	w.pending[kind] = slices.Delete(w.pending[kind], i, i+1)
+	return event
+}
+
+// settle takes pending events until none is left.
+func (w *walk) settle() {
+	for kind := messageEvent; kind < eventKinds && w.failure == nil; {
+		if len(w.pending[kind]) == 0 {
+			kind++
+			continue
+		}
+		w.take(kind)()
+		w.checkInvariants()
+		kind = messageEvent
+	}
+}
+
+func (w *walk) notef(format string, args ...any) {
+	if w.isTraced && w.failure == nil {
+		w.trace = append(w.trace, fmt.Sprintf("%6.2f s  ", w.now.Seconds())+fmt.Sprintf(format, args...))
+	}
+}
+
+// failf records the first failure.
+func (w *walk) failf(format string, args ...any) {
+	if w.failure == nil {
+		w.failure = fmt.Errorf(format, args...)
+	}
+}
