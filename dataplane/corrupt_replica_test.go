@@ -26,11 +26,18 @@ func (c *testCluster) isQuarantined(id partition.NodeID) bool {
 	return c.metric(id, "holdfast_replicas_quarantined_total", "") > 0
 }
 
-// waitReplaced waits until a node has replaced its corrupt replicas.
+// waitReplaced removes the marked replicas of a node as the coordinators do, and waits until the node has replaced them.
 func (c *testCluster) waitReplaced(id partition.NodeID) {
 	c.t.Helper()
+	n := c.node(id)
+	wasMarked := false
 	waittest.Eventually(c.t, string(id)+" in sync again with another copy", func() bool {
-		return c.isQuarantined(id) && len(c.node(id).heartbeat(nil).CorruptReplicas) == 0 && c.isFullyReplicated()
+		marked := n.heartbeat(nil).CorruptReplicas
+		for _, report := range marked {
+			wasMarked = true
+			c.coordinators.loseReplica(partition.Replica{Node: id, Store: n.self.Store}, report)
+		}
+		return wasMarked && len(marked) == 0 && c.isFullyReplicated()
 	})
 }
 
@@ -163,17 +170,28 @@ func (c *testCluster) corruptFile(path string, text []byte) (changed int) {
 	return changed
 }
 
-// If the only in-sync replica is damaged, it serves what is left of the partition.
+// If the only in-sync replica is damaged, it serves what is left of the partition. Its mark outlives a restart.
 func TestOnlyReplicaIsKeptWhenDamaged(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := newCluster(t, 1, 8)
+		scrubRate := int64(1 << 30)
+		c := newConfiguredCluster(t, 1, 1, func(c *Config) {
+			smallLimits(c)
+			c.ScrubRate = scrubRate
+		})
 		c.putAll(0, 20, "n1")
-		n := c.nodes["n1"]
-		for id := range partition.ID(3) {
-			n.onCorruption(id, storage.ErrCorrupt)
+		for i := range 200 {
+			c.tryPut(fmt.Sprint("other-", i), "", bytes.Repeat([]byte("damage me;"), 200))
 		}
-		waittest.Eventually(t, "three corrupt replicas in heartbeats", func() bool { return len(n.heartbeat(nil).CorruptReplicas) == 3 })
+		c.corruptFiles("n1", []byte("damage m"))
+		waittest.Eventually(t, "the mark in a heartbeat", func() bool { return len(c.node("n1").heartbeat(nil).CorruptReplicas) == 1 })
+		c.stop("n1")
+		scrubRate = -1
+		c.start("n1")
+		registered := c.coordinators.clients[0].config
+		if registered.StoredReplicas[0].Mark != partition.Damaged || len(registered.Report().CorruptReplicas) != 1 {
+			t.Errorf("got registration %+v and heartbeat %+v, want the mark in both", registered.StoredReplicas, registered.Report())
+		}
 		c.checkAll(0, 20, "n1")
 	})
 }

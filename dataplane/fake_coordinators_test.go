@@ -2,6 +2,7 @@ package dataplane
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -86,6 +87,22 @@ func (f *fakeCoordinators) changeMap(change func(next *partition.Map), joining .
 	}
 	close(f.changed)
 	f.changed = make(chan struct{})
+}
+
+// loseReplica makes a node's marked replica a learner, if the report is of the present epoch.
+func (f *fakeCoordinators) loseReplica(self partition.Replica, report mapclient.CorruptReplica) {
+	f.changeMap(func(m *partition.Map) {
+		c := &m.Partitions[report.Partition]
+		if c.Epoch != report.Epoch {
+			return
+		}
+		c.Epoch++
+		c.Replicas = slices.DeleteFunc(slices.Clone(c.Replicas), func(r partition.Replica) bool { return r == self })
+		c.Learners = []partition.Replica{self}
+		if c.Primary == self.Node {
+			c.Primary = c.Replicas[0].Node
+		}
+	})
 }
 
 func (f *fakeCoordinators) currentMap() *partition.Map {

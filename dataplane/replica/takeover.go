@@ -211,6 +211,7 @@ func (r *replica) onFetchReply(from Peer, m *Message) {
 		}
 		r.truncateFrom(e.Sequence)
 		r.appendEntry(e)
+		r.accepted = e.Sequence // the entry may be committed, so no snapshot may take it back (K1)
 	}
 	r.fetchingFrom = noNode
 	r.compareLogs()

@@ -193,3 +193,17 @@ func clusterFetching(t *testing.T) (*cluster, *testNode) {
 	}
 	return c, n2
 }
+
+// A primary fetches entries that its log had lost, and is deposed. As an eligible replica it must keep them.
+func TestSnapshotTakesBackNoFetchedEntry(t *testing.T) { // K1, T4
+	t.Parallel()
+	c, n2 := clusterFetching(t)
+	last := n2.shard.replicas[0].log.last()
+	fetched := []*entry.Entry{put(last.Sequence+1, 1), put(last.Sequence+2, 1)}
+	c.forge("n3", "n2", Message{Kind: FetchReply, Previous: last, Entries: fetched})
+	c.kill("n3")
+	c.setPrimary("n3", "n3")
+	if n2.shard.WantsSnapshot(SnapshotMeta{Lineage: 7, Applied: fetched[0].Position}) {
+		t.Error("n2 wants a snapshot without the last entry that it has fetched")
+	}
+}

@@ -1,11 +1,9 @@
 package simulation
 
 import (
-	"slices"
 	"testing"
 	"time"
 
-	"github.com/holdfast-io/holdfast/coordinator/state"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -165,36 +163,6 @@ func TestAllReplicasReturn(t *testing.T) {
 	}, func(_ *world, r *Result) {
 		if r.Failure == "" && r.Coverage[schedulesFullyReplicated] == 0 {
 			t.Errorf("seed %d: a replica is out of sync at the end", r.Seed)
-		}
-	})
-}
-
-// A failover can come before a replica's report of its corruption, and leave only that replica in sync.
-// The runbook's steps make the partition serve again, and lose nothing.
-func TestOnlyUnusableReplicaIsReplacedByEligibleOne(t *testing.T) {
-	t.Parallel()
-	runSeeds(t, 3, func(w *world) {
-		var promote func(n *node)
-		promote = func(n *node) {
-			if s, _ := n.process.replicasWith(0).Status(0); !s.Invalid {
-				w.after(10*time.Millisecond, func() { promote(n) })
-				return
-			}
-			c := &w.raft.machine.Map().Partitions[0]
-			only, _ := partition.FindReplica(c.Replicas, n.id)
-			w.raft.propose(state.ChangePartitions{Changes: []partition.Change{{Epoch: c.Epoch, Primary: n.id, Replicas: []partition.Replica{only}}}})
-		}
-		withoutFaults(w, func() {
-			w.after(3*time.Second, func() {
-				c := &w.raft.machine.Map().Partitions[0]
-				n := w.machineOf(c.Replicas[slices.IndexFunc(c.Replicas, func(r partition.Replica) bool { return r.Node != c.Primary })].Node)
-				n.disk.copies[0].hashCorruption = 1
-				promote(n)
-			})
-		})
-	}, func(w *world, _ *Result) {
-		if w.coverage[recoveries] == 0 {
-			t.Errorf("seed %d: no partition was recovered, want one", w.seed)
 		}
 	})
 }

@@ -75,28 +75,33 @@ func waitForLostPrimaries(t *testing.T, c *cluster.Cluster) {
 	})
 }
 
-// The last replica in sync is lost. A replica that was removed before has every acknowledged
-// write, because fewer than min-in-sync were left then. recover promotes it.
-func TestRecoverPromotesCompleteReplica(t *testing.T) {
+// The last replica in sync is lost. A replica that was removed before has every acknowledged write, because fewer
+// than min-in-sync were left then. The coordinators promote it if they know of the loss. Otherwise recover does.
+func TestEligibleReplicaIsPromoted(t *testing.T) {
 	t.Parallel()
-	c := start(t, cluster.Options{Nodes: 3, Partitions: recoverable})
-	written := writeKeys(t, c, "before")
-	n1, n2, n3 := c.Nodes[0], c.Nodes[1], c.Nodes[2]
-	must(t, n3.Kill())
-	written = append(written, writeKeys(t, c, "without-n3")...)
-	waitForInSync(t, c, 2)
-	must(t, n2.Kill())
-	waitForInSync(t, c, 1)
-	must(t, n1.Kill(), n1.Wipe(), n1.Start(), n2.Start(), n3.Start())
-	waitForLostPrimaries(t, c)
-	if code, out := holdfast(t, c.Coordinators, "status"); code != 6 {
-		t.Errorf("status without primaries: got exit code %d, want 6: %s", code, out)
+	for name, byOperator := range map[string]bool{"by the coordinators": false, "by recover": true} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			c := start(t, cluster.Options{Nodes: 3, Partitions: recoverable})
+			written := writeKeys(t, c, "before")
+			n1, n2, n3 := c.Nodes[0], c.Nodes[1], c.Nodes[2]
+			must(t, n3.Kill())
+			written = append(written, writeKeys(t, c, "without-n3")...)
+			waitForInSync(t, c, 2)
+			must(t, n2.Pause())
+			waitForInSync(t, c, 1)
+			must(t, n1.Kill(), n1.Wipe(), n2.Resume(), n3.Start())
+			if byOperator {
+				for id := range recoverable {
+					waitForExitCode(t, c.Coordinators, 0, []string{"n2"}, "recover", "--partition", fmt.Sprint(id))
+				}
+				waitForInSync(t, c, 2)
+			}
+			must(t, n1.Start())
+			waitForReplicas(t, c)
+			checkKeys(t, c, append(written, writeKeys(t, c, "after")...))
+		})
 	}
-	for _, id := range withoutPrimary(t, c) {
-		waitForExitCode(t, c.Coordinators, 0, []string{"n2"}, "recover", "--partition", id)
-	}
-	waitForReplicas(t, c)
-	checkKeys(t, c, append(written, writeKeys(t, c, "after")...))
 }
 
 // All replicas in sync are lost; an older one is left. recover refuses it. unsafe-recover

@@ -35,7 +35,7 @@ func TestDamagedLogTailLosesNoWrite(t *testing.T) {
 		}, "the last value"},
 		"the operator accepts the risk": {func(t *testing.T, c *cluster.Cluster) {
 			waitForExitCode(t, c.Coordinators, 0, []string{"end of the log", "Recovered 1"}, "unsafe-recover", "--all-lost", "--yes")
-			mustRun(t, c.Coordinators, "settings", "set", "min-in-sync", "1", "--yes")
+			mustRun(t, c.Coordinators, "settings", "set", "min-in-sync", "1")
 		}, "the first value"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -54,7 +54,7 @@ func TestDamagedLogTailLosesNoWrite(t *testing.T) {
 			for _, m := range append(slices.Clone(c.Coordinators), n1) {
 				must(t, m.Start())
 			}
-			waitForExitCode(t, c.Coordinators, 1, []string{"n1 has restarted, and waits", "unsafe-recover"}, "status")
+			waitForExitCode(t, c.Coordinators, 6, []string{"n1 has restarted, and waits", "unsafe-recover"}, "status")
 			test.endWait(t, c)
 			waitUntil(t, time.Minute, "the key is served", func() error {
 				v, err := user.Get(t.Context(), "key")
@@ -81,4 +81,24 @@ func zeroLogFrom(t *testing.T, n *cluster.Member, value string) {
 	}
 	clear(content[at:])
 	must(t, os.WriteFile(path, content, 0o600))
+}
+
+func TestOneIntactReplicaRepairsTwo(t *testing.T) {
+	t.Parallel()
+	c := start(t, cluster.Options{Nodes: 3, Partitions: 1, NodeFlags: []string{
+		"--memtable-size", "64KiB", "--log-retention", "64KiB", "--scrub-rate", "1GiB",
+	}})
+	user := newClient(t, client.Config{}, c.Nodes...)
+	written := writeKeys(t, c, "before")
+	for i := range 200 {
+		_, err := user.Put(t.Context(), fmt.Sprint("key-", i), make([]byte, 1000))
+		must(t, err)
+	}
+	waitForReplicas(t, c)
+	files := []string{corruptFile(t, c.Nodes[0]), corruptFile(t, c.Nodes[1])}
+	for i, file := range files {
+		waitUntil(t, time.Minute, "the file is in quarantine", func() error { return isQuarantined(c.Nodes[i], file) })
+	}
+	waitForReplicas(t, c)
+	checkKeys(t, c, append(written, writeKeys(t, c, "after")...))
 }

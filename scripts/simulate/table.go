@@ -169,7 +169,7 @@ var nodeRules = []rule{
 		"pr.match >= r.committed && pr.match >= r.noopSequence", "pr.next > r.committed && pr.next > r.noopSequence"}}},
 	{"C9 a replica that followed a copy of the cluster refuses its primary", []edit{{replicaDir + "adopt.go", "r.followMap(c)", "r.adopt(c)"}}},
 	{"5 rolling hashes of different sequences are compared", []edit{{replicaDir + "commit.go",
-		"r.applied != sequence ||", "r.applied < sequence ||"}}},
+		"r.applied != sequence {", "r.applied < sequence {"}}},
 
 	// A process stops acting as its node once another incarnation has replaced it.
 	{"F1 a superseded process is not fenced", []edit{{replicaDir + "adopt.go",

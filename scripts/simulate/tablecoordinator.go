@@ -6,7 +6,7 @@ import "regexp"
 var coordinatorRules = []rule{
 	// The state machine and its map.
 	{"4 a change is applied to another epoch than it was proposed for", []edit{{stateDir + "changes.go",
-		"case c.Epoch != cur.Epoch, cur.Epoch != before.Epoch:", "case cur.Epoch != before.Epoch:"}}},
+		"case epoch != cur.Epoch, cur.Epoch != before.Epoch:", "case cur.Epoch != before.Epoch:"}}},
 	{"4 a new incarnation does not raise the epochs of its partitions", []edit{{stateDir + "register.go",
 		"	next := *cur\n	next.Epoch++\n	if next.Primary == b.node.ID {", "	next := *cur\n	if true {\n		return next\n	}\n	if next.Primary == b.node.ID {"}}},
 	{"4 a wiped disk counts as the earlier one", []edit{{stateDir + "register.go",

@@ -15,7 +15,7 @@ import (
 // checkInvariants runs after each step.
 func (w *walk) checkInvariants() {
 	c := w.configuration()
-	if len(c.Replicas)+len(c.Eligible) == 0 {
+	if len(c.Replicas)+len(c.Eligible) == 0 && len(w.committed) > 0 { // before the first commit, a replica may have no copy
 		w.failf("the last copy is removed")
 	}
 	err := model.CheckComplete(c, uint64(len(w.committed)), func(r partition.Replica) (uint64, bool) {
