@@ -94,6 +94,11 @@ func (r *replica) adopt(c *partition.Configuration) {
 	if r.conf != nil && c.Epoch <= r.conf.Epoch || c.Epoch < r.adopted || r.shard.frozenUpTo != NotFrozen {
 		return // if the map is behind the disk, the partition waits for an operator
 	}
+	r.switchTo(c)
+}
+
+// switchTo takes the role that a configuration gives this replica.
+func (r *replica) switchTo(c *partition.Configuration) {
 	r.wake()
 	old := r.conf
 	c = c.Clone() // a pointer into the map would keep the whole map in memory
@@ -131,6 +136,7 @@ func (r *replica) followMap(c *partition.Configuration) {
 	r.release = release{} // a takeover in another cluster has ended no lease of this one (L4)
 	r.markCorrupt(partition.Diverged, fmt.Sprintf("it has followed another configuration of epoch %d than the map's: "+
 		"a copy of this cluster has the same addresses, or the coordinators were restored without mark-restored", c.Epoch))
+	r.switchTo(c) // otherwise the replica would pass the other configuration on
 }
 
 // adoptAsPrimary starts a takeover, or continues as primary.

@@ -133,6 +133,9 @@ func TestReplicaOfForeignConfigurationIsReplaced(t *testing.T) { // C9
 			if f := n3.findings; len(f) != 1 || f[0].Kind != CorruptReplica {
 				t.Errorf("got findings %+v, want CorruptReplica", f)
 			}
+			if got := n3.shard.replicas[0].conf; !got.Equal(&c.m.Partitions[0]) {
+				t.Errorf("got configuration %+v, want that of the map", got)
+			}
 			c.setPrimary("n1", "n1", "n2") // the coordinators have got the mark
 			c.advance(3 * time.Second)
 			if s := c.status("n3"); n3.state == old || s.Mark != partition.Unmarked || s.Last != c.status("n1").Last {

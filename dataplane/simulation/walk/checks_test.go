@@ -87,7 +87,7 @@ func (n *node) checkFinding(f replica.Finding) {
 		return
 	}
 	n.w.notef("%s marks its copy: %s", n, f.Reason)
-	if *n.state.file == (file{}) {
+	if *n.state.file == (file{}) && !n.disk.isShort {
 		n.w.failf("%s marks an intact copy: %s", n, f.Reason)
 	}
 }

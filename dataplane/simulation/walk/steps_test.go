@@ -187,7 +187,6 @@ func (n *node) damageLog() {
 	d := &n.disk
 	d.Log = d.Log[:max(0, len(d.Log)-1-n.w.IntN(4))]
 	d.isShort = true
-	d.file.wasShort = true
 	n.w.notef("the log of %s loses its end: %d of %d committed entries are left", n, d.countCommitted(n.w.committed), len(n.w.committed))
 	n.w.apply(n.start())
 }

@@ -21,7 +21,6 @@ type disk struct {
 type file struct {
 	isDamaged bool   // the file cannot be the source of a snapshot
 	hashError uint64 // the difference from the right hash
-	wasShort  bool   // the log of this file has lost its end
 }
 
 var errDamaged = errors.New("the file is damaged")
