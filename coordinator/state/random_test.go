@@ -284,13 +284,16 @@ func checkTransition(t *rapid.T, cmd Command, old, next *partition.Map, m *Machi
 	}
 	for i := range next.Partitions {
 		was, is := &old.Partitions[i], &next.Partitions[i]
+		succeedsLost := len(was.Replicas) == 0 && was.IsEligible(is.Primary)
 		switch {
 		case is.Epoch == was.Epoch && !is.Equal(was):
 			t.Fatalf("%+v changed %+v to %+v in the same epoch", cmd, was, is)
 		case is.Epoch < was.Epoch || is.Epoch > was.Epoch+1 && !unsafe:
 			t.Fatalf("%+v took %v from epoch %d to %d", cmd, is.ID, was.Epoch, is.Epoch)
-		case is.Primary != "" && !was.InSync(is.Primary) && !unsafe && !recovers:
+		case is.Primary != "" && !was.InSync(is.Primary) && !unsafe && !recovers && !succeedsLost:
 			t.Fatalf("%+v promoted %q, which was not in sync: %+v", cmd, is.Primary, was)
+		case is.Primary != "" && !was.InSync(is.Primary) && len(is.Replicas) > 1: // rule L6 relies on this
+			t.Fatalf("%+v promoted %q from outside, and left other replicas in sync: %+v", cmd, is.Primary, is)
 		case is.MinInSync != was.MinInSync && is.MinInSync != old.Settings.MinInSync, is.MinInSync > max(was.MinInSync, len(is.Replicas)):
 			t.Fatalf("%+v changed min-in-sync from %d: %+v", cmd, was.MinInSync, is)
 		case is.Lineage != was.Lineage && !unsafe:
@@ -313,6 +316,11 @@ func checkTransition(t *rapid.T, cmd Command, old, next *partition.Map, m *Machi
 	}
 }
 
+func losesReplica(cmd Command, id partition.ID, node partition.NodeID) bool {
+	c, _ := cmd.(LoseReplicas)
+	return slices.ContainsFunc(c.Losses, func(l Loss) bool { return l.Partition == id && l.Node == node })
+}
+
 // checkEligible checks rule C5.
 func checkEligible(t *rapid.T, cmd Command, was, is *partition.Configuration, unsafe, registers bool) {
 	if is.Epoch == was.Epoch || unsafe {
@@ -320,7 +328,7 @@ func checkEligible(t *rapid.T, cmd Command, was, is *partition.Configuration, un
 	}
 	for _, r := range union(was.Eligible, exclude(was.Replicas, is.Replicas)) {
 		_, listed := partition.FindReplica(is.Eligible, r.Node)
-		want := len(is.Replicas) < is.MinInSync && !is.InSync(r.Node)
+		want := len(is.Replicas) < is.MinInSync && !is.InSync(r.Node) && !losesReplica(cmd, is.ID, r.Node)
 		if listed != want && !registers {
 			t.Fatalf("%+v made %+v of %+v: got %q eligible=%v, want %v", cmd, is, was, r.Node, listed, want)
 		}

@@ -223,6 +223,21 @@ func TestSkippedEpochWhileWaitingRenewsUnknownGrants(t *testing.T) { // L6
 	}
 }
 
+// A handover and a registration can share one Raft batch, so the successor often misses one epoch.
+func TestMissedEpochsAndUnknownGrants(t *testing.T) { // L6
+	t.Parallel()
+	for missed, want := range map[partition.Epoch]bool{0: false, 1: false, 2: true} {
+		c := clusterWithGrants(t, 3)
+		c.configure(func(conf *partition.Configuration) {
+			conf.Epoch += missed
+			conf.Primary = "n2"
+		})
+		if got := c.nodes["n2"].shard.replicas[0].unknownGrantsUntil > c.now; got != want {
+			t.Errorf("%d missed epochs: got unknown grants %t, want %t", missed, got, want)
+		}
+	}
+}
+
 // A new incarnation of a secondary gets no grant before its log has been compared.
 func TestNoGrantToUncomparedIncarnation(t *testing.T) { // L6, W2
 	t.Parallel()

@@ -31,10 +31,18 @@ func (r *replica) startTakeover(old *partition.Configuration) {
 // promisesCoverGrants reports whether all grants of earlier primaries have ended when the promises of
 // this node have ended. The grants have ended if the node was in sync in the previous epoch: leases
 // bound all grants, and the promises of in-sync replicas bound all leases. The first epoch has no
-// earlier primary. A node that missed the previous epoch, or that an operator made primary, cannot tell
-// (L6).
+// earlier primary. A node that missed several epochs, or that was promoted from outside the in-sync set,
+// cannot tell (L6).
 func (r *replica) promisesCoverGrants(old *partition.Configuration) bool {
-	return r.conf.Epoch == 1 || old != nil && old.Epoch+1 == r.conf.Epoch && old.InSync(r.self()) && old.Lineage == r.conf.Lineage
+	if r.conf.Epoch == 1 {
+		return true
+	}
+	if old == nil || !old.InSync(r.self()) || old.Lineage != r.conf.Lineage {
+		return false
+	}
+	missed := r.conf.Epoch - old.Epoch - 1
+	// A primary from outside is the only in-sync replica. So any other primary was in sync in the epoch before.
+	return missed == 0 || (missed == 1 && len(r.conf.Replicas) > 1)
 }
 
 // maybeBecomePrimary continues the takeover once all promises have ended or were released, the
