@@ -247,6 +247,16 @@ var faultCases = map[string]struct {
 		s.node(3).CorruptReplicas = []partition.ID{1}
 		s.happened(time.Minute, mapjson.Event{Subject: "n3", Code: "corrupt-replica"})
 	}, "warning corrupt-replica", []string{"n3 has 1 corrupt replica: partition-1", "memory of n3 on 10.0.0.3"}},
+	"all replicas corrupt": {func(s *scene) {
+		for _, n := range []int{1, 3, 4} {
+			s.node(n).CorruptReplicas = []partition.ID{1}
+		}
+	}, "critical corrupt-replica", []string{"1 partition has no intact replica: partition-1", "`holdfast salvage`"}},
+	"damaged primary beside eligible replicas": {func(s *scene) {
+		p := &s.m.Partitions[0]
+		p.Replicas, p.Eligible = p.Replicas[:1], p.Replicas[1:]
+		s.node(2).CorruptReplicas = []partition.ID{0}
+	}, "critical corrupt-replica", []string{"1 partition serves nothing"}},
 	"corrupt replica that was replaced": {func(s *scene) {
 		s.happened(corruptionMemory, mapjson.Event{Subject: "n2", Code: "corrupt-replica"})
 		s.happened(5*time.Minute, mapjson.Event{Subject: "n3", Code: "corrupt-replica", Partitions: []partition.ID{1}})

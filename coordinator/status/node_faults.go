@@ -236,6 +236,11 @@ func (d *diagnosis) checkCorruptReplicas() {
 		f.ToDo = fmt.Sprintf(cause+" If other nodes are down, start them. `holdfast partitions --partition %v` shows the other replicas. If all are corrupt, keep their directories for `holdfast salvage`.",
 			d.listWithHosts(f.Nodes), d.byID[f.Nodes[0]].CorruptReplicas[0])
 		f.Wait = "A corrupt replica is replaced as soon as an intact one with all writes is live. The last copy is kept."
+		if ids := d.withoutIntactReplica(); len(ids) > 0 {
+			f.Level = Critical
+			f.Title = sentences(f.Title, partitionsHave(ids, "no intact replica"))
+			f.Wait = "Requests for the damaged keys fail. No repair starts without an intact replica."
+		}
 		d.addCause(f)
 	}
 	var past []*mapjson.Event

@@ -52,7 +52,8 @@ func (d *diagnosis) countPartitions() {
 	}
 }
 
-// isBlocked reports whether a partition's primary is diverged, or its only running replica is unverified.
+// isBlocked reports whether a partition's only running replica is unverified, or its primary is diverged, or
+// damaged beside eligible replicas (rules T4 and C9).
 func (d *diagnosis) isBlocked(c *partition.Configuration) bool {
 	return slices.ContainsFunc(c.Replicas, func(r partition.Replica) bool {
 		n := d.byID[r.Node]
@@ -60,8 +61,25 @@ func (d *diagnosis) isBlocked(c *partition.Configuration) bool {
 			return false
 		}
 		_, isUnverified := slices.BinarySearch(n.UnverifiedReplicas, c.ID)
-		return isUnverified || (n.ID == c.Primary && slices.Contains(n.DivergedReplicas, c.ID))
+		mayBeReplaced := len(c.Eligible) > 0 && slices.Contains(n.CorruptReplicas, c.ID)
+		cannotLead := mayBeReplaced || slices.Contains(n.DivergedReplicas, c.ID)
+		return isUnverified || (n.ID == c.Primary && cannotLead)
 	})
+}
+
+// withoutIntactReplica returns the partitions whose in-sync and eligible replicas are all corrupt.
+func (d *diagnosis) withoutIntactReplica() (ids []partition.ID) {
+	for i := range d.local.Map.Partitions {
+		c := &d.local.Map.Partitions[i]
+		mayBeIntact := func(r partition.Replica) bool {
+			n := d.byID[r.Node]
+			return n == nil || !slices.Contains(n.CorruptReplicas, c.ID)
+		}
+		if complete := c.Complete(); len(complete) > 0 && !slices.ContainsFunc(complete, mayBeIntact) {
+			ids = append(ids, c.ID)
+		}
+	}
+	return ids
 }
 
 // checkUnverifiedReplicas finds restarted nodes that wait for another log to compare theirs with.
@@ -100,7 +118,7 @@ func (d *diagnosis) canChangeMap() bool {
 // isAllServed reports whether all partitions are known to take reads and writes. A frozen map may be out of date.
 func (d *diagnosis) isAllServed() bool {
 	served := d.out.Served
-	return served.Partitions > 0 && served.Writable == served.Partitions && d.report.FrozenMap == nil
+	return served.Partitions > 0 && served.Writable == served.Partitions && d.report.FrozenMap == nil && len(d.withoutIntactReplica()) == 0
 }
 
 // takeWeak returns the weak partitions that lack the replica on one of the nodes. No later fault tells of them.
