@@ -226,10 +226,16 @@ func (n *DataNode) onCorruption(id partition.ID, err error) {
 	})
 }
 
-// isWhole reports whether the newest map has all replicas of a partition in sync.
+// isWhole reports whether the newest map has all replicas of a partition in sync. A map from before the
+// registration does not count, because it still has the replicas that this start has found lost.
 func (n *DataNode) isWhole(id partition.ID) bool {
+	select {
+	case <-n.started:
+	default:
+		return false
+	}
 	m := n.cluster.Map()
-	if m == nil {
+	if self, known := m.Node(n.self.Node); !known || self.Incarnation() != n.self.Incarnation {
 		return false
 	}
 	c, placed := m.Partition(id)

@@ -25,7 +25,12 @@ func (e *Engine) quarantine(id partition.ID, generation uint64) error {
 	if err := disk.MakeDir(dir); err != nil {
 		return disk.MarkTransient(err)
 	}
-	err := os.Link(partitionPath(e.partitionsDir(), id), filepath.Join(dir, fmt.Sprintf(quarantineName, uint32(id), generation)))
+	from := partitionPath(e.partitionsDir(), id)
+	to := filepath.Join(dir, fmt.Sprintf(quarantineName, uint32(id), generation))
+	err := os.Link(from, to)
+	if err != nil && !errors.Is(err, os.ErrExist) { // some file systems have no hard links
+		err = os.Rename(from, to)
+	}
 	if err != nil && !errors.Is(err, os.ErrNotExist) && !errors.Is(err, os.ErrExist) {
 		return disk.MarkTransient(err)
 	}
