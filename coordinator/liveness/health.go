@@ -66,6 +66,11 @@ func (h Health) IsUnverified(id partition.ID) bool {
 	return found
 }
 
+// CanBeLastCopy reports whether the map may rely on the node's replica alone: it is live, unmarked and verified.
+func (h Health) CanBeLastCopy(id partition.ID) bool {
+	return h.State == Live && !h.IsCorrupt(id) && !h.IsUnverified(id)
+}
+
 // corruptReplica returns the report about a replica, or zero.
 func (h Health) corruptReplica(id partition.ID) CorruptReplica {
 	i, found := slices.BinarySearchFunc(h.CorruptReplicas, id, func(c CorruptReplica, id partition.ID) int { return cmp.Compare(c.Partition, id) })

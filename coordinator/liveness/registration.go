@@ -79,13 +79,36 @@ func (d *Detector) isSilent(now time.Duration, p NodeIncarnation) bool {
 // node that has only just registered is not among them, because it could serve no sooner. So a
 // cluster that restarts as a whole keeps its primaries where they were.
 //
+// A node that registers at another address becomes a learner beside these nodes. So their copies
+// must be good enough to be the last ones (rule T4).
+//
 // The result always contains a live node at the address of the registering one, because the state
 // machine must refuse that registration.
 func (d *Detector) ReadyToLead(now time.Duration, m *partition.Map, registering *partition.Node) []partition.NodeID {
-	live := d.Live(now, m)
-	return slices.DeleteFunc(live, func(id partition.NodeID) bool {
-		n, _ := m.Node(id)
-		return n.PeerAddr != registering.PeerAddr && !d.isReadyToLead(now, id)
+	known, exists := m.Node(registering.ID)
+	hasMoved := exists && !registering.SameAddress(known)
+	health := d.Survey(now, m)
+	var ready []partition.NodeID
+	for i := range m.Nodes {
+		n := &m.Nodes[i]
+		if health[n.ID].State != Live {
+			continue
+		}
+		isReady := d.isReadyToLead(now, n.ID)
+		if hasMoved && needsCopyOf(m, n.ID, health[n.ID], registering.ID) {
+			isReady = false
+		}
+		if isReady || n.PeerAddr == registering.PeerAddr {
+			ready = append(ready, n.ID)
+		}
+	}
+	return ready
+}
+
+// needsCopyOf reports whether a node has a marked or unverified in-sync replica beside a complete one of another node.
+func needsCopyOf(m *partition.Map, node partition.NodeID, h Health, other partition.NodeID) bool {
+	return slices.ContainsFunc(m.Partitions, func(c partition.Configuration) bool {
+		return c.InSync(node) && !h.CanBeLastCopy(c.ID) && (c.InSync(other) || c.IsEligible(other))
 	})
 }
 

@@ -1,9 +1,11 @@
 package liveness
 
 import (
+	"errors"
 	"testing"
 	"time"
 
+	"github.com/holdfast-io/holdfast/coordinator/state"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -36,5 +38,30 @@ func TestMarkedReplicaIsLostBesideBetterCopy(t *testing.T) { // C9
 			w.reports["n1"], w.reports["n2"], w.reports["n3"] = test.n1, test.n2, test.n3
 			w.mustPropose(time.Second, test.want...)
 		})
+	}
+}
+
+// Without an operator's approval, a node at a new address loses its eligibility.
+func TestMovedNodeWaitsBesideDoubtfulCopy(t *testing.T) { // T4, C9
+	t.Parallel()
+	for name, test := range map[string]struct {
+		n1   Report
+		want error
+	}{
+		"intact":     {},
+		"unverified": {Report{UnverifiedReplicas: []partition.ID{0}}, state.ErrOnlyReplica},
+		"damaged":    {Report{CorruptReplicas: []CorruptReplica{{Mark: partition.Damaged}}}, state.ErrOnlyReplica},
+	} {
+		w := newTestDetector(t, 3, 2, "n1 n2 n3")
+		w.setReplicas(0, "n1", "n1")
+		w.reports["n1"] = test.n1
+		w.mustStayIdle(5 * time.Second)
+		r := nextIncarnation(w, "n2")
+		r.Node.PeerAddr = "elsewhere"
+		r.SilentIncarnation = r.AcceptedIncarnation
+		r.LiveNodes = w.d.ReadyToLead(w.now, w.m.Map(), &r.Node)
+		if got := w.m.Apply(w.index+1, r).Err; !errors.Is(got, test.want) {
+			t.Errorf("%s: got %v, want %v", name, got, test.want)
+		}
 	}
 }

@@ -36,6 +36,8 @@ func (r *Rebalancer) finishedMoves(now time.Duration, m *partition.Map, health N
 			if end.Reason != "" {
 				out = append(out, end)
 			}
+		case c.InSync(v.From) && len(c.Replicas) == 2 && !health[c.Primary].CanBeLastCopy(c.ID):
+			// The outgoing replica may be the only one with all acknowledged writes.
 		case c.InSync(v.From):
 			// The primary removes the outgoing replica once no read grant of it blocks commits.
 			since, seen := r.removableSince[id]

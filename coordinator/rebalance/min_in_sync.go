@@ -3,7 +3,6 @@ package rebalance
 import (
 	"time"
 
-	"github.com/holdfast-io/holdfast/coordinator/liveness"
 	"github.com/holdfast-io/holdfast/coordinator/state"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -26,8 +25,8 @@ func (r *Rebalancer) partitionsToAdjust(now time.Duration, m *partition.Map, hea
 		case !r.cooldown.unchangedSince(c.ID, now-cooldownTime):
 		case c.MinInSync < m.Settings.MinInSync && countCopied(m, c) < factor:
 			// The copies come first. Until then, the failure of any replica would stop writes.
-		case len(c.Eligible) > 0 && health[c.Primary].State != liveness.Live:
-			// Nothing could commit anyway, and holdfast recover may need the eligible replicas.
+		case len(c.Eligible) > 0 && !health[c.Primary].CanBeLastCopy(c.ID):
+			// The eligible replicas may be the only ones with all acknowledged writes.
 		default:
 			ids = append(ids, c.ID)
 		}

@@ -65,16 +65,23 @@ func TestMinInSyncChangesInBatches(t *testing.T) {
 	}
 }
 
-func TestEligibleReplicasStayWhilePrimaryIsAway(t *testing.T) {
+func TestEligibleReplicasStayUntilPrimaryCanBeLastCopy(t *testing.T) {
 	t.Parallel()
 	w := newTestCluster(t, 3, threeReplicas(1))
 	for i := range 3 {
 		w.suspect(nodeID(i + 1))
 	}
 	w.changeSettings(partition.SettingsChange{MinInSync: new(1)})
-	w.run(time.Second)
-	if c := w.m.Map().Partitions[0]; len(c.Eligible) != 1 {
-		t.Fatalf("got %+v, want an eligible replica", c)
+	for _, primary := range []liveness.Health{
+		{State: liveness.Suspected},
+		{State: liveness.Live, UnverifiedReplicas: []partition.ID{0}},
+		{State: liveness.Live, CorruptReplicas: []liveness.CorruptReplica{{Mark: partition.Damaged}}},
+	} {
+		w.health[nodeID(3)] = primary
+		w.run(time.Second)
+		if c := w.m.Map().Partitions[0]; len(c.Eligible) != 1 {
+			t.Fatalf("the primary is %+v: got %+v, want an eligible replica", primary, c)
+		}
 	}
 	w.health[nodeID(3)] = liveness.Health{State: liveness.Live}
 	w.run(time.Second)
@@ -106,6 +113,22 @@ func TestLowerFactorKeepsIntactReplica(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestLowerFactorLeavesNoUnverifiedLastCopy(t *testing.T) {
+	t.Parallel()
+	w := newTestCluster(t, 3, threeReplicas(1))
+	w.primariesKeepOutgoing = true
+	w.changeSettings(partition.SettingsChange{ReplicationFactor: new(1)})
+	for _, unverified := range [][]partition.ID{{0}, nil} {
+		for id := range w.health {
+			w.health[id] = liveness.Health{State: liveness.Live, UnverifiedReplicas: unverified}
+		}
+		w.run(time.Minute)
+		if got, want := len(w.m.Map().Partitions[0].Replicas), 1+len(unverified); got != want {
+			t.Fatalf("unverified %v: got %d replicas in sync, want %d", unverified, got, want)
+		}
 	}
 }
 

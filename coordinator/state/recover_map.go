@@ -229,7 +229,7 @@ func (v *recoveryPlanner) describeLoss(s *partitionSource, next *partition.Confi
 	case s.isEmpty:
 		return "all data: no node has a replica; unsafe-recover starts the partition empty"
 	case len(next.Replicas) == 0 && len(next.Eligible) > 0:
-		return "none, but no replica is in sync; recover promotes one without loss"
+		return "none, but no replica is in sync; an eligible one becomes primary when its node runs"
 	case len(next.Replicas) == 0:
 		return "unknown, because no replica is in sync; unsafe-recover chooses one"
 	case v.mayHaveLostWrites(s):

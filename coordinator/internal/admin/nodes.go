@@ -107,7 +107,7 @@ func (c *Commands) planAdminCommand(m *partition.Map, o *protocol.AdminRequest, 
 	case protocol.ActionAcceptStart:
 		return c.chooseIncarnation(o)
 	case protocol.ActionNewLineage:
-		return state.NewLineage{Mask: newLineage(0)}, nil
+		return state.NewLineage{Mask: newLineage(0)}, checkUnmarked(m, c.Detector.Health(m))
 	case protocol.ActionFinishUpgrade:
 		return c.FSM.Upgrade().Finish(m)
 	case protocol.ActionHoldUpgrade:
@@ -249,4 +249,15 @@ func (c *Commands) avoidCancelledTargets(m *partition.Map, command state.Command
 			c.Rebalancer.Avoid(v.To)
 		}
 	}
+}
+
+// checkUnmarked rejects a new lineage beside a corrupt replica. A last copy would take the lineage for an unsafe
+// recovery, and clear its mark.
+func checkUnmarked(m *partition.Map, health map[partition.NodeID]liveness.Health) error {
+	for _, id := range nodeIDs(m) {
+		if marked := health[id].CorruptReplicas; len(marked) > 0 {
+			return fmt.Errorf("%w: %v is corrupt on %s; see holdfast status, and retry after the repair", state.ErrStale, marked[0].Partition, id)
+		}
+	}
+	return nil
 }

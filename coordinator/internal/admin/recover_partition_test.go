@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/holdfast-io/holdfast/coordinator/liveness"
+	"github.com/holdfast-io/holdfast/coordinator/protocol"
+	"github.com/holdfast-io/holdfast/coordinator/state"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -58,5 +60,22 @@ func TestUnreportedCandidates(t *testing.T) {
 		if got := unreportedCandidates(test.candidates); len(got) != test.want {
 			t.Errorf("%s: got %v, want %d candidates", test.name, got, test.want)
 		}
+	}
+}
+
+// divergedNode is a Detector whose node n1 has a diverged replica.
+type divergedNode struct{ Detector }
+
+func (divergedNode) Health(*partition.Map) map[partition.NodeID]liveness.Health {
+	return map[partition.NodeID]liveness.Health{"n1": {CorruptReplicas: []liveness.CorruptReplica{{Mark: partition.Diverged}}}}
+}
+
+func TestNewLineageClearsNoMark(t *testing.T) {
+	t.Parallel()
+	var c Commands
+	c.Detector = divergedNode{}
+	m := &partition.Map{Nodes: []partition.Node{{ID: "n1"}}}
+	if _, err := c.planAdminCommand(m, &protocol.AdminRequest{Action: protocol.ActionNewLineage}, &Result{}); !errors.Is(err, state.ErrStale) {
+		t.Errorf("got %v, want %v", err, state.ErrStale)
 	}
 }
