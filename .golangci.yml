@@ -247,6 +247,7 @@ linters:
           files: ["**/dataplane/storage/**/*.go", "!$test"]
           deny: *project
           allow:
+            - github.com/holdfast-io/holdfast/coordinator/datadir$
             - github.com/holdfast-io/holdfast/partition$
             - github.com/holdfast-io/holdfast/dataplane/codec$
             - github.com/holdfast-io/holdfast/dataplane/entry$

@@ -1,6 +1,7 @@
 package coordinator_test
 
 import (
+	"encoding/json"
 	"errors"
 	"log/slog"
 	"os"
@@ -13,6 +14,7 @@ import (
 
 	"github.com/holdfast-io/holdfast/coordinator"
 	"github.com/holdfast-io/holdfast/coordinator/coordinatortest"
+	"github.com/holdfast-io/holdfast/coordinator/datadir"
 )
 
 // waitSameCluster waits until all running members belong to the leader's cluster, and returns its ID.
@@ -106,10 +108,15 @@ func TestCrashWhileGroupIsFounded(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				founding := strings.Replace(string(raw), `"started": true,`, "", 1)
-				founding = founding[:strings.Index(founding, `"cluster_id"`)]
-				founding = strings.TrimRight(founding, " \n,") + "\n}\n"
-				if err := os.WriteFile(path, []byte(founding), 0o600); err != nil {
+				var fields map[string]json.RawMessage
+				if err := json.Unmarshal(raw, &fields); err != nil {
+					t.Fatal(err)
+				}
+				for _, later := range []string{"started", "cluster_id", "application", "settings", "checksum"} {
+					delete(fields, later)
+				}
+				founding, err := datadir.EncodeJSON(fields)
+				if err := errors.Join(err, os.WriteFile(path, founding, 0o600), os.Remove(filepath.Join(g.DataDir("c2"), "progress"))); err != nil {
 					t.Fatal(err)
 				}
 				if !hasRaftFile {
@@ -161,8 +168,8 @@ func TestDirectoryWithMissingFilesIsRefused(t *testing.T) {
 		if err := os.Remove(filepath.Join(g.DataDir("c3"), "raft.db")); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := g.TryStart("c3"); !errors.Is(err, coordinator.ErrDataDirEmptied) {
-			t.Errorf("without raft.db: got error %v, want ErrDataDirEmptied", err)
+		if _, err := g.TryStart("c3"); !errors.Is(err, coordinator.ErrDataDirDamaged) {
+			t.Errorf("without raft.db: got error %v, want ErrDataDirDamaged", err)
 		}
 		if err := os.Remove(filepath.Join(g.DataDir("c3"), "member.json")); err != nil {
 			t.Fatal(err)

@@ -57,9 +57,9 @@ func TestMarkRestored(t *testing.T) {
 		if err := os.Remove(filepath.Join(g.DataDir("c1"), "raft.db")); err != nil {
 			t.Fatal(err)
 		}
-		wantRefused(g.DataDir("c1"), "raft.db is missing")
-		if _, err := g.TryStart("c1"); !errors.Is(err, coordinator.ErrDataDirEmptied) {
-			t.Errorf("start without raft.db: got error %v, want ErrDataDirEmptied", err)
+		wantRefused(g.DataDir("c1"), "raft.db is damaged")
+		if _, err := g.TryStart("c1"); !errors.Is(err, coordinator.ErrDataDirDamaged) {
+			t.Errorf("start without raft.db: got error %v, want ErrDataDirDamaged", err)
 		}
 	})
 }

@@ -1,7 +1,6 @@
 package mapclient
 
 import (
-	"encoding/json"
 	"errors"
 	"io/fs"
 	"os"
@@ -74,7 +73,7 @@ func (c *Client) loadGroup() {
 	var f coordinatorsFile
 	raw, err := os.ReadFile(c.config.CoordinatorsFile)
 	if err == nil {
-		err = json.Unmarshal(raw, &f)
+		err = datadir.DecodeJSON(raw, &f)
 	}
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
@@ -98,11 +97,11 @@ func (c *Client) storeGroups() {
 			return
 		case <-c.groupChanged:
 		}
-		raw, err := json.Marshal(coordinatorsFile{
+		raw, err := datadir.EncodeJSON(coordinatorsFile{
 			ClusterID: c.ClusterID(), Configured: slices.Sorted(slices.Values(c.config.Coordinators)), Coordinators: c.group(), Generation: c.generation.Load(),
 		})
 		if err == nil {
-			err = datadir.WriteFileAtomic(c.config.CoordinatorsFile, append(raw, '\n'))
+			err = datadir.WriteFileAtomic(c.config.CoordinatorsFile, raw)
 		}
 		if err != nil {
 			c.log.Warn("addresses of the coordinators not stored; retrying", "err", err)

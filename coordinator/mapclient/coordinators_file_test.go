@@ -1,9 +1,13 @@
 package mapclient
 
 import (
+	"bytes"
+	"os"
+	"path/filepath"
 	"slices"
 	"testing"
 
+	"github.com/holdfast-io/holdfast/coordinator/datadir"
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/transport"
 )
@@ -31,6 +35,26 @@ func TestOnlyCurrentCoordinatorRemovesAddresses(t *testing.T) {
 			if c.takeGroup(&test.keepalive); !slices.Equal(c.group(), test.want) {
 				t.Errorf("%s: got %v, want %v", name, c.group(), test.want)
 			}
+		}
+	}
+}
+
+// With a generation that is too high, a node would reject every leader.
+func TestDamagedCoordinatorsFileIsIgnored(t *testing.T) {
+	t.Parallel()
+	whole, err := datadir.EncodeJSON(coordinatorsFile{Generation: 1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for want, content := range map[uint64][]byte{1: whole, 0: bytes.Replace(whole, []byte("1"), []byte("9"), 1)} {
+		c := newNode(t)
+		c.config.CoordinatorsFile = filepath.Join(t.TempDir(), "coordinators.json")
+		if err := os.WriteFile(c.config.CoordinatorsFile, content, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		c.loadGroup()
+		if got := c.generation.Load(); got != want {
+			t.Errorf("%s: got generation %d, want %d", content, got, want)
 		}
 	}
 }

@@ -17,6 +17,7 @@ import (
 
 	"github.com/gofrs/flock"
 
+	"github.com/holdfast-io/holdfast/coordinator/datadir"
 	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
 	"github.com/holdfast-io/holdfast/partition"
 )
@@ -199,9 +200,6 @@ type storeState struct {
 	// LogEnd is the index of a batch that the log had reached. A log that ends earlier has lost
 	// records.
 	LogEnd uint64 `json:"log_end"`
-	// Checksum is the CRC-32C of this file with Checksum 0. JSON alone would not show a changed
-	// digit.
-	Checksum uint32 `json:"checksum"`
 }
 
 // nextIncarnation draws the incarnation of a process that opens the store.
@@ -214,16 +212,7 @@ func (s *storeState) nextIncarnation() {
 }
 
 // encode returns the content of store.json, with its checksum.
-func (s storeState) encode() ([]byte, error) {
-	s.Checksum = 0
-	b, err := json.MarshalIndent(s, "", "  ")
-	if err != nil {
-		return nil, err
-	}
-	s.Checksum = disk.Checksum(b)
-	b, err = json.MarshalIndent(s, "", "  ")
-	return append(b, '\n'), err
-}
+func (s storeState) encode() ([]byte, error) { return datadir.EncodeJSON(s) }
 
 // decodeStoreState accepts only what encode writes. It checks the level first, because
 // another level may have other fields.
@@ -235,16 +224,14 @@ func decodeStoreState(b []byte) (storeState, error) {
 	if err := s.Check(); err != nil {
 		return s, fmt.Errorf("%w: %w", ErrUnsupportedFormat, err)
 	}
-	d := json.NewDecoder(bytes.NewReader(b))
-	d.DisallowUnknownFields()
-	if err := d.Decode(&s); err != nil {
+	if err := datadir.DecodeJSON(b, &s); err != nil {
 		return s, fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
 	if s.NodeID == "" || s.StoreID == 0 || s.Incarnation.Number == 0 || s.Incarnation.ID == 0 || len(s.LaterIncarnations) > maxIncarnations || s.HeldPromise < 0 {
 		return s, fmt.Errorf("%w: a field is missing or out of range", ErrCorrupt)
 	}
 	if encoded, err := s.encode(); err != nil || !bytes.Equal(encoded, b) {
-		return s, fmt.Errorf("%w: wrong checksum", ErrCorrupt)
+		return s, fmt.Errorf("%w: unknown fields or another layout", ErrCorrupt)
 	}
 	return s, nil
 }

@@ -70,7 +70,7 @@ var powerDefects = []defect{
 		"func (w *logWriter) add(r record) {\n",
 		"func (w *logWriter) add(r record) {\n	if r.kind == adoptedRecord {\n		r = record{kind: idleRecord}\n	}\n")},
 	{name: "partitions", lie: matches("partitions/*.db")},
-	{name: "raft", lie: matches("raft.db")},
+	{name: "raft", lie: func(path string) bool { return matches("raft.db")(path) || matches("progress")(path) }},
 	{name: "store", lie: matches("store.json*")},
 }
 

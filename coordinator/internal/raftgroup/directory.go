@@ -26,6 +26,7 @@ import (
 const (
 	memberFile    = "member.json"
 	raftFile      = "raft.db"
+	progressFile  = "progress"
 	snapshotsPath = "snapshots"
 )
 
@@ -38,6 +39,8 @@ type directory struct {
 	lock    *flock.Flock // lock is nil until open has locked the directory
 	writing sync.Mutex   // writing is held while member.json is changed
 	current atomic.Pointer[memberRecord]
+
+	progress progressTracker
 }
 
 // open creates and locks the directory, and reads member.json.
@@ -54,7 +57,7 @@ func (d *directory) open() (err error) {
 		return err
 	}
 	d.current.Store(m)
-	return nil
+	return m.checkProgress(d.config.DataDir, &d.progress, d.log)
 }
 
 // record returns the content of member.json.
@@ -66,7 +69,7 @@ func (d *directory) update(change func(*memberRecord)) error {
 	defer d.writing.Unlock()
 	next := d.record()
 	change(&next)
-	if err := d.scope.Step("write "+memberFile, func() error { return next.save(d.config.DataDir) }); err != nil {
+	if err := d.scope.Step("write "+memberFile, func() error { return next.saveRevision(d.config.DataDir, &d.progress) }); err != nil {
 		return err
 	}
 	d.current.Store(&next)
@@ -79,6 +82,8 @@ type memberRecord struct {
 	partition.LevelMark                   // a program needs this level to read the directory
 	ID                  string            `json:"id"`
 	Store               partition.StoreID `json:"store_id"` // Store identifies the data directory
+	// Revision counts the changes of the file.
+	Revision uint64 `json:"revision"`
 	// Founders are the founding members with their data directories. They are written before Raft has
 	// any state.
 	Founders Group `json:"founders,omitempty"`
@@ -126,8 +131,10 @@ func loadRecord(dir, id string) (*memberRecord, error) {
 	m, err := readRecord(dir)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		if _, err := os.Stat(filepath.Join(dir, raftFile)); err == nil {
-			return nil, fmt.Errorf("open %s: the directory is damaged: it has %s, but no %s", dir, raftFile, memberFile)
+		for _, name := range []string{raftFile, progressFile} {
+			if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
+				return nil, errDamaged(filepath.Join(dir, memberFile), fmt.Errorf("it is missing, but %s exists", name))
+			}
 		}
 		m := &memberRecord{LevelMark: partition.FirstLevel.Mark(), ID: id, Store: newStoreID()}
 		err := m.save(dir)
@@ -137,19 +144,21 @@ func loadRecord(dir, id string) (*memberRecord, error) {
 	case m.ID != id:
 		return nil, fmt.Errorf("open %s: the directory belongs to coordinator %q, not to %q", dir, m.ID, id)
 	}
-	if err := m.checkRaftFile(dir); err != nil {
-		return nil, fmt.Errorf("open %s: %w", dir, err)
-	}
 	return m, nil
 }
 
-// checkRaftFile returns an error if Raft has run in the directory, and its file is missing. Such a
-// member could vote committed changes away.
-func (m *memberRecord) checkRaftFile(dir string) error {
-	if _, err := os.Stat(filepath.Join(dir, raftFile)); m.RaftStarted && err != nil {
-		return fmt.Errorf("coordinator %s has run before, but %s is missing: %w", m.ID, raftFile, errReplaceMember(m.ID))
+// checkProgress loads the progress, and returns an error if member.json is older. It accepts an unreadable
+// progress file: a power loss can tear a write in place, and the other files have all data.
+func (m *memberRecord) checkProgress(dir string, tracker *progressTracker, log *slog.Logger) error {
+	err := tracker.load(dir)
+	hasRaftRun := !errors.Is(err, fs.ErrNotExist)
+	if m.Revision < tracker.get().MemberRevision || (hasRaftRun && !m.RaftStarted) {
+		return errDamaged(filepath.Join(dir, memberFile), errors.New("it is older than the other files"))
 	}
-	return nil
+	if err != nil && m.RaftStarted {
+		log.Warn("progress file cannot be read; rebuilding it from the other files", "err", err)
+	}
+	return tracker.update(func(p *progress) { p.MemberRevision = m.Revision })
 }
 
 // readRecord reads member.json.
@@ -160,26 +169,35 @@ func readRecord(dir string) (*memberRecord, error) {
 		return nil, err
 	}
 	m := new(memberRecord)
-	err = json.Unmarshal(raw, &m.LevelMark) // another level may have other fields
-	if err == nil {
-		err = m.Check()
-	}
-	if err == nil {
-		err = json.Unmarshal(raw, m)
+	err = datadir.DecodeJSON(raw, m)
+	// Another level may have other fields, and older formats have no checksum.
+	if !errors.Is(err, datadir.ErrWrongChecksum) && json.Unmarshal(raw, &m.LevelMark) == nil {
+		if err := m.Check(); errors.As(err, new(*partition.LevelError)) {
+			return nil, fmt.Errorf("read %s: %w", path, err)
+		}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("read %s: %w", path, err)
+		return nil, errDamaged(path, err)
 	}
 	return m, nil
 }
 
+// saveRevision saves a change, and records it in the progress.
+func (m *memberRecord) saveRevision(dir string, tracker *progressTracker) error {
+	m.Revision++
+	if err := m.save(dir); err != nil {
+		return err
+	}
+	return tracker.update(func(p *progress) { p.MemberRevision = m.Revision })
+}
+
 // save replaces member.json atomically and durably.
 func (m *memberRecord) save(dir string) error {
-	raw, err := json.MarshalIndent(m, "", "  ")
+	raw, err := datadir.EncodeJSON(m)
 	if err != nil {
 		return fmt.Errorf("write %s: %w", memberFile, err)
 	}
-	if err := datadir.WriteFileAtomic(filepath.Join(dir, memberFile), append(raw, '\n')); err != nil {
+	if err := datadir.WriteFileAtomic(filepath.Join(dir, memberFile), raw); err != nil {
 		return fmt.Errorf("write %s: %w", memberFile, err)
 	}
 	return nil

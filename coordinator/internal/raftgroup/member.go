@@ -7,7 +7,6 @@ package raftgroup
 import (
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"sync/atomic"
 	"time"
@@ -164,7 +163,7 @@ func (mb *Member) startGroup() error {
 		return err
 	})
 	if err != nil {
-		return fmt.Errorf("%w. If %s is damaged, replace it while most of the other coordinators run: %s", err, mb.config.DataDir, replaceSteps(mb.config.ID))
+		return err
 	}
 	mb.running.Store(g)
 	return mb.scope.CloseOnStop(func() error { return mb.scope.Step("end Raft", g.close) })

@@ -5,20 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"log/slog"
 	"math"
-	"os"
-	"path/filepath"
 	"sync/atomic"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
 	"github.com/hashicorp/raft"
-	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
-	"go.etcd.io/bbolt"
-
-	"github.com/holdfast-io/holdfast/coordinator/datadir"
 )
 
 // runningRaft is this member's running Raft, with its stores and connections.
@@ -27,7 +20,7 @@ type runningRaft struct {
 	transport *raftTransport
 	log       *raftLogger
 	layer     *streamLayer
-	files     io.Closer // the file of the log, the term and the vote
+	files     io.Closer
 	stores    *failStop
 	leaderCh  <-chan bool
 
@@ -45,11 +38,11 @@ func (mb *Member) startRaft() (*runningRaft, error) {
 			return nil, fmt.Errorf("create Raft's files: %w", err)
 		}
 	}
-	files, snapshots, err := openRaftFiles(mb.config.DataDir, log)
+	files, err := openRaftFiles(mb.config.DataDir, &mb.dir.progress, log, mb.scope.Fail)
 	if err != nil {
 		return nil, err
 	}
-	stores := mb.config.WrapStores(Stores{Log: admittingLog{files, mb.dir}, Stable: files, Snapshots: admittingSnapshots{snapshots, mb.dir}})
+	stores := mb.config.WrapStores(Stores{Log: admittingLog{files.log, mb.dir}, Stable: files.log, Snapshots: admittingSnapshots{files.snapshots, mb.dir}})
 	disk := &failStop{
 		LogStore: stores.Log, StableStore: stores.Stable, writes: newWriteTimer(),
 		onFailure: mb.scope.Fail, applied: mb.appliedIndex, stopped: mb.scope.Context().Done(),
@@ -114,56 +107,6 @@ func (d *directory) raftConfig(log *raftLogger) *raft.Config {
 	conf.NoLegacyTelemetry = true
 	conf.Logger = log
 	return conf
-}
-
-// createRaftFiles creates Raft's files. It first deletes what an interrupted attempt has left: Raft has never
-// run here. All founding members write the same first configuration. In an added data directory the files stay
-// empty, and the leader sends the log and the configuration.
-func (d *directory) createRaftFiles(conf *raft.Config) error {
-	dir := d.config.DataDir
-	if err := os.Remove(filepath.Join(dir, raftFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	if err := os.RemoveAll(filepath.Join(dir, snapshotsPath)); err != nil {
-		return err
-	}
-	store, snapshots, err := openRaftFiles(dir, conf.Logger)
-	if err != nil {
-		return err
-	}
-	if m := d.record(); !m.isAdded() {
-		var servers raft.Configuration
-		for _, g := range m.Founders {
-			servers.Servers = append(servers.Servers, raft.Server{ID: serverID(g.ID, g.Store), Address: raft.ServerAddress(g.Addr)})
-		}
-		_, trans := raft.NewInmemTransport("")
-		err = raft.BootstrapCluster(conf, store, store, snapshots, trans, servers)
-	}
-	if err := errors.Join(err, store.Close(), datadir.SyncDir(dir)); err != nil {
-		return err
-	}
-	return d.update(func(m *memberRecord) { m.RaftStarted = true })
-}
-
-// openRaftFiles opens Raft's log and snapshots. The log's file contains its list of free pages. Without
-// that list, bbolt would compute it on a goroutine of its own, where a damaged page ends the process.
-func openRaftFiles(dir string, log hclog.Logger) (*raftboltdb.BoltStore, raft.SnapshotStore, error) {
-	var store *raftboltdb.BoltStore
-	err := guardFile(func() (err error) {
-		store, err = raftboltdb.New(raftboltdb.Options{
-			Path:        filepath.Join(dir, raftFile),
-			BoltOptions: &bbolt.Options{Timeout: time.Second, FreelistType: bbolt.FreelistMapType},
-		})
-		return err
-	})
-	if err != nil {
-		return nil, nil, fmt.Errorf("open Raft's log %s: %w", filepath.Join(dir, raftFile), err)
-	}
-	snapshots, err := raft.NewFileSnapshotStoreWithLogger(dir, 2, log)
-	if err != nil {
-		return nil, nil, errors.Join(fmt.Errorf("open Raft's snapshots in %s: %w", dir, err), store.Close())
-	}
-	return store, snapshots, nil
 }
 
 // answerTimeout is how long close waits for the results of commands under way.

@@ -8,7 +8,6 @@ import (
 	"sync"
 
 	"github.com/hashicorp/raft"
-	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
 )
 
 // Stores are the stores of Raft's log, of its term and vote, and of its snapshots.
@@ -67,8 +66,8 @@ func (s *failStop) write(what string, do func() error) error {
 // read runs a read.
 func (s *failStop) read(what string, do func() error) error {
 	err := guardFile(do)
-	if err == nil || errors.Is(err, raftboltdb.ErrKeyNotFound) {
-		return err
+	if err == nil {
+		return nil
 	}
 	return s.fail(fmt.Errorf("read Raft's %s: %w", what, err))
 }
@@ -90,13 +89,10 @@ func (s *failStop) LastIndex() (index uint64, err error) {
 // the coordinator stops.
 func (s *failStop) GetLog(index uint64, log *raft.Log) error {
 	err := guardFile(func() error { return s.LogStore.GetLog(index, log) })
-	switch {
-	case err == nil && (log.Index != index || log.Type > raft.LogConfiguration):
-		err = fmt.Errorf("it contains entry %d of type %d instead", log.Index, log.Type)
-	case err == nil, errors.Is(err, raft.ErrLogNotFound) && !s.isMissing(index):
+	if err == nil || (errors.Is(err, raft.ErrLogNotFound) && !s.isMissing(index)) {
 		return err
 	}
-	_ = s.fail(fmt.Errorf("read entry %d of Raft's log: %w", index, err))
+	_ = s.fail(fmt.Errorf("read entry %d of Raft's log: %w", index, errDamaged(raftFile, err)))
 	runtime.Goexit()
 	return nil
 }
@@ -158,7 +154,7 @@ func guardFile(do func() error) (err error) {
 	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
 	defer func() {
 		if p := recover(); p != nil {
-			err = fmt.Errorf("%s is damaged, or the disk cannot read it: %v", raftFile, p)
+			err = errDamaged(raftFile, fmt.Errorf("%v", p))
 		}
 	}()
 	return do()

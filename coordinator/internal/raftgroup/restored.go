@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
 	"time"
 
 	"github.com/hashicorp/go-hclog"
-	"github.com/hashicorp/raft"
 
 	"github.com/holdfast-io/holdfast/coordinator/protocol"
 	"github.com/holdfast-io/holdfast/coordinator/state"
@@ -48,47 +48,19 @@ func markRestored(dir string) (*memberRecord, error) {
 	case !m.RaftStarted:
 		return nil, fmt.Errorf("coordinator %s has not joined a group yet, so there is nothing to restore", m.ID)
 	}
-	if err := m.checkRaftFile(dir); err != nil { // openRaftFiles would create the file
+	var tracker progressTracker
+	if err := m.checkProgress(dir, &tracker, slog.New(slog.DiscardHandler)); err != nil {
 		return nil, err
 	}
-	if m.RestoredThrough, err = lastEntry(dir); err != nil {
+	files, err := openRaftFiles(dir, &tracker, hclog.NewNullLogger(), func(error) {})
+	if err != nil {
 		return nil, err
 	}
-	err = m.save(dir)
-	return m, err
-}
-
-// lastEntry returns the last entry of Raft's log and snapshots in a directory.
-func lastEntry(dir string) (last state.RaftPosition, err error) {
-	store, snapshots, err := openRaftFiles(dir, hclog.NewNullLogger())
-	if err != nil {
-		return last, err
+	if files.last.Index == 0 {
+		return nil, errors.Join(errors.New("the log of Raft is empty"), files.Close())
 	}
-	defer func() { err = errors.Join(err, store.Close()) }()
-	index, err := store.LastIndex()
-	if err != nil {
-		return last, fmt.Errorf("read Raft's log: %w", err)
-	}
-	if index > 0 {
-		var l raft.Log
-		if err := store.GetLog(index, &l); err != nil {
-			return last, fmt.Errorf("read entry %d of Raft's log: %w", index, err)
-		}
-		last = state.RaftPosition{Term: l.Term, Index: l.Index}
-	}
-	list, err := snapshots.List()
-	if err != nil {
-		return last, fmt.Errorf("read Raft's snapshots: %w", err)
-	}
-	for _, s := range list {
-		if p := (state.RaftPosition{Term: s.Term, Index: s.Index}); p.IsAfter(last) {
-			last = p
-		}
-	}
-	if last.Index == 0 {
-		return last, errors.New("the log of Raft is empty")
-	}
-	return last, nil
+	m.RestoredThrough = files.last
+	return m, errors.Join(m.saveRevision(dir, &tracker), files.Close())
 }
 
 // commitRestored freezes the map if this member's directory is marked. A new leader calls

@@ -1,0 +1,204 @@
+package raftgroup
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"github.com/cespare/xxhash/v2"
+	"github.com/hashicorp/raft"
+	raftboltdb "github.com/hashicorp/raft-boltdb/v2"
+	"go.etcd.io/bbolt"
+
+	"github.com/holdfast-io/holdfast/coordinator/datadir"
+	"github.com/holdfast-io/holdfast/coordinator/state"
+)
+
+// checkedLog stores Raft's log, term and vote in raft.db. It adds checksums, and records each write in the progress.
+type checkedLog struct {
+	*raftboltdb.BoltStore
+	progress *progressTracker
+
+	writing sync.Mutex // writing makes one step of a write and its progress, and guards vote
+	vote    voteRecord
+}
+
+// voteRecord has all values of raft.StableStore. They share one key that always exists, so a damaged key cannot
+// pass for a vote that was never cast.
+type voteRecord struct {
+	Revision uint64            `json:"revision"`
+	Values   map[string][]byte `json:"values"`
+}
+
+const voteKey = "vote"
+
+// open opens raft.db. The file contains its list of free pages. Without that list, bbolt would compute
+// it on a goroutine of its own, where a damaged page ends the process.
+func (s *checkedLog) open(dir string, readOnly bool) error {
+	return guardFile(func() (err error) {
+		s.BoltStore, err = raftboltdb.New(raftboltdb.Options{
+			Path:        filepath.Join(dir, raftFile),
+			BoltOptions: &bbolt.Options{Timeout: time.Second, FreelistType: bbolt.FreelistMapType, ReadOnly: readOnly},
+		})
+		return err
+	})
+}
+
+// verify loads the vote, reads all entries after the snapshot, and compares both with the progress. It returns the
+// last entry.
+func (s *checkedLog) verify(snapshotIndex uint64) (last state.RaftPosition, err error) {
+	want := s.progress.get()
+	raw, err := s.BoltStore.Get([]byte(voteKey))
+	if err == nil {
+		err = datadir.DecodeJSON(raw, &s.vote)
+	}
+	if err != nil {
+		return last, fmt.Errorf("term and vote: %w", err)
+	}
+	if s.vote.Revision < want.VoteRevision {
+		return last, errors.New("it lacks the last term or vote")
+	}
+	got, err := s.position(want.LastEntry.Index)
+	if err != nil {
+		return last, err
+	}
+	if got != want.LastEntry {
+		return last, fmt.Errorf("it lacks entry %d of term %d", want.LastEntry.Index, want.LastEntry.Term)
+	}
+	lastIndex, err := s.LastIndex()
+	if err != nil {
+		return last, err
+	}
+	if lastIndex < want.LastEntry.Index {
+		return last, fmt.Errorf("it ends before entry %d", want.LastEntry.Index)
+	}
+	for index := snapshotIndex + 1; index <= lastIndex; index++ {
+		if err := s.GetLog(index, new(raft.Log)); err != nil {
+			return last, fmt.Errorf("entry %d: %w", index, err)
+		}
+	}
+	return s.position(lastIndex)
+}
+
+// position returns the position of an entry, or zero if the log lacks the entry.
+func (s *checkedLog) position(index uint64) (state.RaftPosition, error) {
+	var l raft.Log
+	err := s.GetLog(index, &l)
+	if errors.Is(err, raft.ErrLogNotFound) {
+		return state.RaftPosition{}, nil
+	}
+	return state.RaftPosition{Term: l.Term, Index: l.Index}, err
+}
+
+const checksumSize = 8
+
+// entryChecksum covers all fields of an entry, and the index under which it is stored.
+func entryChecksum(index uint64, l *raft.Log) []byte {
+	h := xxhash.New()
+	fmt.Fprintln(h, index, l.Index, l.Term, uint8(l.Type), l.AppendedAt.Unix(), l.AppendedAt.Nanosecond(), l.Extensions)
+	_, _ = h.Write(l.Data) // a hash never fails
+	return h.Sum(nil)
+}
+
+// GetLog implements raft.LogStore.
+func (s *checkedLog) GetLog(index uint64, log *raft.Log) error {
+	var l raft.Log
+	if err := s.BoltStore.GetLog(index, &l); err != nil {
+		return err
+	}
+	sum := l.Extensions[:min(checksumSize, len(l.Extensions))]
+	l.Extensions = l.Extensions[len(sum):]
+	if !bytes.Equal(sum, entryChecksum(index, &l)) {
+		return datadir.ErrWrongChecksum
+	}
+	*log = l
+	return nil
+}
+
+// StoreLog implements raft.LogStore.
+func (s *checkedLog) StoreLog(log *raft.Log) error { return s.StoreLogs([]*raft.Log{log}) }
+
+// StoreLogs implements raft.LogStore.
+func (s *checkedLog) StoreLogs(logs []*raft.Log) error {
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	last := s.progress.get().LastEntry
+	stored := make([]*raft.Log, len(logs))
+	for i, l := range logs {
+		stored[i] = new(*l)
+		stored[i].Extensions = append(entryChecksum(l.Index, l), l.Extensions...)
+		last = state.RaftPosition{Term: l.Term, Index: l.Index}
+	}
+	if err := s.BoltStore.StoreLogs(stored); err != nil {
+		return err
+	}
+	return s.progress.update(func(p *progress) { p.LastEntry = last })
+}
+
+// DeleteRange implements raft.LogStore. It lowers the progress first, so a crash does not look like damage.
+func (s *checkedLog) DeleteRange(from, to uint64) error {
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	if last := s.progress.get().LastEntry.Index; from <= last && last <= to {
+		kept, err := s.position(max(from, 1) - 1)
+		if err != nil {
+			return errDamaged(raftFile, err)
+		}
+		if err := s.progress.update(func(p *progress) { p.LastEntry = kept }); err != nil {
+			return err
+		}
+	}
+	return s.BoltStore.DeleteRange(from, to)
+}
+
+// Get implements raft.StableStore.
+func (s *checkedLog) Get(key []byte) ([]byte, error) {
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	return slices.Clone(s.vote.Values[string(key)]), nil
+}
+
+// Set implements raft.StableStore. It also writes an unchanged value, because a probe must reach the disk.
+func (s *checkedLog) Set(key, value []byte) error {
+	s.writing.Lock()
+	defer s.writing.Unlock()
+	next := voteRecord{Revision: s.vote.Revision, Values: map[string][]byte{}}
+	maps.Copy(next.Values, s.vote.Values)
+	if !bytes.Equal(next.Values[string(key)], value) {
+		next.Values[string(key)] = slices.Clone(value)
+		next.Revision++
+	}
+	return s.storeVote(next)
+}
+
+func (s *checkedLog) storeVote(v voteRecord) error {
+	raw, err := datadir.EncodeJSON(v)
+	if err != nil {
+		return err
+	}
+	if err := s.BoltStore.Set([]byte(voteKey), raw); err != nil {
+		return err
+	}
+	s.vote = v
+	return s.progress.update(func(p *progress) { p.VoteRevision = v.Revision })
+}
+
+// GetUint64 implements raft.StableStore.
+func (s *checkedLog) GetUint64(key []byte) (uint64, error) {
+	value, err := s.Get(key)
+	if value == nil {
+		return 0, err
+	}
+	return strconv.ParseUint(string(value), 10, 64)
+}
+
+// SetUint64 implements raft.StableStore.
+func (s *checkedLog) SetUint64(key []byte, value uint64) error {
+	return s.Set(key, strconv.AppendUint(nil, value, 10))
+}

@@ -1,0 +1,128 @@
+package raftgroup
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"path/filepath"
+	"sync"
+
+	"github.com/cespare/xxhash/v2"
+	"github.com/hashicorp/raft"
+
+	"github.com/holdfast-io/holdfast/coordinator/datadir"
+)
+
+// checkedSnapshots stores Raft's newest snapshot, and records it in the progress. Raft's store has a checksum
+// only for the content. So the content begins with a checksum of the metadata.
+type checkedSnapshots struct {
+	store    raft.SnapshotStore
+	dir      string
+	progress *progressTracker
+	onDamage func(error)
+
+	replacing sync.Mutex // replacing keeps List from taking a replaced snapshot for a lost one
+}
+
+func metaChecksum(m *raft.SnapshotMeta) []byte {
+	h := xxhash.New()
+	fmt.Fprintln(h, int(m.Version), m.Index, m.Term, m.ConfigurationIndex)
+	for _, s := range m.Configuration.Servers {
+		fmt.Fprintf(h, "%d %q %q\n", s.Suffrage, s.ID, s.Address)
+	}
+	return h.Sum(nil)
+}
+
+// List implements raft.SnapshotStore. It verifies the snapshot.
+func (s *checkedSnapshots) List() ([]*raft.SnapshotMeta, error) {
+	s.replacing.Lock()
+	defer s.replacing.Unlock()
+	list, err := s.store.List()
+	var index uint64
+	if err == nil && len(list) > 0 {
+		index = list[0].Index
+		list[0], _, err = s.Open(list[0].ID)
+	}
+	if want := s.progress.get().SnapshotIndex; err == nil && index < want {
+		err = fmt.Errorf("it lacks the snapshot at entry %d", want)
+	}
+	if err != nil {
+		err = errDamaged(s.dir, err)
+		s.onDamage(err)
+		return nil, err
+	}
+	return list, nil
+}
+
+// Open implements raft.SnapshotStore. It reads the content into memory.
+func (s *checkedSnapshots) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
+	meta, r, err := s.store.Open(id)
+	if err != nil {
+		return nil, nil, err
+	}
+	defer r.Close()
+	raw, err := io.ReadAll(r)
+	if err != nil {
+		return nil, nil, err
+	}
+	content, matches := bytes.CutPrefix(raw, metaChecksum(meta))
+	if !matches {
+		return nil, nil, fmt.Errorf("metadata of snapshot %s: %w", id, datadir.ErrWrongChecksum)
+	}
+	meta.Size = int64(len(content))
+	return meta, io.NopCloser(bytes.NewReader(content)), nil
+}
+
+// Create implements raft.SnapshotStore.
+func (s *checkedSnapshots) Create(v raft.SnapshotVersion, index, term uint64, c raft.Configuration, at uint64, t raft.Transport) (raft.SnapshotSink, error) {
+	sink, err := s.store.Create(v, index, term, c, at, t)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := sink.Write(metaChecksum(&raft.SnapshotMeta{Version: v, Index: index, Term: term, Configuration: c, ConfigurationIndex: at})); err != nil {
+		return nil, errors.Join(err, sink.Cancel())
+	}
+	return checkedSink{sink, sync.OnceValue(func() error { return s.commit(sink, index) })}, nil
+}
+
+// commit completes a snapshot, which replaces the previous one.
+func (s *checkedSnapshots) commit(sink raft.SnapshotSink, index uint64) error {
+	if err := syncDirs(s.dir); err != nil { // Raft's store does not sync the names of the snapshot's files
+		return errors.Join(err, sink.Cancel())
+	}
+	s.replacing.Lock()
+	err := sink.Close()
+	s.replacing.Unlock()
+	if err != nil {
+		return err
+	}
+	if err := s.progress.update(func(p *progress) { p.SnapshotIndex = max(p.SnapshotIndex, index) }); err != nil {
+		return err
+	}
+	_, err = s.List() // with damaged metadata, the store may have deleted the wrong snapshot
+	return err
+}
+
+// checkedSink is a snapshot that checkedSnapshots commits.
+type checkedSink struct {
+	raft.SnapshotSink
+	commit func() error
+}
+
+// Close implements raft.SnapshotSink. Both the state machine and Raft call it.
+func (s checkedSink) Close() error { return s.commit() }
+
+// syncDirs syncs a directory and all directories below it. It skips those that disappear meanwhile.
+func syncDirs(root string) error {
+	return filepath.WalkDir(root, func(path string, entry fs.DirEntry, err error) error {
+		if err == nil && entry.IsDir() {
+			err = datadir.SyncDir(path)
+		}
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil
+		}
+		return err
+	})
+}
