@@ -28,7 +28,7 @@ dist: ## bin/dist: archives, deb and rpm, SBOMs and checksums; the same bytes ea
 	@go run -C .ci/dist . -version '$(VERSION)'
 
 CHECKS ?= nightly
-release: ## check, write the golden files, date the changelog, commit, tag and build: make release VERSION=0.1.0
+release: ## check, write the golden files, date the changelog, commit, tag and build: make release VERSION=0.2.0
 	@scripts/release.sh '$(if $(filter command,$(origin VERSION)),$(VERSION))' $(CHECKS)
 
 run: build ## show a cluster of ten nodes at work: requests, a killed node, nodes that join; SECURE=1 adds certificates and tokens

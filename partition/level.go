@@ -6,24 +6,25 @@ import (
 )
 
 // Level is the version of all forms that processes write, to a disk or to each other, and of their meaning.
-// A cluster has one level. A program reads all levels up to HighestLevel. See docs/upgrades.md.
+// A cluster has one level. A program reads the levels from FirstLevel to HighestLevel. See docs/upgrades.md.
+//
+// A map has the zero Level until its cluster exists. Mark and AppendLevel write FirstLevel in its place.
 type Level uint8
 
 // The levels. To add one, give it a constant and a name in releases, and make it the LatestLevel.
 const (
-	// FirstLevel is the level of Holdfast 0.1.0. Every program knows it.
-	FirstLevel Level = 0
-	// SecondLevel adds the command state.RevokeEligibility.
-	SecondLevel Level = 1
+	// FirstLevel is the lowest level that a binary reads. The lower ones are withdrawn.
+	FirstLevel Level = 2
 	// LatestLevel is the highest level that users' builds know.
-	LatestLevel = SecondLevel
+	LatestLevel = FirstLevel
 	// TrialLevel stands for the level of the next release in tests. It changes a log entry, a file, a Raft
 	// command with its effect, and a message: see the callers of IsTrial.
 	TrialLevel = LatestLevel + 1
 )
 
 // releases has the first release that knows each level. Stored data has these names, so they never change.
-var releases = [...]string{FirstLevel: "0.1.0", SecondLevel: "0.2.0", TrialLevel: "next"}
+// The names of the withdrawn levels tell old data from damaged data.
+var releases = [...]string{0: "0.1.0", 1: "0.2.0", FirstLevel: "0.2.0", TrialLevel: "next"}
 
 var highestLevel = LatestLevel
 
@@ -39,6 +40,7 @@ func (l Level) IsTrial() bool { return l == TrialLevel }
 
 // Mark returns the level with the name of its release. The name is "" if this program does not know the level.
 func (l Level) Mark() LevelMark {
+	l = max(l, FirstLevel)
 	if l > highestLevel {
 		return LevelMark{Level: l}
 	}
@@ -52,15 +54,20 @@ type LevelMark struct {
 	Release string `json:"release"`
 }
 
-// Check returns a *LevelError unless this program knows the level.
+// Check returns a *LevelError if the level is withdrawn, or too high for this binary. It returns ErrNoLevel for a
+// mark that no binary has written.
 func (m LevelMark) Check() error {
-	if m.Level != FirstLevel && (m.Level > highestLevel || m != m.Level.Mark()) { // a trial level is not the later, real one
+	if m.Level <= FirstLevel && m.Release != releases[m.Level] {
+		return ErrNoLevel
+	}
+	if m.Level > highestLevel || m != m.Level.Mark() { // a trial level is not the later, real one
 		return &LevelError{Needed: m, Highest: highestLevel}
 	}
 	return nil
 }
 
-// LevelError means that a program is too old for a directory, a message or a cluster.
+// LevelError means that a binary is too old for a directory, a backup, a message or a cluster, or that their level
+// is withdrawn.
 type LevelError struct {
 	Needed  LevelMark
 	Highest Level // the highest level that the program knows
@@ -68,6 +75,10 @@ type LevelError struct {
 
 // Error implements error. The last three words must stay: a coordinator of an earlier release knows the refusal by them.
 func (e *LevelError) Error() string {
+	if e.Needed.Level < FirstLevel {
+		return fmt.Sprintf("level %d is a withdrawn format: run the cluster with the old binary, save its keys with the old binary's holdfast export, "+
+			"and load them into a new cluster with holdfast import; see docs/upgrades.md", e.Needed.Level)
+	}
 	version := "a later version of holdfast"
 	if e.Needed.Release != "" {
 		version = fmt.Sprintf("holdfast version %.*q or a later one", maxReleaseSize, e.Needed.Release)
@@ -78,16 +89,17 @@ func (e *LevelError) Error() string {
 // maxReleaseSize limits the name of a release, in bytes.
 const maxReleaseSize = 32
 
-var errNoLevel = errors.New("the encoding does not begin with a level")
+// ErrNoLevel means that data does not begin with a level, or with a damaged one.
+var ErrNoLevel = errors.New("the level is missing or damaged")
 
 // AppendLevel appends the beginning of an encoding: the level in one byte. Above FirstLevel, the length of the
 // release's name in one byte and the name follow.
 func AppendLevel(b []byte, l Level) []byte {
-	if b = append(b, byte(l)); l == FirstLevel {
-		return b
+	if l <= FirstLevel {
+		return append(b, byte(FirstLevel))
 	}
 	release := l.Mark().Release
-	return append(append(b, byte(len(release))), release...)
+	return append(append(b, byte(l), byte(len(release))), release...)
 }
 
 // ReadLevel reads what AppendLevel has written, and returns the remaining bytes. The error is a *LevelError if this
@@ -96,8 +108,10 @@ func ReadLevel(b []byte) (l Level, rest []byte, err error) {
 	switch {
 	case len(b) > 0 && Level(b[0]) == FirstLevel:
 		return FirstLevel, b[1:], nil
+	case len(b) > 0 && Level(b[0]) < FirstLevel:
+		return 0, nil, &LevelError{Needed: LevelMark{Level: Level(b[0])}, Highest: highestLevel}
 	case len(b) < 2 || b[1] > maxReleaseSize || len(b) < 2+int(b[1]):
-		return 0, nil, errNoLevel
+		return 0, nil, ErrNoLevel
 	}
 	m := LevelMark{Level: Level(b[0]), Release: string(b[2 : 2+b[1]])}
 	return m.Level, b[2+b[1]:], m.Check()

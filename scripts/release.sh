@@ -17,12 +17,15 @@ shift || true
 unset MAKEFLAGS VERSION # other targets take the version from git
 # The golden files say what was released, because a clone may lack tags.
 archives=scripts/golden/testdata
-last=v$(basename -a -s .zip "$archives"/*.zip | sort -V | tail -1)
+last= # stays empty for the first release
+if compgen -G "$archives/*.zip" >/dev/null; then
+  last=v$(basename -a -s .zip "$archives"/*.zip | sort -V | tail -1)
+fi
 
-[[ $version =~ ^(0|[1-9][0-9]*)(\.(0|[1-9][0-9]*)){2}$ ]] || fail "want a version such as VERSION=0.1.0"
+[[ $version =~ ^(0|[1-9][0-9]*)(\.(0|[1-9][0-9]*)){2}$ ]] || fail "want a version such as VERSION=0.2.0"
 [[ -z "$(git tag --list "v$version")" ]] || fail "the tag v$version exists"
 [[ "$(printf '%s\n' "$last" "v$version" | sort -V | tail -1)" != "$last" ]] || fail "$last is released: want a higher version"
-[[ -n "$(git tag --merged HEAD --list "$last")" ]] ||
+[[ -z "$last" || -n "$(git tag --merged HEAD --list "$last")" ]] ||
   fail "$last is released, but this branch lacks its tag: run git fetch --tags, or tag the commit \"release: ${last#v}\""
 [[ -z "$(git status --porcelain)" ]] || fail "there are changes that are not committed"
 awk '/^## /{ inside = $2 == "[Unreleased]" } inside && /^- /{ found = 1 } END { exit !found }' CHANGELOG.md ||
@@ -35,9 +38,11 @@ trap 'rm -rf "$work" "$golden"' EXIT
 
 make vulncheck "$@" # the Go that runs here is a part of the release
 make build
-git archive "$last" | tar -x -C "$work"
-go build -C "$work" -o holdfast ./cmd/holdfast
-make upgrade OLD="$work/holdfast" UPGRADE="-small -backups 1 ${UPGRADE:-}"
+if [[ -n "$last" ]]; then
+  git archive "$last" | tar -x -C "$work"
+  go build -C "$work" -o holdfast ./cmd/holdfast
+  make upgrade OLD="$work/holdfast" UPGRADE="-small -backups 1 ${UPGRADE:-}"
+fi
 go run ./scripts/golden check
 go run ./scripts/golden write "$version"
 [[ "$(git status --porcelain --untracked-files=all)" == "?? $golden" ]] || fail "files have changed during the checks"

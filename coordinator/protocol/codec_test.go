@@ -210,7 +210,7 @@ func TestUnknownFieldsAreIgnored(t *testing.T) {
 		t.Errorf("an unknown field: got %+v, %v, want version 7", got, err)
 	}
 	for name, b := range map[string][]byte{
-		"an unknown message": pack.Append([]byte{0, byte(len(messages))}, ConfirmTerm{}),
+		"an unknown message": pack.Append([]byte{byte(partition.FirstLevel), byte(len(messages))}, ConfirmTerm{}),
 		"a later level":      messages.Append(pack.Begin(partition.TrialLevel+1), ConfirmTerm{}),
 	} {
 		if got, err := Decode(b); !errors.Is(err, ErrMalformed) {

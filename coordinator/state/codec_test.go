@@ -208,7 +208,7 @@ func TestUnknownLevelOrCommandIsRefused(t *testing.T) {
 	for name, entry := range map[string][]byte{
 		"a later level":                       appendCommand(pack.Begin(partition.TrialLevel+1), SetWeight{}),
 		"no command":                          encode(partition.FirstLevel, nil),
-		"an unknown command":                  pack.Append([]byte{0, unknown}, SetWeight{}),
+		"an unknown command":                  pack.Append([]byte{byte(partition.FirstLevel), unknown}, SetWeight{}),
 		"an unknown command in an admin step": pack.Append(append(admin, unknown), SetWeight{}),
 	} {
 		if _, err := Decode(entry); !errors.Is(err, ErrUnknown) {

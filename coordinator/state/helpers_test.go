@@ -20,7 +20,7 @@ type cluster struct {
 func newCluster(t testing.TB, s partition.Settings, nodes int) *cluster {
 	t.Helper()
 	c := &cluster{t: t, m: New()}
-	c.mustApply(CreateCluster{ClusterID: "c", Application: "holdfast", Settings: s})
+	c.mustApply(CreateCluster{ClusterID: "c", Application: "holdfast", Settings: s, Level: partition.FirstLevel})
 	for i := range nodes {
 		c.mustApply(RegisterNode{Node: node(i + 1)})
 	}
@@ -42,7 +42,7 @@ func threeReplicas(t testing.TB, nodes int) *cluster {
 func node(i int) partition.Node {
 	return partition.Node{
 		ID: partition.NodeID(fmt.Sprint("n", i)), Store: partition.StoreID(99 + i), IncarnationNumber: 1, IncarnationID: partition.IncarnationID(1000 * i),
-		PeerAddr: fmt.Sprint("host", i, ":7071"), HTTPAddr: fmt.Sprint("host", i, ":7070"), Weight: 1,
+		PeerAddr: fmt.Sprint("host", i, ":7071"), HTTPAddr: fmt.Sprint("host", i, ":7070"), Weight: 1, HighestLevel: partition.FirstLevel,
 	}
 }
 

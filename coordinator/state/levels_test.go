@@ -129,7 +129,7 @@ func TestProcessCountsUntilItIsRemoved(t *testing.T) {
 // A coordinator must refuse a SetLevel like the others, and stop only at one that is applied.
 func TestOldCoordinatorStopsWhenLevelRises(t *testing.T) {
 	t.Parallel()
-	entry, err := Encode(AdminCommand{ID: "a", Command: SetLevel{To: partition.LevelMark{Level: newLevel + 1, Release: "7.0.0"}, ByOperator: true}})
+	entry, err := Encode(AdminCommand{ID: "a", Command: SetLevel{From: oldLevel, To: partition.LevelMark{Level: newLevel + 1, Release: "7.0.0"}, ByOperator: true}})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -2,6 +2,7 @@ package backup
 
 import (
 	"bytes"
+	"cmp"
 	"compress/gzip"
 	"encoding/json"
 	"errors"
@@ -139,7 +140,7 @@ func (m *Manifest) encode(limit int) ([]byte, error) {
 	return out.Bytes(), err
 }
 
-// decodeManifest reads the level first. Of a manifest of a later level, it returns only the outline: the caller
+// decodeManifest reads the level first. Of a manifest of a later or withdrawn level, it returns only the outline: the caller
 // must check the level before it uses more.
 func decodeManifest(data []byte, limit int) (*Manifest, error) {
 	var text []byte
@@ -149,8 +150,8 @@ func decodeManifest(data []byte, limit int) (*Manifest, error) {
 	}
 	if err == nil {
 		if err = checkSize(text, limit); err != nil {
-			if later := checkLevelAtStart(text); later != nil {
-				return nil, later
+			if other := checkLevelAtStart(text); errors.As(other, new(*partition.LevelError)) {
+				return nil, other
 			}
 		}
 	}
@@ -158,9 +159,9 @@ func decodeManifest(data []byte, limit int) (*Manifest, error) {
 	if err == nil {
 		err = json.Unmarshal(text, &o)
 	}
-	if later := o.Check(); later != nil {
+	if other := o.Check(); errors.As(other, new(*partition.LevelError)) {
 		if err != nil || o.ID == "" {
-			return nil, later
+			return nil, other
 		}
 		return &Manifest{Summary: o.Summary, Objects: o.Objects}, nil
 	}
@@ -169,7 +170,7 @@ func decodeManifest(data []byte, limit int) (*Manifest, error) {
 		err = json.Unmarshal(text, m)
 	}
 	if err == nil {
-		err = m.validate()
+		err = cmp.Or(m.Check(), m.validate())
 	}
 	if err != nil {
 		return nil, fmt.Errorf("%w: its manifest: %w", ErrCorrupt, err)
@@ -182,7 +183,7 @@ func decodeManifest(data []byte, limit int) (*Manifest, error) {
 func checkLevelAtStart(text []byte) error {
 	start, _, _ := bytes.Cut(text[:min(len(text), 1<<10)], []byte(`,"name":`))
 	var mark partition.LevelMark
-	_ = json.Unmarshal(slices.Concat(start, []byte("}")), &mark) // any other start leaves the first level
+	_ = json.Unmarshal(slices.Concat(start, []byte("}")), &mark) // any other start leaves no level
 	return mark.Check()
 }
 

@@ -15,6 +15,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/holdfast-io/holdfast/partition"
 )
 
 // Bucket is a directory or a prefix in S3: see package bucket. A name has one folder, as in "objects/a".
@@ -90,6 +92,9 @@ func (r Repository) Open(ctx context.Context, name string) (*Manifest, error) {
 		return nil, err
 	}
 	if err := m.Check(); err != nil {
+		if m.Level < partition.FirstLevel {
+			return nil, fmt.Errorf("backup %s: only the old binary can restore it: %w", name, err)
+		}
 		return nil, fmt.Errorf("backup %s: %w", name, err)
 	}
 	return m, nil

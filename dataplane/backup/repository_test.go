@@ -407,6 +407,21 @@ func TestPruningContinuesBesideLaterLevel(t *testing.T) {
 	})
 }
 
+func TestBackupOfWithdrawnLevelIsRejectedAndKept(t *testing.T) {
+	t.Parallel()
+	for _, mark := range []string{`"level":0,"release":"0.1.0"`, `"level":1,"release":"0.2.0"`} {
+		r, b := newRepository()
+		b.Put(t.Context(), manifestPath("old"), gzipped(`{`+mark+`,"id":"x","objects":[{"name":"x"}],"partitions":[{}]}`))
+		b.Put(t.Context(), Object{Name: "x"}.path(), nil)
+		if _, err := r.Open(t.Context(), "old"); err == nil || errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), "holdfast export") {
+			t.Errorf("%s: got %v, want an error that names the way out", mark, err)
+		}
+		if _, err := r.Delete(t.Context()); err != nil || len(b.files) != 2 {
+			t.Errorf("%s: got %v and the files %v, want both files", mark, err, b.files)
+		}
+	}
+}
+
 func FuzzBlock(f *testing.F) {
 	f.Add([]byte("\x28\xb5\x2f\xfd\x20\x02\x11\x00\x00\x01a"))
 	f.Fuzz(func(t *testing.T, block []byte) { decodeBlock(block, crc32.Checksum(block, castagnoli)) })

@@ -223,12 +223,12 @@ func TestEncodingIsFixed(t *testing.T) {
 		got  []byte
 		want string
 	}{
-		{encode(kindLayout), "820001036f6e65026e3107"},
-		{encode(kindPiece), "820002036f6e65026e31070800000000000000090a0b"},
-		{encode(kindRelease), "820003036f6e65026e31070800000000000000090a0b"},
-		{encode(kindFollow), "820004036f6e65026e3107010c010d00000000000000"},
-		{encode(kindInstant), "820005036f6e65026e3107"},
-		{encode(kindHold), "820006036f6e65026e31070e0000000000000001010f"},
+		{encode(kindLayout), "820201036f6e65026e3107"},
+		{encode(kindPiece), "820202036f6e65026e31070800000000000000090a0b"},
+		{encode(kindRelease), "820203036f6e65026e31070800000000000000090a0b"},
+		{encode(kindFollow), "820204036f6e65026e3107010c010d00000000000000"},
+		{encode(kindInstant), "820205036f6e65026e3107"},
+		{encode(kindHold), "820206036f6e65026e31070e0000000000000001010f"},
 		{full.encode(), "026e6f036f6e6502026e31026e32010201000105010406000000070809000000000000000a"},
 	} {
 		if got := hex.EncodeToString(test.got); got != test.want {

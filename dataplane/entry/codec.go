@@ -23,7 +23,6 @@ const (
 	flagIdempotency
 	flagRequest
 	flagFormat
-	flagLevel
 
 	entryFlags = 1<<iota - 1
 )
@@ -70,11 +69,7 @@ func (e *Entry) appendHead(dst []byte) []byte {
 	if e.Format != "" {
 		flags |= flagFormat
 	}
-	if e.Level == partition.FirstLevel {
-		dst = append(dst, byte(e.Kind), flags)
-	} else {
-		dst = append(dst, byte(e.Kind), flags|flagLevel, byte(e.Level))
-	}
+	dst = append(dst, byte(e.Kind), flags, byte(e.Level))
 	dst = binary.AppendUvarint(dst, e.Sequence)
 	dst = binary.AppendUvarint(dst, uint64(e.Epoch))
 	dst = binary.AppendUvarint(dst, uint64(e.LoggedAt))
@@ -116,10 +111,9 @@ func DecodeEntry(b []byte) (e Entry, rest []byte, err error) {
 		r.Fail("flags")
 	}
 	e.Existed, e.Refreshed = flags&flagExisted != 0, flags&flagRefreshed != 0
-	if flags&flagLevel != 0 {
-		if e.Level = partition.Level(r.Byte("level")); e.Level == partition.FirstLevel || e.Level > partition.HighestLevel() {
-			r.Fail("level")
-		}
+	e.Level = partition.Level(r.Byte("level"))
+	if e.Level > partition.HighestLevel() {
+		r.Fail("level")
 	}
 	e.Sequence = r.Uvarint("sequence")
 	e.Epoch = partition.Epoch(r.Uvarint("epoch"))

@@ -13,6 +13,8 @@ import (
 	"github.com/holdfast-io/holdfast/transport/certs"
 )
 
+var ownLevels = partition.OwnLevels(partition.FirstLevel)
+
 func peerOf(node partition.NodeID, store partition.StoreID, incarnation uint64) replica.Peer {
 	return replica.Peer{Node: node, Store: store, Incarnation: partition.Incarnation{Number: incarnation, ID: partition.IncarnationID(incarnation)}}
 }
@@ -40,7 +42,7 @@ func TestHandshakeRoundTrip(t *testing.T) {
 func TestVerifyDialer(t *testing.T) {
 	t.Parallel()
 	self := peerOf("n1", 11, 4)
-	good := handshake{Cluster: "c", Self: peerOf("n2", 22, 7), Class: Data, Target: "n1", TargetStore: 11, Addr: twoNodes.Nodes[1].PeerAddr}
+	good := handshake{Levels: ownLevels, Cluster: "c", Self: peerOf("n2", 22, 7), Class: Data, Target: "n1", TargetStore: 11, Addr: twoNodes.Nodes[1].PeerAddr}
 	for _, test := range []struct {
 		name    string
 		change  func(h *handshake)
@@ -76,7 +78,7 @@ func TestVerifyDialer(t *testing.T) {
 func TestVerifyListener(t *testing.T) {
 	t.Parallel()
 	target := twoNodes.Nodes[1]
-	good := handshake{Cluster: "c", Self: peerOf("n2", 22, 7)}
+	good := handshake{Levels: ownLevels, Cluster: "c", Self: peerOf("n2", 22, 7)}
 	for _, test := range []struct {
 		name   string
 		change func(h *handshake)
@@ -129,7 +131,7 @@ func TestHandshakeMustFitCertificate(t *testing.T) {
 	t.Parallel()
 	m := &partition.Map{Nodes: []partition.Node{{ID: "n1", Store: 1}, {ID: "n2", Store: 2}}}
 	inbound := &inboundHandler{Config: Config{Self: peerOf("n1", 1, 1), Cluster: testCluster{m}}, node: openNode{}}
-	h := handshake{Cluster: "c", Self: peerOf("n2", 2, 1), Class: Data, Target: "n1", TargetStore: 1}
+	h := handshake{Levels: ownLevels, Cluster: "c", Self: peerOf("n2", 2, 1), Class: Data, Target: "n1", TargetStore: 1}
 	for owner, accepted := range map[certs.Identity]bool{
 		{Cluster: "shop", Role: certs.Node, Name: "n2"}: true, {Cluster: "shop", Role: certs.Node, Name: "n3"}: false,
 		{Cluster: "shop", Role: certs.Coordinator, Name: "n2"}: false, {Cluster: "shop", Role: certs.Client, Name: "n2"}: false,

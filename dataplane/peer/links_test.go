@@ -53,7 +53,7 @@ func listen(t *testing.T, network *memnet.Network, addr string, self replica.Pee
 	count := map[Class]int{}
 	listener, err := transport.New(network.Host(string(self.Node))).Listen(addr, transport.Options{
 		Handshake: func() []byte {
-			h := handshake{Cluster: "c", Self: self}
+			h := handshake{Levels: ownLevels, Cluster: "c", Self: self}
 			return h.append(nil)
 		},
 		Verify: func(theirs []byte, _ *certs.Peer) (any, error) {

@@ -170,7 +170,7 @@ func docsOf(commands []*command) resp.Reply {
 		if cmd == nil {
 			continue
 		}
-		docs := []resp.Reply{resp.Text("summary"), resp.Text(cmd.summary), resp.Text("since"), resp.Text("0.1.0"), resp.Text("group"), resp.Text(cmd.group)}
+		docs := []resp.Reply{resp.Text("summary"), resp.Text(cmd.summary), resp.Text("since"), resp.Text("0.2.0"), resp.Text("group"), resp.Text(cmd.group)}
 		if cmd.subcommands != nil {
 			docs = append(docs, resp.Text("subcommands"), docsOf(cmd.subcommands))
 		}

@@ -77,7 +77,7 @@ func (w *world) restoreFromBackup() {
 // recreatedBackup returns directories for coordinators that have lost all of theirs: they
 // hold only the cluster's ID and settings, as an operator gives them.
 func (w *world) recreatedBackup() backup {
-	create := state.CreateCluster{ClusterID: "simulated", Application: "holdfast", Settings: w.settings, Recreated: true}
+	create := state.CreateCluster{ClusterID: "simulated", Application: "holdfast", Settings: w.settings, Recreated: true, Level: partition.FirstLevel}
 	raw, err := state.Encode(create)
 	if err != nil {
 		w.fail("encode the command that creates the cluster again: %v", err)

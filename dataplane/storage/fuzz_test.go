@@ -64,7 +64,7 @@ func FuzzReplay(f *testing.F) {
 }
 
 func FuzzDecodeStore(f *testing.F) {
-	whole, err := storeState{NodeID: "n1", StoreID: 255, Incarnation: partition.Incarnation{Number: 3, ID: 4}, LaterIncarnations: []partition.Incarnation{{Number: 2, ID: 9}}, HeldPromise: 1250e6, LogEnd: 7}.encode()
+	whole, err := storeState{LevelMark: partition.FirstLevel.Mark(), NodeID: "n1", StoreID: 255, Incarnation: partition.Incarnation{Number: 3, ID: 4}, LaterIncarnations: []partition.Incarnation{{Number: 2, ID: 9}}, HeldPromise: 1250e6, LogEnd: 7}.encode()
 	if err != nil {
 		f.Fatal(err)
 	}

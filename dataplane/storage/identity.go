@@ -221,7 +221,9 @@ func decodeStoreState(b []byte) (storeState, error) {
 	if err := json.Unmarshal(b, &s.LevelMark); err != nil {
 		return s, fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
-	if err := s.Check(); err != nil {
+	if err := s.Check(); errors.Is(err, partition.ErrNoLevel) {
+		return s, fmt.Errorf("%w: %w", ErrCorrupt, err)
+	} else if err != nil {
 		return s, fmt.Errorf("%w: %w", ErrUnsupportedFormat, err)
 	}
 	if err := datadir.DecodeJSON(b, &s); err != nil {

@@ -2,6 +2,8 @@ package storage
 
 import (
 	"errors"
+	"io/fs"
+	"maps"
 	"os"
 	"path/filepath"
 	"strings"
@@ -18,6 +20,7 @@ func TestDirectoryHasLevelBeforeItsData(t *testing.T) {
 	o := smallOptions(t.TempDir())
 	from, to := open(t, o), open(t, smallOptions(t.TempDir()))
 	p, entries := from.CreatePartition(9, lineage), puts(1, 2, 10)
+	entries[0].Level = partition.FirstLevel
 	entries[1].Level = partition.TrialLevel
 	for _, e := range entries {
 		from.write(9, p, e)
@@ -37,18 +40,38 @@ func TestDirectoryHasLevelBeforeItsData(t *testing.T) {
 	again.recovered(9)
 }
 
-func TestDirectoryOfLaterLevelIsRefused(t *testing.T) {
+func TestDirectoryOfOtherLevelIsRejectedUnchanged(t *testing.T) {
 	t.Parallel()
-	o := smallOptions(t.TempDir())
-	open(t, o).close()
-	path, later := filepath.Join(o.Dir, storeFile), `{"level": 99, "release": "7.0.0", "unknown_field": true}`
-	if err := os.WriteFile(path, []byte(later), 0o600); err != nil {
+	for identity, want := range map[string]string{
+		`{"level": 0, "release": "0.1.0"}`:                         "holdfast export",
+		`{"level": 1, "release": "0.2.0"}`:                         "holdfast export",
+		`{"level": 99, "release": "7.0.0", "unknown_field": true}`: `needs holdfast version "7.0.0"`,
+	} {
+		o := smallOptions(t.TempDir())
+		open(t, o).close()
+		if err := os.WriteFile(filepath.Join(o.Dir, storeFile), []byte(identity), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		before := contentsByPath(t, o.Dir)
+		if _, err := Open(o); !errors.Is(err, ErrUnsupportedFormat) || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: got %v, want ErrUnsupportedFormat with %q", identity, err, want)
+		}
+		if !maps.Equal(contentsByPath(t, o.Dir), before) {
+			t.Errorf("%s: the directory has changed", identity)
+		}
+	}
+}
+
+func contentsByPath(t *testing.T, dir string) map[string]string {
+	t.Helper()
+	contents := map[string]string{}
+	if err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+		if err == nil && !d.IsDir() {
+			contents[path] = string(readFile(t, path))
+		}
+		return err
+	}); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Open(o); !errors.Is(err, ErrUnsupportedFormat) || !strings.Contains(err.Error(), `needs holdfast version "7.0.0"`) {
-		t.Errorf("got %v, want ErrUnsupportedFormat with the version", err)
-	}
-	if got := string(readFile(t, path)); got != later {
-		t.Errorf("got %s in %s, want it unchanged", got, storeFile)
-	}
+	return contents
 }

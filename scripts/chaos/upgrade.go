@@ -102,16 +102,16 @@ func (u *upgrade) findPrograms(ctx context.Context, o *cluster.Options, d *defec
 
 func (p *program) readLevel(ctx context.Context) error {
 	var version struct {
-		Level *partition.Level `json:"highest_level,string"`
+		Level partition.Level `json:"highest_level,string"`
 	}
 	out, err := exec.CommandContext(ctx, p.path, "version", "--json").Output()
 	if err == nil {
 		err = json.Unmarshal(out, &version)
 	}
-	if err != nil || version.Level == nil {
-		return errors.Join(fmt.Errorf("%s names no level: want holdfast 0.1.0 or later", p.path), err)
+	if err != nil || version.Level < partition.FirstLevel {
+		return errors.Join(fmt.Errorf("%s does not know level %d: want a later binary", p.path, partition.FirstLevel), err)
 	}
-	p.level = *version.Level
+	p.level = version.Level
 	return nil
 }
 

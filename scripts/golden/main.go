@@ -30,7 +30,7 @@ func main() {
 }
 
 type writeCommand struct {
-	Version string `arg:"" help:"The release, such as 0.1.0."`
+	Version string `arg:"" help:"The release, such as 0.2.0."`
 }
 
 // Run writes the archive of a release, and checks it.
@@ -61,7 +61,7 @@ func (c *writeCommand) Run(ctx context.Context) error {
 
 type checkCommand struct{}
 
-// Run checks the archives of all releases, and one of this build.
+// Run checks the archives of all releases, if there are any, and one of this build.
 func (checkCommand) Run(ctx context.Context) error {
 	binary, errBinary := cluster.Binary()
 	paths, errPaths := filepath.Glob(filepath.Join(archives, "*.zip"))

@@ -355,7 +355,8 @@ func nodeHandshake(t *testing.T, c *processes.Cluster, from, to partition.NodeID
 	for _, n := range nodes.Nodes {
 		byID[n.ID] = n
 	}
-	b := codec.AppendString([]byte{0, byte(about.Level), 0, 0, replica.Shards, 1}, about.ID)
+	b := codec.AppendString([]byte{byte(partition.FirstLevel), byte(about.Level), byte(about.Level)}, about.Level.Mark().Release)
+	b = codec.AppendString(append(b, replica.Shards, 1), about.ID)
 	b = codec.AppendString(b, from)
 	for _, v := range []uint64{uint64(byID[from].Store), byID[from].IncarnationNumber, uint64(byID[from].IncarnationID)} {
 		b = binary.LittleEndian.AppendUint64(b, v)

@@ -37,7 +37,7 @@ func (n network) Dial(addr string, o transport.Options) transport.Link {
 	client, err := protocol.DecodeHandshake(o.Handshake())
 	if err == nil {
 		l.client = client.NodeIncarnation()
-		l.identity, err = o.Verify(protocol.Handshake{Role: protocol.RoleCoordinator, Name: to.name}.Encode(), nil)
+		l.identity, err = o.Verify(protocol.Handshake{Role: protocol.RoleCoordinator, Name: to.name, Levels: partition.OwnLevels(partition.FirstLevel)}.Encode(), nil)
 	}
 	if err != nil {
 		panic(err)

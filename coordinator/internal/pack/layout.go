@@ -53,7 +53,7 @@ type field struct {
 	since  partition.Level // encodings of lower levels lack the field
 }
 
-// LevelOf returns the level that adds a field: `level:"2"`, or `level:"trial"`. It panics at another tag.
+// LevelOf returns the level that adds a field: `level:"3"`, or `level:"trial"`; 0 without a tag. It panics at another tag.
 func LevelOf(f reflect.StructField) partition.Level {
 	tag := cmp.Or(f.Tag.Get("level"), "0")
 	if tag == "trial" {

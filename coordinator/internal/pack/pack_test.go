@@ -59,7 +59,7 @@ func unhex(t *testing.T, text string) []byte {
 // Another version of the library, or other settings, must not change the bytes.
 func TestEncodingIsFixed(t *testing.T) {
 	t.Parallel()
-	want := unhex(t, "00 99 c3 d1ff38 cf8000000000000000 a2c3a9 a1ff a20102 9192a16ecd012c 82a161a178a162a0 00")
+	want := unhex(t, "02 99 c3 d1ff38 cf8000000000000000 a2c3a9 a1ff a20102 9192a16ecd012c 82a161a178a162a0 00")
 	if got := encode(fullSample); !bytes.Equal(got, want) {
 		t.Errorf("got %x, want %x", got, want)
 	}
@@ -158,7 +158,7 @@ func TestMalformedEncodingIsRefused(t *testing.T) {
 		{"a negative unsigned number", "93 c2 00 ff", nil},
 		{"a byte after the value", "90 00", nil},
 	} {
-		_, err := decode[sample](unhex(t, "00"+test.encoding))
+		_, err := decode[sample](unhex(t, "02"+test.encoding))
 		if err == nil || test.want != nil && !errors.Is(err, test.want) {
 			t.Errorf("%s: got %v, want the error %v", test.name, err, test.want)
 		}
@@ -177,7 +177,7 @@ func TestManyEmptyElementsAreRefused(t *testing.T) {
 		"tokens of a table":    {&access.Table{}, "93 00 c0"},
 		"partitions in a list": {&struct{ Maps []partition.Map }{}, "91 91 97 00 00 a0 a0 90 c0"},
 	} {
-		b := slices.Concat(unhex(t, "00"+test.prefix+longList), bytes.Repeat([]byte{0x90}, 1<<20))
+		b := slices.Concat(unhex(t, "02"+test.prefix+longList), bytes.Repeat([]byte{0x90}, 1<<20))
 		var before, after runtime.MemStats
 		runtime.ReadMemStats(&before)
 		d := NewDecoder(b)

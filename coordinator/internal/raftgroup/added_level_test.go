@@ -30,7 +30,7 @@ func listenAsC2(t *testing.T, g *coordinatortest.Group, refusal error) {
 	t.Helper()
 	o := silentCoordinator{}
 	l, err := g.Host("c2").Listen(coordinatortest.PeerAddr("c2"), transport.Options{
-		Handshake: protocol.Handshake{Role: protocol.RoleCoordinator, Name: "c2", Store: 2, Levels: partition.LevelRange{Cluster: partition.FirstLevel.Mark()}}.Encode,
+		Handshake: protocol.Handshake{Role: protocol.RoleCoordinator, Name: "c2", Store: 2, Levels: partition.LevelRange{Highest: partition.FirstLevel, Cluster: partition.FirstLevel.Mark()}}.Encode,
 		Verify:    func([]byte, *certs.Peer) (any, error) { return o, refusal }, Handler: o,
 	})
 	if err != nil {

@@ -19,7 +19,7 @@ import (
 // what is recorded, or else with the cluster's level.
 func (mb *Member) coordinatorLevels(recorded []state.ProcessLevel) (levels []state.ProcessLevel) {
 	for _, id := range slices.Sorted(maps.Keys(mb.voters.Stores())) {
-		p := state.ProcessLevel{Name: id, Highest: mb.fsm.Map().Level}
+		p := state.ProcessLevel{Name: id, Highest: max(mb.fsm.Map().Level, partition.FirstLevel)}
 		if id == mb.config.ID {
 			p.Highest = partition.HighestLevel()
 		} else if h, connected := mb.handshakeOf(id); connected {

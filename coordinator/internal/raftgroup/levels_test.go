@@ -76,3 +76,20 @@ func TestDirectoryOfLaterLevelIsRefused(t *testing.T) {
 		t.Errorf("got %v, want an error that names the version", err)
 	}
 }
+
+func TestDirectoryOfWithdrawnLevelIsRejectedUnchanged(t *testing.T) {
+	t.Parallel()
+	for _, record := range []string{`{"level": 0, "release": "0.1.0", "id": "c1"}`, `{"level": 1, "release": "0.2.0", "id": "c1"}`} {
+		dir := t.TempDir()
+		path := filepath.Join(dir, memberFile)
+		if err := os.WriteFile(path, []byte(record), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := loadRecord(dir, "c1"); !errors.As(err, new(*partition.LevelError)) || !strings.Contains(err.Error(), "holdfast export") {
+			t.Errorf("%s: got %v, want a LevelError that names the way out", record, err)
+		}
+		if got, err := os.ReadFile(path); err != nil || string(got) != record {
+			t.Errorf("got %s, %v, want %s", got, err, record)
+		}
+	}
+}

@@ -15,9 +15,9 @@ func TestFollowerGetsMapInItsLevel(t *testing.T) {
 	for version := range uint64(2) {
 		m := protocol.MapSnapshot{Map: &partition.Map{Version: version, Level: trial, Nodes: []partition.Node{{ID: "n1", Trial: 1}}}}
 		for h, want := range map[protocol.Handshake]partition.Level{
-			{Role: protocol.RoleFollower}:                                     partition.FirstLevel,
-			{Role: protocol.RoleFollower, Levels: partition.OwnLevels(trial)}: trial,
-			{Role: protocol.RoleNode}:                                         trial,
+			{Role: protocol.RoleFollower, Levels: partition.LevelRange{Highest: partition.FirstLevel}}: partition.FirstLevel,
+			{Role: protocol.RoleFollower, Levels: partition.OwnLevels(trial)}:                          trial,
+			{Role: protocol.RoleNode}: trial,
 		} {
 			got, err := s.translate(protocol.EncodeAt(trial, m), &nodeConn{handshake: h})
 			if err != nil || string(got) != string(protocol.EncodeAt(want, m)) {

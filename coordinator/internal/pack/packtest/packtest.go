@@ -62,7 +62,7 @@ func (f Format) Add(t reflect.Type) string {
 }
 
 func levelSuffix(level partition.Level) string {
-	if level == partition.FirstLevel {
+	if level <= partition.FirstLevel {
 		return ""
 	}
 	return fmt.Sprintf(" from level %d", level)
