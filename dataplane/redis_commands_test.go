@@ -20,7 +20,10 @@ import (
 func withRedisCluster(t *testing.T, test func(*testing.T, *testCluster)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		c := newConfiguredCluster(t, 3, 4, func(c *Config) { c.RedisAddr = "127.0.0.1:0" })
+		c := newConfiguredCluster(t, 3, 4, func(c *Config) {
+			c.RedisAddr = "127.0.0.1:0"
+			c.Redis.AllowFlush = true
+		})
 		<-time.After(10 * time.Second) // the primaries get their leases
 		test(t, c)
 	})
@@ -41,6 +44,19 @@ func (c *testCluster) runRedis(conn *redistest.Conn, script string) {
 	if err := conn.Run(script); err != nil {
 		c.t.Error(err)
 	}
+}
+
+func TestRedisFlushIsDisabledByDefault(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newConfiguredCluster(t, 3, 4, func(c *Config) { c.RedisAddr = "127.0.0.1:0" })
+		<-time.After(10 * time.Second) // the primaries get their leases
+		c.runRedis(c.dialRedis("n1"), `
+			SET a 1        -> +OK
+			FLUSHDB        -> -ERR FLUSHDB and FLUSHALL are disabled...
+			FLUSHALL ASYNC -> -ERR FLUSHDB and FLUSHALL are disabled...
+			GET a          -> "1"`)
+	})
 }
 
 // Inside MULTI the server itself applies what the primary applies otherwise. Both must agree.

@@ -94,7 +94,7 @@ func TestDevClusterKeepsDataInItsDirectory(t *testing.T) {
 		return run(append(args, "--timeout", "1m"), http.NoBody, &o, &e), o.String(), e.String()
 	}
 	server, stop := start()
-	if code, _, errOut := overTCP("put", "k", "kept", "--server", server); code != 0 {
+	if code, _, errOut := overTCP("put", "flushed", "v", "--server", server); code != 0 {
 		t.Errorf("put: got exit code %d, want 0: %s", code, errOut)
 	}
 	if code, out, _ := overTCP("status", "--server", server); code != 0 {
@@ -107,10 +107,16 @@ func TestDevClusterKeepsDataInItsDirectory(t *testing.T) {
 	if got, err := conn.Do("PING"); err != nil || got.String() != "+PONG" {
 		t.Errorf("PING: got %v, %v", got, err)
 	}
+	if got, err := conn.Do("FLUSHDB"); err != nil || got.String() != "+OK" {
+		t.Errorf("FLUSHDB: got %v, %v", got, err)
+	}
 	if got, err := conn.Do("CLUSTER", "SLOTS"); err != nil || len(got.Items) != 1 { // the coordinators have the cluster port
 		t.Errorf("CLUSTER SLOTS: got %v, %v, want one range", got, err)
 	}
 	conn.Close()
+	if code, _, errOut := overTCP("put", "k", "kept", "--server", server); code != 0 {
+		t.Errorf("put: got exit code %d, want 0: %s", code, errOut)
+	}
 	stop()
 	c.Secure = true
 	server, stop = start()

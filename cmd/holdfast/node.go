@@ -45,6 +45,7 @@ type redisFlags struct {
 	AdvertiseRedisClusterAddr string        `placeholder:"HOST:PORT" computed:"the address of --redis-cluster-addr; for all interfaces, the advertised HTTP host" help:"Address that clients of Redis Cluster use for this node. Each node needs its own."`
 	RedisTimeout              time.Duration `placeholder:"DURATION" default:"1.5s" limit:"10ms to 1m" help:"Time within which a command is answered. Keep it below the timeout of the clients, because many then send the command again."`
 	RedisMaxKeys              int           `placeholder:"N" default:"10000" limit:"above 0" help:"Most keys that KEYS returns. Above the limit, KEYS fails. SCAN has no limit."`
+	RedisAllowFlush           bool          `help:"Allow FLUSHDB and FLUSHALL. They delete the keys of all applications, also those written over HTTP."`
 }
 
 type memoryFlags struct {
@@ -168,7 +169,7 @@ func (c *nodeCommand) config(log *slog.Logger, fail func(error)) dataplane.Confi
 		NodeID: partition.NodeID(c.ID), DataDir: string(c.DataDir), HTTPAddr: c.HTTPAddr, PeerAddr: c.PeerAddr,
 		AdvertiseHTTPAddr: c.AdvertiseHTTPAddr, AdvertisePeerAddr: c.AdvertisePeerAddr,
 		RedisAddr: c.RedisAddr, RedisClusterAddr: c.RedisClusterAddr, AdvertiseRedisClusterAddr: c.AdvertiseRedisClusterAddr,
-		Redis:         redis.Limits{Timeout: c.RedisTimeout, MaxKeys: c.RedisMaxKeys},
+		Redis:         redis.Limits{Timeout: c.RedisTimeout, MaxKeys: c.RedisMaxKeys, AllowFlush: c.RedisAllowFlush},
 		Authorization: c.settings(), AllowedHosts: c.AllowedHosts, Insecure: c.Insecure, Coordinators: c.Coordinators, Zone: c.Zone,
 		MemtableSize: int64(c.MemtableSize), LogRetention: int64(c.LogRetention),
 		InboxBytes: int64(c.InboxMemory), WatchHistory: int64(c.WatchHistory),

@@ -188,7 +188,35 @@ func (cl *client) greet(args [][]byte) (err error) {
 	return nil
 }
 
+const (
+	errOtherDatabase replyError = "ERR DB index is out of range: Holdfast has only database 0. End the URL with /0, and separate data by prefixes of keys"
+	errNoDatabase    replyError = "ERR no database is selected, because a SELECT has failed: Holdfast has only database 0. Send SELECT 0, or end the URL with /0"
+)
+
+// checkDatabase rejects a SELECT of another database than 0, and commands for data after a failed SELECT. Many clients
+// ignore that failure, and would change database 0. The check runs before MULTI queues a command, so EXEC aborts.
+func (c *conn) checkDatabase(cmd *command, args [][]byte) error {
+	if c.hasFailedSelect && cmd.usesData() {
+		return errNoDatabase
+	}
+	if cmd.name != "select" {
+		return nil
+	}
+	index, err := parseInt(args[1])
+	if index != 0 {
+		return errOtherDatabase
+	}
+	return err
+}
+
+// selectDatabase runs SELECT 0: checkDatabase has rejected all others.
+func (c *conn) selectDatabase([][]byte) resp.Reply {
+	c.hasFailedSelect = false
+	return resp.OK
+}
+
 func (c *conn) reset([][]byte) resp.Reply {
+	c.hasFailedSelect = false
 	c.multi, c.client.session = multi{}, nil
 	c.client.setVersion(2)
 	c.client.update(func() { c.client.name, c.client.user = "", "" })

@@ -32,6 +32,9 @@ const (
 	deferred          // the command only replies, so later commands need not wait for those before it
 )
 
+// usesData reports whether the command reads, changes or watches keys.
+func (cmd *command) usesData() bool { return cmd.flags&(reads|writes) != 0 || cmd.keys.first > 0 }
+
 func forKeys(name string, arity int, f flags, keys keyRange, parse func(request) (plan, error), summary string) *command {
 	return &command{name: name, arity: arity, flags: f, keys: keys, plan: parse, summary: summary}
 }
@@ -114,7 +117,7 @@ func commandGroups() map[string][]*command {
 			withoutKeys("reset", 1, noAuth|neverQueued, (*conn).reset, "Makes the connection like a new one."),
 			withoutKeys("ping", -1, deferred, ping, "Returns PONG, or its argument."),
 			withoutKeys("echo", 2, deferred, echo, "Returns its argument."),
-			withoutKeys("select", 2, 0, selectDatabase, "Selects database 0, the only one."),
+			withoutKeys("select", 2, 0, (*conn).selectDatabase, "Selects database 0, the only one."),
 			withoutKeys("client", -2, 0, nil, "Describes connections."),
 			withoutKeys("client|setname", 3, 0, (*conn).clientSetName, "Names the connection."),
 			withoutKeys("client|getname", 2, 0, (*conn).clientGetName, "Returns the name of the connection."),

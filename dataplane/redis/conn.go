@@ -51,6 +51,8 @@ type conn struct {
 	isEnding  bool         // the connection closes after the replies so far
 	flushedAt replica.Time // no unsent reply is older
 
+	hasFailedSelect bool // the client may believe that it uses another database than 0
+
 	memory       *gateway.Reservation // covers the pipeline, the transaction, and the command that is being read
 	commandBytes int                  // is the size of that command so far
 	memoryWait   time.Duration        // has been spent waiting for that memory; the next call has less time
@@ -82,7 +84,7 @@ func (c *conn) serve() {
 		if err == nil {
 			c.dispatch(args)
 		} else {
-			c.handleReadError(err, limits)
+			c.handleReadError(args, err, limits)
 		}
 		c.commandBytes = 0
 	}
@@ -90,15 +92,15 @@ func (c *conn) serve() {
 	c.output.flush()
 }
 
-func (c *conn) handleReadError(err error, limits resp.Limits) {
+func (c *conn) handleReadError(args [][]byte, err error, limits resp.Limits) {
 	var malformed resp.ProtocolError
 	switch {
 	case errors.Is(err, resp.ErrTooLarge):
-		c.refuse(replyError(fmt.Sprintf("ERR the command is too large; a value may have %d bytes, and a command %d", limits.ArgumentBytes, limits.CommandBytes)))
+		c.refuse(args, replyError(fmt.Sprintf("ERR the command is too large; a value may have %d bytes, and a command %d", limits.ArgumentBytes, limits.CommandBytes)))
 	case errors.Is(err, resp.ErrNoMemory):
-		c.refuse(errNoMemory)
+		c.refuse(args, errNoMemory)
 	case errors.As(err, &malformed):
-		c.refuse(replyError("ERR " + malformed.Error()))
+		c.refuse(args, replyError("ERR "+malformed.Error()))
 		c.isEnding = true
 	default:
 		c.isEnding = true

@@ -31,6 +31,9 @@ func (c *conn) dispatch(args [][]byte) {
 	if err == nil {
 		err = c.client.begin(cmd)
 	}
+	if err == nil {
+		err = c.checkDatabase(cmd, args)
+	}
 	switch {
 	case cmd == nil && is(args[0], "exec"): // as in Redis, an EXEC with arguments ends the transaction
 		c.multi, err = multi{}, replyError("EXECABORT Transaction discarded because of: "+strings.TrimPrefix(err.Error(), "ERR "))
@@ -53,13 +56,18 @@ func (c *conn) dispatch(args [][]byte) {
 	if isWatchedExec && isRetryable(err) {
 		c.pipeline.add(job{err: err, isWatched: true})
 	} else if err != nil {
-		c.refuse(err)
+		c.refuse(args, err)
 	}
 	c.isAsking = err == nil && cmd.name == "asking" || c.isAsking && c.multi.isOpen
 }
 
-// refuse replies with an error. An open transaction will not run.
-func (c *conn) refuse(err error) {
+// refuse replies with an error. An open transaction will not run. args has what is known of the command.
+func (c *conn) refuse(args [][]byte, err error) {
+	isSelect := len(args) > 0 && is(args[0], "select")
+	isForZero := len(args) == 2 && is(args[1], "0")
+	if isSelect && !isForZero {
+		c.hasFailedSelect = true
+	}
 	if c.multi.isOpen {
 		c.multi.refusal = err
 	}

@@ -30,16 +30,6 @@ func ping(_ *conn, args [][]byte) resp.Reply {
 
 func echo(_ *conn, args [][]byte) resp.Reply { return resp.Bytes(args[1]) }
 
-func selectDatabase(_ *conn, args [][]byte) resp.Reply {
-	switch n, ok := resp.ParseInt(args[1]); {
-	case !ok:
-		return errNotAnInteger.reply()
-	case n != 0:
-		return resp.Error("ERR DB index is out of range: Holdfast has only database 0. End the URL with /0, and separate data by prefixes of keys")
-	}
-	return resp.OK
-}
-
 func wallTime(*conn, [][]byte) resp.Reply {
 	now := time.Now()
 	return resp.Array(resp.Text(strconv.FormatInt(now.Unix(), 10)), resp.Text(strconv.Itoa(now.Nanosecond()/1000)))

@@ -47,7 +47,7 @@ func startNode(t *testing.T, o gateway.Options) *testNode {
 	o.Backend, o.Registerer = n.fakeCluster, n.metrics
 	g, err := gateway.New(o)
 	noError(t, err)
-	n.server = NewServer(Options{Gateway: g, Limits: Limits{MaxKeys: 100}, Logger: slog.New(slog.NewTextHandler(n, &slog.HandlerOptions{Level: slog.LevelError}))})
+	n.server = NewServer(Options{Gateway: g, Limits: Limits{MaxKeys: 100, AllowFlush: true}, Logger: slog.New(slog.NewTextHandler(n, &slog.HandlerOptions{Level: slog.LevelError}))})
 	served := make(chan error, len(n.addrs))
 	for port := range n.addrs {
 		l, err := memhttp.Listen("")

@@ -254,6 +254,9 @@ func (c *conn) flush(args [][]byte) resp.Reply {
 	if !isFlushMode(args[1:]) {
 		return errSyntax.reply()
 	}
+	if !c.server.limits.AllowFlush {
+		return resp.Error("ERR FLUSHDB and FLUSHALL are disabled, because they delete the keys of all applications. Delete keys by prefix, or start the nodes with --redis-allow-flush")
+	}
 	if c.pipeline.hasFailed || c.pipeline.moved != nil {
 		return c.errorReply(errBehindFailure, severalSlots)
 	}

@@ -48,13 +48,16 @@ const (
 // Limits are the limits for Redis clients, besides those of the gateway. A zero field has the default that ends
 // its comment.
 type Limits struct {
-	Timeout time.Duration // a command gets its reply within this time: 1.5 s
-	MaxKeys int           // limits the keys that KEYS returns: 10,000
+	Timeout    time.Duration // a command gets its reply within this time: 1.5 s
+	MaxKeys    int           // limits the keys that KEYS returns: 10,000
+	AllowFlush bool          // FLUSHDB and FLUSHALL may delete all keys: false
 }
 
 // WithDefaults returns the limits with defaults for the zero fields.
 func (l Limits) WithDefaults() Limits {
-	return Limits{Timeout: cmp.Or(l.Timeout, 1500*time.Millisecond), MaxKeys: cmp.Or(l.MaxKeys, 10_000)}
+	l.Timeout = cmp.Or(l.Timeout, 1500*time.Millisecond)
+	l.MaxKeys = cmp.Or(l.MaxKeys, 10_000)
+	return l
 }
 
 // Validate reports everything that is wrong with the limits. Call WithDefaults first.

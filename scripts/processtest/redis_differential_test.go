@@ -21,7 +21,7 @@ func TestRepliesEqualThoseOfRedis(t *testing.T) {
 	t.Parallel()
 	plainOnly(t)
 	socket := startReferenceRedis(t)
-	c := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4, Redis: true, NodeFlags: []string{"--redis-timeout", "1m"}})
+	c := start(t, cluster.Options{Coordinators: 1, Nodes: 1, Partitions: 4, Redis: true, NodeFlags: []string{"--redis-timeout", "1m", "--redis-allow-flush"}})
 	first, seeds := uint64(0), uint64(20)
 	if isNightly() {
 		first, seeds = rand.Uint64N(1<<32), 400

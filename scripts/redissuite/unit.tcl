@@ -43,6 +43,8 @@ proc ${client}::__dispatch__ {id method args} {
     set words [string toupper "$method [lindex $args 0]"]
     if {$words eq "DEBUG SET-ACTIVE-EXPIRE"} {return OK}
     set code [catch {suite_dispatch $id $method {*}$args} reply]
+    # The suite continues in database 0 after a failed SELECT. A node demands that the client says so.
+    if {$code && [string match "SELECT *" $words]} {catch {suite_dispatch $id select 0}}
     if {$code && $::refused eq "" && $words ne "DEBUG LOG"} {
         if {[regexp {^ERR unknown command '([^']*)'} $reply -> command]} {
             set ::refused "needs [string toupper $command]"

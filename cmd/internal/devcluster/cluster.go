@@ -134,6 +134,7 @@ func (c *Cluster) addRedis(config *dataplane.Config, index int) {
 		clusterPort = 0
 	}
 	config.RedisAddr, config.RedisClusterAddr = loopback(port), loopback(clusterPort)
+	config.Redis.AllowFlush = true // the tests of applications begin with it
 	wanted := map[string]int{config.RedisAddr: port, config.RedisClusterAddr: clusterPort}
 	config.ListenHTTP = func(addr string) (net.Listener, error) {
 		first, isRedis := wanted[addr]

@@ -21,11 +21,11 @@ func (r *Reader) inline(line []byte, l Limits) (args [][]byte, err error) {
 		case l.IsUntrusted && (len(args) > untrustedArguments || len(word) > untrustedBytes):
 			return nil, ProtocolError("unauthenticated inline request")
 		case len(word) > l.ArgumentBytes || total > l.CommandBytes:
-			return nil, ErrTooLarge
+			return onlyName(args), ErrTooLarge
 		}
 	}
 	if !r.reserve(total) {
-		return nil, ErrNoMemory
+		return onlyName(args), ErrNoMemory
 	}
 	return args, nil
 }

@@ -18,11 +18,14 @@ const (
 	maxAnnounced = 512 << 20
 	// A client that is not authenticated may send so many arguments of so many bytes, as in Redis.
 	untrustedArguments, untrustedBytes = 10, 16 << 10
+	// maxSkippedName limits the name that is kept of a skipped command, in bytes. No memory is reserved for it.
+	maxSkippedName = 32
 	// ArgumentOverhead is what an argument counts beside its bytes: the server needs memory for each key.
 	ArgumentOverhead = 256
 )
 
-// After these errors, a Reader has skipped the command, and can read the next one.
+// After these errors, a Reader has skipped the command, and can read the next one. Read returns the command's name
+// with them, if it has read a short one.
 var (
 	ErrTooLarge = errors.New("the command is too large")
 	ErrNoMemory = errors.New("no memory for the command")
@@ -109,7 +112,7 @@ func (r *Reader) array(length []byte, l Limits) ([][]byte, error) {
 		}
 		rest := size - len(arg)
 		if skipped != nil {
-			args = nil
+			args = onlyName(args)
 			r.reserve(0)
 		}
 		if err = r.endArgument(rest); err != nil {
@@ -117,6 +120,14 @@ func (r *Reader) array(length []byte, l Limits) ([][]byte, error) {
 		}
 	}
 	return args, skipped
+}
+
+// onlyName releases the arguments of a skipped command, except for a short name.
+func onlyName(args [][]byte) [][]byte {
+	if len(args) == 0 || len(args[0]) > maxSkippedName {
+		return nil
+	}
+	return [][]byte{args[0]}
 }
 
 func (r *Reader) argumentSize(l Limits) (int, error) {
