@@ -66,6 +66,9 @@ func openRaftFiles(dir string, tracker *progressTracker, log hclog.Logger, onDam
 	}
 	// The first check is read-only, so a damaged file stays unchanged.
 	if err := f.log.open(dir, true); err != nil {
+		if info, errStat := os.Stat(filepath.Join(dir, raftFile)); errStat == nil && info.Size() == 0 {
+			err = errors.New("it is empty") // bbolt reports only that it cannot initialize the file
+		}
 		return nil, errDamaged(filepath.Join(dir, raftFile), err)
 	}
 	if err := errors.Join(f.verify(dir), f.log.Close()); err != nil {
