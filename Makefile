@@ -18,7 +18,7 @@ ETCD_VERSION := $(shell sed -n 's|.*go.etcd.io/etcd/server/v3 \(v[^ ]*\).*|\1|p'
 ETCD_SERVER  := bin/tools/etcd-$(ETCD_VERSION)-$(shell go env GOVERSION)
 COMPARE      := go build -C .ci/compare -o ../../bin/tools/compare . && bin/tools/compare
 
-.PHONY: build dist release upgrade install-test run test ci nightly soak fuzz-test process-test bench etcd redis-bench redis-clients growth recovery batches listing watches consoles memory elastic routing largevalues idle failover chaos examples powerloss simulate walk redis-suite rules lint vulncheck fmt clean
+.PHONY: build dist release upgrade install-test run test ci nightly soak fuzz-test process-test bench etcd redis-bench redis-clients growth recovery batches listing watches consoles memory elastic routing largevalues idle failover chaos examples powerloss damage simulate walk redis-suite rules lint vulncheck fmt clean
 
 build: ## bin/holdfast
 	@mkdir -p bin
@@ -123,6 +123,9 @@ examples: build ## inject faults into the example programs of the cluster librar
 
 powerloss: build ## cut the power of a cluster, LOSSES times, and check that no acknowledged write is lost (root)
 	@go run ./scripts/chaos powerloss $(if $(LOSSES),-losses $(LOSSES)) $(POWERLOSS)
+
+damage: build ## damage the files of one machine in each of TRIALS clusters, and check that no acknowledged write is lost
+	@go run ./scripts/chaos damage $(if $(TRIALS),-trials $(TRIALS)) $(DAMAGE)
 
 simulate: ## as many seeds as wanted: make simulate SEEDS=10000, or MINUTES=10
 	@go run ./scripts/simulate $(if $(SEEDS),-seeds $(SEEDS)) $(if $(MINUTES),-minutes $(MINUTES)) $(SIMULATE)

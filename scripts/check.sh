@@ -193,6 +193,7 @@ ci() {
   stage "process tests" scripts/test.sh process
   stage "golden files" go run ./scripts/golden check
   stage "examples" go run ./scripts/chaos examples -duration 4s
+  stage "damaged files" make damage TRIALS=3
   if has "power losses" root; then
     stage "power losses" make powerloss LOSSES=2
   fi
@@ -233,6 +234,7 @@ nightly() {
   stage "upgrades with faults" make upgrade UPGRADE="-small -faults -rounds 2"
   stage "examples" go run ./scripts/chaos examples -duration 2m -longest 5s
   stage "power losses" make powerloss LOSSES=60
+  stage "damaged files" make damage TRIALS=100
   stage "many partitions" scripts/test.sh process -run "$alone"
 }
 

@@ -7,9 +7,11 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/cli"
+	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
 	"github.com/holdfast-io/holdfast/scripts/internal/history"
 	"github.com/holdfast-io/holdfast/scripts/internal/partitionlog"
 	"github.com/holdfast-io/holdfast/scripts/internal/workload"
@@ -58,14 +60,19 @@ const (
 
 // checkLogs returns a violation for each log of a trial with a data race or a wrong replica. A log has all
 // starts of a process. So the log shows what the exit code and the metrics of a killed process do not.
-func checkLogs(dir string) error {
+// Only the damaged members may report a corrupt replica.
+func checkLogs(dir string, damaged ...*cluster.Member) error {
 	own, errOwn := filepath.Glob(filepath.Join(dir, "logs", "*.log"))
 	copies, errCopies := filepath.Glob(filepath.Join(dir, "copy-*", "logs", "*.log"))
 	errs := []error{errOwn, errCopies}
 	for _, path := range append(own, copies...) {
 		log, err := os.ReadFile(path)
 		errs = append(errs, err)
-		for _, text := range []string{raceText, differText, corruptText} {
+		texts := []string{raceText, differText}
+		if !slices.ContainsFunc(damaged, func(m *cluster.Member) bool { return m.Log == path }) {
+			texts = append(texts, corruptText)
+		}
+		for _, text := range texts {
 			if at := bytes.Index(log, []byte(text)); at >= 0 {
 				errs = append(errs, violation("%s: %.3000s", path, log[at:]))
 			}

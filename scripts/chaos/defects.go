@@ -12,7 +12,7 @@ import (
 // defect breaks one promise. The flag -sabotage plants the defect, and a trial must notice it.
 type defect struct {
 	name         string
-	noticedBy    string                 // a kind of fault, or an example
+	noticedBy    string                 // a kind of fault, a kind of file, or an example
 	edits        []overlay.Edit         // changes of the program
 	lie          func(path string) bool // the paths whose fsync has no effect
 	isRace       bool                   // only the race detector notices the defect
@@ -74,6 +74,11 @@ var powerDefects = []defect{
 	{name: "store", lie: matches("store.json*")},
 }
 
+var damageDefects = []defect{
+	// A restarted node trusts the end of its log: rule T4 is left out.
+	{name: "trusted-log", noticedBy: logTail, edits: edit("dataplane/replica/shard.go", "r.unverified = true", "r.unverified = false")},
+}
+
 var upgradeDefects = []defect{
 	// A node closes the way back as soon as it runs the new program.
 	{name: "converts-at-start", edits: edit("dataplane/cluster.go", "RaiseLevel(m.Level)", "RaiseLevel(partition.HighestLevel())")},
@@ -102,6 +107,14 @@ func matches(pattern string) func(path string) bool {
 
 // runDefects runs a trial for each of the defects that the flag -sabotage names.
 func (f *commonFlags) runDefects(ctx context.Context, defects []defect, newTrial func(d *defect) trial) error {
+	trials, err := f.trialsOfDefects(defects, newTrial)
+	if err != nil {
+		return err
+	}
+	return f.runTrials(ctx, trials)
+}
+
+func (f *commonFlags) trialsOfDefects(defects []defect, newTrial func(d *defect) trial) ([]trial, error) {
 	var trials []trial
 	var names []string
 	for _, d := range defects {
@@ -112,7 +125,7 @@ func (f *commonFlags) runDefects(ctx context.Context, defects []defect, newTrial
 		}
 	}
 	if len(trials) == 0 {
-		return fmt.Errorf("-sabotage %q: want \"all\" or one of %q", f.Sabotage, names)
+		return nil, fmt.Errorf("-sabotage %q: want \"all\" or one of %q", f.Sabotage, names)
 	}
-	return f.runTrials(ctx, trials)
+	return trials, nil
 }

@@ -35,7 +35,7 @@ func TestLiesMatchTheirFiles(t *testing.T) {
 func TestDefectsCompile(t *testing.T) {
 	t.Chdir("../..")
 	var edited []overlay.Mutation
-	for _, d := range slices.Concat(faultDefects, powerDefects, upgradeDefects, exampleDefects) {
+	for _, d := range slices.Concat(faultDefects, powerDefects, damageDefects, upgradeDefects, exampleDefects) {
 		edited = append(edited, overlay.Mutation{Name: d.name, Edits: d.edits})
 	}
 	_, errOwners := overlay.Write(t.TempDir(), recordOwners)

@@ -18,6 +18,7 @@ func main() {
 	cli.Main("Inject faults into clusters of real processes, and check what the clients saw.", &struct {
 		Faults    faultsCommand    `cmd:"" default:"withargs" help:"Inject random faults while clients read, write, list, transact and watch. The default."`
 		Powerloss powerLossCommand `cmd:"" help:"Cut the power of a cluster under load, and check that no acknowledged write is lost. Needs root."`
+		Damage    damageCommand    `cmd:"" help:"Damage the files of one machine, restart the processes in a random order, and check that no acknowledged write is lost."`
 		Examples  examplesCommand  `cmd:"" help:"Inject faults into the example programs of the cluster library, and check what they promise."`
 		Upgrade   upgradeCommand   `cmd:"" help:"Replace the programs of a cluster one after another, go back, and upgrade for good, under the load and checks of the command faults."`
 		Check     checkCommand     `cmd:"" help:"Check the history of an earlier run again."`
@@ -37,6 +38,11 @@ type commonFlags struct {
 
 // runTrials runs one trial after another, also after a failure.
 func (f *commonFlags) runTrials(ctx context.Context, trials []trial) error {
+	return f.runEach(ctx, trials, func(t *trial, dir string) error { return t.run(ctx, f, dir) })
+}
+
+// runEach calls run for each trial with a directory, and judges the result.
+func (f *commonFlags) runEach(ctx context.Context, trials []trial, run func(t *trial, dir string) error) error {
 	if f.Seed == 0 {
 		f.Seed = rand.Uint64N(1e9) + 1
 	}
@@ -47,7 +53,7 @@ func (f *commonFlags) runTrials(ctx context.Context, trials []trial) error {
 			dir = filepath.Join(dir, t.name)
 		}
 		fmt.Printf("-- %s (seed %d)\n", t.name, f.Seed)
-		if err := cli.InDirectory(dir, f.Keep, func(dir string) error { return t.judge(ctx, t.run(ctx, f, dir)) }); err != nil {
+		if err := cli.InDirectory(dir, f.Keep, func(dir string) error { return t.judge(ctx, run(&t, dir)) }); err != nil {
 			errs = append(errs, fmt.Errorf("%s: %w", t.name, err))
 		}
 		if ctx.Err() != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"sync"
 	"time"
@@ -30,6 +31,7 @@ const notYet time.Duration = 0
 // nemesis injects one fault after another into a cluster, and repairs each.
 type nemesis struct {
 	dir      string
+	output   io.Writer // gets a line for each step
 	cluster  *cluster.Cluster
 	network  *network.Network // nil: links cannot be cut
 	disks    *powerfs.FS      // nil: disks cannot fail
@@ -44,6 +46,7 @@ type nemesis struct {
 	newBinary     string // the program for commands, if the cluster begins with an older one
 	isEphemeral   bool   // the coordinators remove absent nodes, which then end
 	power         powerLosses
+	damaged       []*cluster.Member // processes with damaged files
 
 	mu          sync.Mutex // two faults may be injected at the same time
 	faults      []*fault
@@ -64,7 +67,7 @@ func (s *lockedSource) Uint64() uint64 {
 }
 
 func (n *nemesis) log(format string, args ...any) {
-	fmt.Printf("%6.1f s  %s\n", time.Since(n.start).Seconds(), fmt.Sprintf(format, args...))
+	fmt.Fprintf(n.output, "%6.1f s  %s\n", time.Since(n.start).Seconds(), fmt.Sprintf(format, args...))
 }
 
 // record notes that a fault was injected. The caller must call ended after the repair.

@@ -25,7 +25,7 @@ func TestFaultsGoOnUntilEnoughHasHappened(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				n := &nemesis{cluster: &cluster.Cluster{}, start: time.Now(), awaitRecovery: func(context.Context) error { return nil }}
+				n := &nemesis{output: t.Output(), cluster: &cluster.Cluster{}, start: time.Now(), awaitRecovery: func(context.Context) error { return nil }}
 				step := func(ctx context.Context) error {
 					if wait.Sleep(ctx, 300*time.Millisecond); time.Since(n.start) >= c.violationAt {
 						return errViolation

@@ -54,7 +54,7 @@ func (t *trial) run(ctx context.Context, f *commonFlags, dir string) (err error)
 	if o.Binary, err = t.build(ctx, f, dir); err != nil {
 		return err
 	}
-	n := &nemesis{dir: dir, longestPause: 5 * time.Second, random: rand.New(&lockedSource{Source: rand.NewPCG(f.Seed, 0)})}
+	n := &nemesis{dir: dir, output: os.Stdout, longestPause: 5 * time.Second, random: rand.New(&lockedSource{Source: rand.NewPCG(f.Seed, 0)})}
 	if t.needs&cuttableLinks != 0 {
 		if n.network, err = network.New(); err != nil {
 			return err
@@ -86,7 +86,7 @@ func (t *trial) run(ctx context.Context, f *commonFlags, dir string) (err error)
 	}
 	defer func() { err = errors.Join(err, n.history.Close()) }()
 	err = t.runCluster(ctx, n, &o)
-	return errors.Join(err, checkLogs(dir))
+	return errors.Join(err, checkLogs(dir, n.damaged...))
 }
 
 // runCluster starts the cluster, tests it, and ends it.

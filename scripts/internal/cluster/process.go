@@ -34,6 +34,8 @@ const (
 	noSignal syscall.Signal = 0
 	// NoExit is the text for ExpectExit if the process must not end by itself.
 	NoExit = ""
+	// AnyExit is the text for ExpectExit if the process may end by itself for any reason.
+	AnyExit = "*"
 )
 
 // Start starts the process. It must not be running.
@@ -143,7 +145,7 @@ func (p *Process) EndedAsExpected() bool {
 	p.mu.Lock()
 	text := p.expectedExit
 	p.mu.Unlock()
-	return text != NoExit && p.exitedByItself() && strings.Contains(p.LogTail(5), text) // an error may have several lines
+	return text != NoExit && p.exitedByItself() && (text == AnyExit || strings.Contains(p.LogTail(5), text)) // an error may have several lines
 }
 
 func (p *Process) signal(s syscall.Signal) (exited <-chan struct{}, err error) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/holdfast-io/holdfast/scripts/internal/cluster"
@@ -92,8 +93,8 @@ func (w *Workload) WriteLast(number int) func(key string) (string, error) {
 
 // WaitForHashChecks waits, for at most 30 s, until the primaries have compared the hashes
 // of all replicas. It fails if any comparison since the start of the nodes found a
-// difference.
-func WaitForHashChecks(ctx context.Context, c *cluster.Cluster, partitions int) error {
+// difference, or if a node other than the damaged ones has quarantined a replica.
+func WaitForHashChecks(ctx context.Context, c *cluster.Cluster, partitions int, damaged ...*cluster.Member) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
 	const quarantined = "holdfast_replicas_quarantined_total"
@@ -111,7 +112,9 @@ func WaitForHashChecks(ctx context.Context, c *cluster.Cluster, partitions int) 
 			}
 			equal += metrics.Sum("holdfast_hash_checks_total", "result", "equal")
 			different += metrics.Sum("holdfast_hash_checks_total", "result", "different")
-			corrupt += metrics.Sum(quarantined)
+			if !slices.Contains(damaged, m) {
+				corrupt += metrics.Sum(quarantined)
+			}
 		}
 		if different+corrupt > 0 {
 			return fmt.Errorf("replicas differ: %v hash checks found a difference, %v corrupt replicas were quarantined", different, corrupt)

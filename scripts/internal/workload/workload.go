@@ -31,6 +31,7 @@ type Workload struct {
 	History     *history.Recorder
 	Prefix      string                     // all keys begin with Prefix
 	Keys        int                        // keys in use at a time
+	FixedKeys   []string                   // if set, these keys are in use all the time
 	HasGroups   bool                       // Redis clients also use the keys of transactions
 	ValueSize   int                        // values are padded to this many bytes
 	LargeOneIn  int                        // one value in so many has up to 8 MiB; 0: none
@@ -45,6 +46,9 @@ type Workload struct {
 // keys returns the keys in use at a time of the run. The keys change every 15 s, because
 // the checker needs short histories. At the end, clients read the old keys again.
 func (w *Workload) keys(at time.Duration) KeySet {
+	if w.FixedKeys != nil {
+		return KeySet{Prefix: w.Prefix, Keys: w.FixedKeys}
+	}
 	out := KeySet{Prefix: fmt.Sprintf("%s-%d-", w.Prefix, at/keySetLifetime)}
 	for i := range w.Keys {
 		out.Keys = append(out.Keys, out.Prefix+strconv.Itoa(i))
