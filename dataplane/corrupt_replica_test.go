@@ -124,6 +124,25 @@ func TestReplicaWithDamagedFileIsReplaced(t *testing.T) {
 	})
 }
 
+func TestTruncatedFileIsReplaced(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newConfiguredCluster(t, 3, 1, func(c *Config) {
+			smallLimits(c)
+			c.ScrubRate = -1
+		})
+		c.putLarge("before", 100)
+		<-time.After(time.Minute) // the flushes end
+		primary := c.coordinators.currentMap().Partitions[0].Primary
+		if err := os.Truncate(filepath.Join(c.dirs[primary], "partitions", "00000.db"), 0); err != nil {
+			t.Fatal(err)
+		}
+		c.tryPut("new?timeout=1s", "", nil)
+		c.waitReplaced(primary)
+		c.checkLarge(primary, "before", 100)
+	})
+}
+
 // corruptFiles changes the byte after each occurrence of a text in one partition file of a running
 // node.
 func (c *testCluster) corruptFiles(id partition.NodeID, text []byte) {

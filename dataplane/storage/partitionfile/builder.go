@@ -54,7 +54,7 @@ func (b *fileBuilder) begin() (err error) {
 	if b.tx != nil {
 		return nil
 	}
-	if b.tx, err = b.file.db.Begin(true); err != nil {
+	if b.tx, err = b.file.begin(true); err != nil {
 		return err
 	}
 	b.writer = &bucketWriter{tx: b.tx, sums: b.sums, stats: b.stats}
@@ -89,7 +89,7 @@ func (b *fileBuilder) commit() error {
 	b.sums, b.stats = b.writer.sums, b.writer.stats
 	b.tx, b.writer, b.pending = nil, nil, 0
 	txID := tx.ID()
-	if err := b.file.endTx(tx.Commit); err != nil {
+	if err := b.file.stickOnPanic(tx.Commit); err != nil {
 		return err
 	}
 	b.file.committedTx.Store(int64(txID))
@@ -122,10 +122,8 @@ func (b *fileBuilder) Abort() error {
 		return nil
 	}
 	b.file = nil
-	if b.tx != nil {
-		_ = recoverFault(b.path, func() error { return f.endTx(b.tx.Rollback) }) // the file is removed anyway
-		b.tx = nil
-	}
+	_ = f.rollBack(b.tx) // the file is removed anyway
+	b.tx = nil
 	err := withoutCorruption(f.Close())
 	if f.path == b.path {
 		err = errors.Join(err, os.Remove(b.path))

@@ -45,9 +45,16 @@ type File struct {
 	mu        sync.Mutex                   // guards snapshots
 	snapshots map[*SnapshotReader]struct{} // open snapshots; nil once the file is closed
 
-	// stuck is closed when a write transaction cannot be ended. That happens when bbolt panics
-	// over a corrupt page: bbolt then keeps the lock that bbolt.DB.Close waits for.
-	stuck chan struct{}
+	// gate admits one goroutine at a time to bbolt.DB.Begin, and none after a panic there.
+	gate struct {
+		sync.Mutex
+		hasPanicked bool
+	}
+
+	// stuck is closed when bbolt panics while a transaction begins or ends. bbolt then keeps a lock that
+	// bbolt.DB.Close waits for.
+	stuck     chan struct{}
+	stuckOnce sync.Once
 }
 
 // Create creates a file at a path that has none. The file is incomplete until the first Write, and the
@@ -89,6 +96,9 @@ func Open(path string, mapSize int64) (f *File, err error) {
 	err = f.view(func(tx *bbolt.Tx) error {
 		if size := tx.Size(); size > info.Size() {
 			return fmt.Errorf("%w: it has %d bytes, want %d", disk.ErrCorrupt, info.Size(), size)
+		}
+		if err := f.checkLoops(tx.ID()); err != nil {
+			return err
 		}
 		b := tx.Bucket(metaBucket)
 		if b == nil || tx.Bucket(dataBucket) == nil || tx.Bucket(requestBucket) == nil {
@@ -155,38 +165,6 @@ func (f *File) Size() (int64, error) {
 		return 0, err
 	}
 	return info.Size(), nil
-}
-
-// view runs a read transaction.
-func (f *File) view(read func(tx *bbolt.Tx) error) (err error) {
-	defer func() {
-		if disk.IsCorrupt(err) {
-			f.corrupt.Store(true)
-		}
-	}()
-	return recoverFault(f.path, func() error {
-		tx, err := f.beginRead()
-		if err != nil {
-			return err
-		}
-		defer tx.Rollback() //nolint:errcheck // a read transaction has nothing to lose
-		return read(tx)
-	})
-}
-
-// beginRead begins a read transaction, and checks that the transaction reads the newest state. If the newer
-// of bbolt's two meta pages is corrupt, bbolt silently uses the state of the older one.
-func (f *File) beginRead() (*bbolt.Tx, error) {
-	committed := f.committedTx.Load()
-	tx, err := f.db.Begin(false)
-	if err != nil {
-		return nil, err
-	}
-	if id := tx.ID(); int64(id) < committed {
-		_ = tx.Rollback() // a read transaction has nothing to lose
-		return nil, fmt.Errorf("%w: its newest meta page is invalid: bbolt reads transaction %d, but %d was committed", disk.ErrCorrupt, id, committed)
-	}
-	return tx, nil
 }
 
 // Close ends the open snapshots and closes the file. If the file is stuck, its memory map remains

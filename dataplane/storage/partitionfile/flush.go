@@ -242,53 +242,6 @@ func putSessions(w *bucketWriter, sessions map[partition.StoreID][]byte) error {
 	return nil
 }
 
-// update runs a write transaction. The transaction is synced when update returns nil.
-func (f *File) update(write func(tx *bbolt.Tx) error) error {
-	return recoverFault(f.path, func() (err error) {
-		tx, err := f.db.Begin(true)
-		if err != nil {
-			return err
-		}
-		defer func() {
-			if rollback := f.endTx(tx.Rollback); rollback != nil && !errors.Is(rollback, bboltErrors.ErrTxClosed) {
-				err = errors.Join(err, rollback)
-			}
-		}()
-		if err := write(tx); err != nil {
-			return err
-		}
-		id := tx.ID()
-		if err = tx.Commit(); err != nil && f.isVisible(id) {
-			return fmt.Errorf("the commit failed, but the page cache has it: %w", err)
-		}
-		return classifyCommitError(err)
-	})
-}
-
-// isVisible reports whether bbolt reads a transaction. A file system such as FUSE copies a write to the page
-// cache before it refuses the write. If that is the meta page, bbolt continues from a commit that the disk
-// lacks: a retry would store wrong sums, and overwrite pages that the meta page on the disk needs.
-func (f *File) isVisible(txID int) (visible bool) {
-	_ = f.db.View(func(tx *bbolt.Tx) error { // a file that cannot be read cannot be written either
-		visible = tx.ID() >= txID
-		return nil
-	})
-	return visible
-}
-
-// endTx commits or rolls back a write transaction. If bbolt panics, the file is stuck.
-func (f *File) endTx(end func() error) error {
-	ended := false
-	defer func() {
-		if !ended {
-			close(f.stuck)
-		}
-	}()
-	err := end()
-	ended = true
-	return err
-}
-
 // classifyCommitError marks a commit that failed before its sync, for lack of a resource, with
 // disk.ErrTransient. The file is unchanged then, and the commit can be retried.
 //

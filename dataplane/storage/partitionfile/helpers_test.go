@@ -14,7 +14,10 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	// A stuck file abandons the calls that wait for bbolt's locks.
+	goleak.VerifyTestMain(m, goleak.IgnoreAnyFunction("go.etcd.io/bbolt.(*Tx).Commit"), goleak.IgnoreAnyFunction("go.etcd.io/bbolt.(*Tx).Rollback"))
+}
 
 const lineage = 0xabcd1234
 

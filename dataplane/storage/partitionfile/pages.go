@@ -211,7 +211,7 @@ func (p *page) elements(pageSize int) ([]element, error) {
 func (p *page) decodeElement(i int, e *element) (offset, keySize, valueSize uint32, err error) {
 	h := p.b[pageHeaderSize+i*pageElementSize:][:pageElementSize]
 	if p.flags == branchPage {
-		e.child = binary.NativeEndian.Uint64(h[8:])
+		e.child = p.child(i)
 		return binary.NativeEndian.Uint32(h), binary.NativeEndian.Uint32(h[4:]), 0, nil
 	}
 	flags := binary.NativeEndian.Uint32(h)
@@ -220,6 +220,11 @@ func (p *page) decodeElement(i int, e *element) (offset, keySize, valueSize uint
 	}
 	e.bucket = flags == bucketElement
 	return binary.NativeEndian.Uint32(h[4:]), binary.NativeEndian.Uint32(h[8:]), binary.NativeEndian.Uint32(h[12:]), nil
+}
+
+// child returns the page ID in element i of a branch.
+func (p *page) child(i int) uint64 {
+	return binary.NativeEndian.Uint64(p.b[pageHeaderSize+i*pageElementSize+8:])
 }
 
 // boltMeta is the content of a meta page.

@@ -145,7 +145,7 @@ func (c *Iterator) Begin(f *File) error {
 // Close ends the transaction.
 func (c *Iterator) Close() {
 	if c.tx != nil {
-		_ = c.tx.Rollback() // a read transaction has nothing to lose
+		c.file.endRead(c.tx)
 		c.tx = nil
 	}
 }

@@ -104,7 +104,7 @@ func (s *Scrub) scrubBatch() (done bool, err error) {
 		if err != nil {
 			return err
 		}
-		defer tx.Rollback() //nolint:errcheck // a read transaction has nothing to lose
+		defer s.file.endRead(tx)
 		defer func() { s.scan.end(at, sums) }()
 		read := sums
 		to, err := s.readFrom(tx.ID(), at, &read)

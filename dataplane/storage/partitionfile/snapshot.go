@@ -252,7 +252,7 @@ func (s *SnapshotReader) release() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.tx != nil {
-		_ = s.tx.Rollback() // a read transaction has nothing to lose
+		s.file.endRead(s.tx)
 		s.tx = nil
 	}
 }
