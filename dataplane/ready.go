@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/holdfast-io/holdfast/dataplane/executor"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -16,6 +17,7 @@ var (
 	errPlacing  = errors.New("the partitions are not placed yet")
 	errRemoving = errors.New("the node is being removed from the cluster")
 	errLeaving  = errors.New("the node is shutting down")
+	errStuck    = fmt.Errorf("an executor has been stuck for %v; check the disk, and restart the node", executor.StuckAfter)
 	errNoLeader = errors.New("no coordinator leads, or none can be reached; no other node would take over if one stopped")
 )
 
@@ -25,6 +27,16 @@ const joinTimeout = 5 * time.Second
 
 // errNotJoined is the error of requests after joinTimeout.
 var errNotJoined = errors.New("the node has not joined its cluster")
+
+// Live implements gateway.Backend.
+func (b backend) Live() error {
+	if b.isStuck() {
+		return errStuck
+	}
+	return nil
+}
+
+func (n *DataNode) isStuck() bool { return n.ready.Load() && n.executors.IsStuck(n.cfg.Clock()) }
 
 // Ready implements gateway.Backend. A node that is ready stays ready if coordinators or other nodes
 // fail, because it still serves requests.
@@ -41,6 +53,8 @@ func (b backend) Ready() error {
 			return fmt.Errorf("%w: %w", errJoining, refused)
 		}
 		return errors.Join(errJoining, b.cluster.unreachable())
+	case b.isStuck():
+		return errStuck
 	case b.leaving.withdrawn.Load() || b.leaving.begun.Load():
 		return errLeaving
 	}

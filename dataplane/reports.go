@@ -35,6 +35,7 @@ func (n *DataNode) heartbeat(registered []partition.StoredReplica) mapclient.Rep
 	r.MapVersion, r.MapHistory = stamp.Version, stamp.History
 	r.CorruptReplicas, r.UnreachableNodes, r.SlowNodes = n.corruptReplicas(), n.links.Unreachable(unreachableAfter), n.executors.SlowNodes()
 	now := n.cfg.Clock()
+	r.Stuck = n.isStuck()
 	r.Notices = n.notices(now)
 	for _, e := range n.executors {
 		r.Load.Operations += e.Answered()

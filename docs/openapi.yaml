@@ -1414,10 +1414,11 @@ paths:
       operationId: isLive
       x-right: none
       security: []
-      summary: Succeed while the process serves HTTP
+      summary: Succeed while the process serves HTTP, and is not stuck
       tags: [nodes, coordinators]
       responses:
         "200": { $ref: "#/components/responses/ProbeSucceeded" }
+        "503": { $ref: "#/components/responses/NotReady" }
         default: { $ref: "#/components/responses/AnyRequest" }
 
   /startupz:

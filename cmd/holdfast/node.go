@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net"
 	"sync"
@@ -138,12 +139,25 @@ func (c *nodeCommand) runNode(ctx, running context.Context, config dataplane.Con
 		leaving, cancel := context.WithTimeout(context.WithoutCancel(ctx), c.ShutdownTimeout)
 		defer cancel()
 		node.Leave(leaving)
+		return node.Close()
 	}
-	err = node.Close()
-	if ctx.Err() != nil {
+	return errors.Join(context.Cause(running), closeFailed(node.Close))
+}
+
+// failedCloseTimeout is how long a failed node may take to close.
+const failedCloseTimeout = 10 * time.Second
+
+// closeFailed closes a failed node. A stuck goroutine must not keep the process from exiting: its service manager
+// has sent no signal, and so would never kill it.
+func closeFailed(closeNode func() error) error {
+	closed := make(chan error, 1)
+	go func() { closed <- closeNode() }()
+	select {
+	case err := <-closed:
 		return err
+	case <-time.After(failedCloseTimeout):
+		return fmt.Errorf("node not closed within %v; exiting anyway", failedCloseTimeout)
 	}
-	return errors.Join(context.Cause(running), err)
 }
 
 // defaultShutdownDelay suits a load balancer that checks every 2 s and removes a node after two

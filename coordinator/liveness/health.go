@@ -179,6 +179,9 @@ func (d *Detector) judgeHeartbeats(now time.Duration, mapNode *partition.Node) H
 			isStalled: b.report.OldestFsync < diskFailedAfter, isSlow: true, failedFor: b.report.OldestFsync,
 		}
 	}
+	if b.report.Stuck && now-b.continuousSince > suspectAfter { // a process seems stuck for a moment after a pause
+		return Health{State: Suspected, Reason: "its replicas are stuck"}
+	}
 	if reason := d.mapLag(b, n); reason != "" {
 		return Health{State: Suspected, Reason: reason}
 	}

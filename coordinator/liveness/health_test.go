@@ -88,6 +88,14 @@ func TestFsyncOfPausedProcess(t *testing.T) {
 	w.mustPropose(400*ms, "fail n1: 0 n2 [n2 n3]")
 }
 
+func TestStuckNodeIsSuspected(t *testing.T) {
+	t.Parallel()
+	w := newTestDetector(t, 3, 2, "n1 n2 n3")
+	w.mustStayIdle(3 * time.Second)
+	w.reports["n1"] = Report{Stuck: true}
+	w.mustPropose(400*ms, "fail n1: 0 n2 [n2 n3]")
+}
+
 func TestNodeBehindMapIsSuspected(t *testing.T) {
 	t.Parallel()
 	newCluster := func(t *testing.T) *testDetector {

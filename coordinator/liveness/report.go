@@ -45,6 +45,8 @@ type Report struct {
 	// Leaderless is for how long the node has heard of no leading coordinator. The node still reports it
 	// for some seconds after it has heard of one again.
 	Leaderless time.Duration `json:"leaderless_ns,omitempty"`
+	// Stuck says that the goroutine of some replicas has been blocked for many seconds.
+	Stuck bool `json:"stuck,omitempty"`
 }
 
 // MaxNotices limits the notices of a heartbeat.

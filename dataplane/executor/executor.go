@@ -93,6 +93,7 @@ type Executor struct {
 
 	held     atomic.Int64 // bytes of operations that are accepted and not answered
 	answered atomic.Uint64
+	stepAt   atomic.Int64 // the replica.Time at which the running step began; replica.NoTime between steps
 	status   atomic.Pointer[Status]
 	stamp    atomic.Pointer[partition.Stamp] // the stamp of the replicas' map; nil before the first map
 
@@ -175,6 +176,8 @@ func (e *Executor) shutDown(b batch) {
 // the leases behind answers with a newer time.
 func (e *Executor) step(b *batch, tick bool) {
 	t := e.Now()
+	e.stepAt.Store(int64(t))
+	defer e.stepAt.Store(int64(replica.NoTime))
 	e.Metrics.ExecutorSteps.Inc()
 	for _, f := range b.events {
 		f(t)

@@ -3,6 +3,7 @@ package executor
 import (
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/holdfast-io/holdfast/coordinator/mapclient"
 	"github.com/holdfast-io/holdfast/dataplane/hold"
@@ -58,6 +59,17 @@ func (s Set) MapStamp() (oldest partition.Stamp) {
 		}
 	}
 	return oldest
+}
+
+// StuckAfter is how long one batch may take before its executor counts as stuck.
+const StuckAfter = 10 * time.Second
+
+// IsStuck reports whether an executor has been handling one batch for StuckAfter.
+func (s Set) IsStuck(now replica.Time) bool {
+	return slices.ContainsFunc(s, func(e *Executor) bool {
+		began := replica.Time(e.stepAt.Load())
+		return began != replica.NoTime && now.Sub(began) >= StuckAfter
+	})
 }
 
 // SetConnected reports that the data link to a node went up or down.

@@ -79,6 +79,8 @@ type Backend interface {
 
 	// Fenced returns why this node must not serve requests any more, or nil.
 	Fenced() error
+	// Live returns why this node's process should be restarted, or nil.
+	Live() error
 	// Ready returns why this node should not receive requests now, or nil.
 	Ready() error
 	// InSync returns why another node must not be stopped now, or nil if all replicas of this

@@ -65,8 +65,14 @@ func (g *Gateway) addRoutes(o Options) {
 // getOpenAPI returns the description of the HTTP interface.
 func getOpenAPI(w http.ResponseWriter, _ *http.Request) { writeBody(w, yamlType, docs.OpenAPI) }
 
-// livez succeeds while the process serves HTTP.
-func (g *Gateway) livez(w http.ResponseWriter, _ *http.Request) { writeText(w, "ok\n") }
+// livez succeeds while the process serves HTTP, and is not stuck.
+func (g *Gateway) livez(w http.ResponseWriter, r *http.Request) {
+	if err := g.backend.Live(); err != nil {
+		withReason(notReady, g.authorizer.Session(r).MayView(), err).write(w)
+		return
+	}
+	writeText(w, "ok\n")
+}
 
 // startupz succeeds when other processes may be started. The node listens only after it has
 // opened its data directory, so startupz always succeeds. startupz must not depend on other processes, which
