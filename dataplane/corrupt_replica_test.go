@@ -212,6 +212,49 @@ func TestOnlyReplicaIsKeptWhenDamaged(t *testing.T) {
 			t.Errorf("got registration %+v and heartbeat %+v, want the mark in both", registered.StoredReplicas, registered.Report())
 		}
 		c.checkAll(0, 20, "n1")
+		if status, body := c.do("n1", http.MethodGet, "absent?timeout=1s", nil); status != http.StatusServiceUnavailable {
+			t.Errorf("a key that the damage may hide: got %d %s, want 503", status, body)
+		}
+	})
+}
+
+// An unsafe recovery gives the last copy a new lineage. That clears its mark, also in storage.
+func TestUnsafeRecoveryClearsMark(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := newConfiguredCluster(t, 1, 1, func(c *Config) {
+			smallLimits(c)
+			c.ScrubRate = 1 << 30
+		})
+		isMarked := func() bool { return len(c.node("n1").heartbeat(nil).CorruptReplicas) > 0 }
+		want := func(when string, status int, marked bool) {
+			t.Helper()
+			got, body := c.do("n1", http.MethodGet, "absent?timeout=5s", nil)
+			<-time.After(5 * time.Second) // several scrub passes
+			if got != status || isMarked() != marked {
+				t.Errorf("%s: got %d %s, marked %t; want %d, marked %t", when, got, body, isMarked(), status, marked)
+			}
+		}
+		accept := func() {
+			c.coordinators.changeMap(func(m *partition.Map) {
+				m.Partitions[0].Epoch++
+				m.Partitions[0].Lineage++
+			})
+			<-time.After(5 * time.Second)
+		}
+		c.putLarge("large", 100)
+		want("intact", http.StatusNotFound, false)
+		c.corruptFiles("n1", []byte("larg"))
+		waittest.Eventually(t, "the mark", isMarked)
+		accept()
+		want("recovery with damage", http.StatusServiceUnavailable, true)
+		c.corruptFiles("n1", []byte("larg")) // the same bits flip back
+		want("damage gone", http.StatusServiceUnavailable, true)
+		accept()
+		want("recovery without damage", http.StatusNotFound, false)
+		c.stop("n1")
+		c.start("n1")
+		want("restart", http.StatusNotFound, false)
 	})
 }
 

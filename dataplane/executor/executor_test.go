@@ -46,6 +46,8 @@ func (s memoryState) Expired(entry.LoggedTime, int) ([][]byte, error) { return n
 
 func (memoryState) Hash() uint64 { return 0 }
 
+func (s memoryState) ForgetDamage() {}
+
 func (s memoryState) SetLoggedNow(entry.LoggedTime) {}
 
 func (s memoryState) Apply(entries []*entry.Entry) {

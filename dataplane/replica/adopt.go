@@ -202,7 +202,7 @@ func (r *replica) adoptLineage() {
 	case r.lineage == r.conf.Lineage:
 	case r.conf.InSync(r.self()) && len(r.conf.Replicas)+len(r.conf.Eligible) == 1: // the operator accepts this copy
 		r.lineage = r.conf.Lineage
-		r.mark = partition.Unmarked
+		r.clearMark()
 	case r.conf.InSync(r.self()), r.isEligible():
 		r.lineage = r.conf.Lineage
 	}

@@ -125,6 +125,8 @@ type State interface {
 	// Hash returns the rolling hash of all applied entries. Replicas that applied the same entries
 	// have the same hash.
 	Hash() uint64
+	// ForgetDamage says that an operator has cleared the copy's mark. Keys that are not found count as absent again.
+	ForgetDamage()
 }
 
 // Copy is a replica's data on disk, as storage recovered it.

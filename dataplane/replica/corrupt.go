@@ -37,6 +37,14 @@ func (r *replica) markCorrupt(mark partition.Mark, reason string) {
 	r.publish()
 }
 
+// clearMark makes the copy an ordinary one, until the next finding.
+func (r *replica) clearMark() {
+	if r.isMarked() && r.state != nil {
+		r.state.ForgetDamage()
+	}
+	r.mark = partition.Unmarked
+}
+
 func (r *replica) isMarked() bool   { return r.mark != partition.Unmarked }
 func (r *replica) isDiverged() bool { return r.mark == partition.Diverged }
 

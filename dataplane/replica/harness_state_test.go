@@ -72,6 +72,8 @@ func (s *testState) Request(id entry.RequestID) (entry.Result, bool, bool) {
 
 func (s *testState) Hash() uint64 { return s.hash }
 
+func (s *testState) ForgetDamage() {}
+
 func (s *testState) SetLoggedNow(t entry.LoggedTime) { s.loggedNow = t }
 
 func (s *testState) Apply(entries []*entry.Entry) {

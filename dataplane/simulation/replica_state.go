@@ -164,6 +164,9 @@ func (s *replicaState) requestLog(id entry.RequestID, create bool) *requestLog {
 	return &s.requests[len(s.requests)-1]
 }
 
+// ForgetDamage implements replica.State.
+func (s *replicaState) ForgetDamage() {}
+
 // SetLoggedNow implements replica.State. No check reads outside the shard.
 func (s *replicaState) SetLoggedNow(entry.LoggedTime) {}
 

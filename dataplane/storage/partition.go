@@ -199,6 +199,15 @@ func (p *Partition) IsCorrupt() bool {
 	return f != nil && f.IsCorrupt()
 }
 
+// ForgetDamage implements replica.State. A file that a flush has found corrupt is not flushed before a restart, so
+// ForgetDamage reports that damage again.
+func (p *Partition) ForgetDamage() {
+	if f := p.currentFile(); f != nil {
+		f.ClearCorrupt()
+	}
+	_ = p.reportError("clear the mark", p.flushFault()) // corruption goes to Options.OnCorruption
+}
+
 // reportError adds the operation to an error. If the error is corruption, reportError calls
 // Options.OnCorruption.
 func (p *Partition) reportError(operation string, err error) error {
@@ -208,7 +217,7 @@ func (p *Partition) reportError(operation string, err error) error {
 	err = fmt.Errorf("%s in %s: %w", operation, p.id, err)
 	if disk.IsCorrupt(err) {
 		if f := p.currentFile(); f != nil { // otherwise the partition has another replica by now
-			f.MarkCorrupt()
+			f.NoteError(err)
 			p.onCorruption(p.id, err)
 		}
 	}

@@ -73,6 +73,9 @@ func (e *Engine) recoverPartition(meta replicaMeta, h *partitionHandle, l *recov
 	h.current = p
 	if p.file != nil {
 		h.fileGeneration = meta.generation
+		if meta.mark != partition.Unmarked {
+			p.file.MarkCorrupt()
+		}
 	} else if replaced := files.main[meta.partition]; replaced != nil { // a crash has interrupted CreatePartition
 		if err := e.quarantine(meta.partition, replaced.meta.Generation); err != nil {
 			return err

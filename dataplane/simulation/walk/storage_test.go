@@ -86,6 +86,8 @@ func (s *appliedState) Get(key []byte) ([]byte, entry.Version, bool, error) {
 	return nil, version, found, err
 }
 
+func (s *appliedState) ForgetDamage() {}
+
 func (s *appliedState) SetLoggedNow(now entry.LoggedTime) {
 	if _, logged := s.n.w.at(s.applied); now < logged {
 		s.n.w.failf("the logged time of %s is before that of its state", s.n)

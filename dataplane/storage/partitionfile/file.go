@@ -121,6 +121,20 @@ func (f *File) Meta() Meta { return *f.meta.Load() }
 // MarkCorrupt records that an operation has found the file corrupt. From then on no key counts as absent.
 func (f *File) MarkCorrupt() { f.corrupt.Store(true) }
 
+// ClearCorrupt undoes MarkCorrupt.
+func (f *File) ClearCorrupt() { f.corrupt.Store(false) }
+
+// errMayBeHidden is the error of a read that has found no damage itself, in a file that is marked as corrupt.
+var errMayBeHidden = fmt.Errorf("%w: the damage may hide keys", disk.ErrCorrupt)
+
+// NoteError calls MarkCorrupt if an operation has found damage. An error that only follows from the mark does not
+// count, so a read in progress cannot undo ClearCorrupt.
+func (f *File) NoteError(err error) {
+	if disk.IsCorrupt(err) && !errors.Is(err, errMayBeHidden) {
+		f.MarkCorrupt()
+	}
+}
+
 // IsCorrupt reports whether an operation has found the file corrupt.
 func (f *File) IsCorrupt() bool { return f.corrupt.Load() }
 

@@ -50,7 +50,7 @@ func (f *File) find(kind bucketKind, key []byte, decode func(stored []byte) erro
 			return decode(stored)
 		}
 		if err == nil && f.corrupt.Load() {
-			return fmt.Errorf("%w: key %q of bucket %s may be hidden by the corruption", disk.ErrCorrupt, key, bucketNames[kind])
+			return fmt.Errorf("key %q of bucket %s: %w", key, bucketNames[kind], errMayBeHidden)
 		}
 		return err
 	})
@@ -128,7 +128,7 @@ type ScanItem struct {
 func (c *Iterator) Begin(f *File) error {
 	c.file = f
 	if f.corrupt.Load() {
-		return fmt.Errorf("%s: %w: keys may be hidden by the corruption", f.path, disk.ErrCorrupt)
+		return fmt.Errorf("%s: %w", f.path, errMayBeHidden)
 	}
 	err := recoverFault(f.path, func() (err error) {
 		if c.tx, err = f.beginRead(); err == nil {

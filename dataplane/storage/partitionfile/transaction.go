@@ -83,9 +83,7 @@ func (f *File) view(read func(tx *bbolt.Tx) error) error {
 		defer f.endRead(tx)
 		return read(tx)
 	})
-	if disk.IsCorrupt(err) {
-		f.corrupt.Store(true)
-	}
+	f.NoteError(err)
 	return err
 }
 
