@@ -528,6 +528,7 @@ func TestRecreatedCoordinatorsKeepUsers(t *testing.T) {
 			g.RemoveDataDir(one)
 		}
 		g.Configure = func(c *coordinator.Config) { c.Authorization.Enabled, c.ClusterID = true, id }
+		g.PermitBootstrap("c1")
 		g.Start()
 		var answer string
 		coordinatortest.Eventually(t, "recover-map to be applied", func() bool {

@@ -43,6 +43,9 @@ func embedded(t *testing.T, members int) coordinator.Config {
 	for i := range members {
 		c.InitialCluster[fmt.Sprint("c", i+1)] = fmt.Sprint("127.0.0.1:", 7081+i)
 	}
+	if err := coordinator.PermitBootstrap(c.DataDir); err != nil {
+		t.Fatal(err)
+	}
 	return c
 }
 

@@ -58,6 +58,7 @@ type Config struct {
 	// InitialCluster maps the ID of every founding member to its advertised peer address. A coordinator
 	// that it does not name founds nothing, and waits until an operator adds it. Later the group knows its
 	// members itself, and only an address that has changed since the last start has an effect.
+	// A single founder, or a majority on one host, also needs PermitBootstrap.
 	InitialCluster map[string]string
 	// Settings apply when the cluster is created. Later, Partitions and Ephemeral must be zero or match the
 	// cluster's. The others are ignored then, because an operator can change them.
@@ -65,8 +66,8 @@ type Config struct {
 	// Application is treated like Settings.Partitions. Default: DefaultApplication.
 	Application string
 	// ClusterID is the ID of an existing cluster whose coordinators have all lost their
-	// directories. Coordinators with empty directories then continue that cluster. Later it must
-	// match the cluster's ID. Default: a new cluster.
+	// directories. Coordinators with empty directories then continue that cluster, after PermitBootstrap.
+	// Later it must match the cluster's ID. Default: a new cluster.
 	ClusterID string
 
 	Timings Timings

@@ -19,7 +19,7 @@ type coordinatorCommand struct {
 	DataDir        directory         `required:"" placeholder:"DIR" help:"Directory for the data. It is created if it does not exist."`
 	HTTPAddr       string            `name:"http-addr" placeholder:"HOST:PORT" default:"127.0.0.1:7080" help:"Address for administration, status and metrics."`
 	PeerAddr       string            `placeholder:"HOST:PORT" default:"127.0.0.1:7081" help:"Address for the other coordinators and the nodes."`
-	InitialCluster map[string]string `required:"" mapsep:"," placeholder:"ID=HOST:PORT,..." limit:"at most 8; an odd number to found a cluster" help:"The coordinators that found the cluster, with their peer addresses. One that the list does not name waits for holdfast coordinators add."`
+	InitialCluster map[string]string `required:"" mapsep:"," placeholder:"ID=HOST:PORT,..." limit:"at most 8; an odd number to found a cluster" help:"The coordinators that found the cluster, with their peer addresses. One that the list does not name waits for holdfast coordinators add. A single one, or a majority on one host, waits for holdfast coordinators bootstrap."`
 
 	addressFlags       `group:"addresses"`
 	securityFlags      `group:"security"`
@@ -42,7 +42,7 @@ type clusterFlags struct {
 // failureFlags say how the cluster recovers from failures of nodes and coordinators.
 type failureFlags struct {
 	ReplaceAfter time.Duration `placeholder:"DURATION" default:"5m" limit:"above 0" help:"Time after which the replicas of a missing node are rebuilt on other nodes."`
-	ClusterID    string        `name:"cluster-id" placeholder:"ID" help:"Continue the cluster with this ID after all coordinators lost their directories. Give it to all coordinators, with empty directories and the original --partitions and --application. Then run holdfast recover-map."`
+	ClusterID    string        `name:"cluster-id" placeholder:"ID" help:"Continue the cluster with this ID after all coordinators lost their directories. Give it to all coordinators, with empty directories and the original --partitions and --application. Then run holdfast coordinators bootstrap for one of them, and holdfast recover-map."`
 }
 
 // Run runs the coordinator until ctx ends or it fails.

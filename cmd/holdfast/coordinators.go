@@ -14,6 +14,7 @@ import (
 
 type coordinatorsCommand struct {
 	List         coordinatorsListCommand         `cmd:"" default:"withargs" group:"state" help:"List the coordinators."`
+	Bootstrap    coordinatorsBootstrapCommand    `cmd:"" help:"Permit an empty data directory to create a cluster. Run it once, never in a start script."`
 	Add          coordinatorsAddCommand          `cmd:"" help:"Add a coordinator that runs with an empty data directory."`
 	Remove       coordinatorsRemoveCommand       `cmd:"" help:"Remove a coordinator. If it runs, it exits."`
 	Move         coordinatorsMoveCommand         `cmd:"" help:"Change the address of a coordinator that runs there with its data directory."`
@@ -80,6 +81,23 @@ type coordinatorsMoveCommand struct {
 // Run changes a coordinator's address.
 func (c *coordinatorsMoveCommand) Run(ctx context.Context, t *terminal) error {
 	return c.runCommand(ctx, t, "move", map[string]string{"peer_addr": c.Address}, "was moved to "+c.Address)
+}
+
+type coordinatorsBootstrapCommand struct {
+	DataDir directory `required:"" env:"-" placeholder:"DIR" help:"The data directory of one coordinator in --initial-cluster. It is created if it does not exist. The coordinator may be waiting already."`
+	outputFlags
+}
+
+// Run writes the permit into the directory. It asks no server.
+func (c *coordinatorsBootstrapCommand) Run(_ context.Context, t *terminal) error {
+	dir := string(c.DataDir)
+	if err := datadir.Prepare(dir, datadir.Coordinator); err != nil {
+		return usageError(err)
+	}
+	if err := coordinator.PermitBootstrap(dir); err != nil {
+		return err
+	}
+	return c.printResult(t, map[string]string{"data_dir": dir}, fmt.Sprintf("The coordinator with --data-dir %s may bootstrap a cluster, once. Start it, unless it runs already.", dir))
 }
 
 type coordinatorsMarkRestoredCommand struct {

@@ -145,6 +145,7 @@ func (c *forkCommand) Run(_ context.Context, t *terminal) error {
 	return c.printResult(t, map[string]any{"cluster_id": c.ClusterID, "settings": s}, fmt.Sprintf(`Forked %s into cluster %s. When all nodes are forked:
   1. Start new coordinators with empty directories and
      --cluster-id %[2]s --partitions %d
-  2. Start the nodes.
-  3. Run holdfast recover-map, with --server at a new coordinator.`, plural(len(dirs), "node", "nodes"), c.ClusterID, s.Partitions))
+  2. For one of them, run holdfast coordinators bootstrap --data-dir DIR
+  3. Start the nodes.
+  4. Run holdfast recover-map, with --server at a new coordinator.`, plural(len(dirs), "node", "nodes"), c.ClusterID, s.Partitions))
 }

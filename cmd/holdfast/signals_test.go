@@ -64,7 +64,11 @@ func TestServerOutlivesItsTerminal(t *testing.T) {
 	port := freePorts(t)
 	address, peer := "127.0.0.1:"+strconv.Itoa(port), "127.0.0.1:"+strconv.Itoa(port+1)
 	config := writeConfig(t, "log-level: info\n")
-	server, _, errOut := startProgram(t, "coordinator", "--id", "c1", "--data-dir", filepath.Join(t.TempDir(), "c1"),
+	dir := filepath.Join(t.TempDir(), "c1")
+	if code, _, errOut := execute(t, "", "coordinators", "bootstrap", "--data-dir", dir); code != 0 {
+		t.Fatal(errOut)
+	}
+	server, _, errOut := startProgram(t, "coordinator", "--id", "c1", "--data-dir", dir,
 		"--http-addr", address, "--peer-addr", peer, "--initial-cluster", "c1="+peer, "--config", config)
 	readUntil(t, errOut, "leadership changed")
 	if err := os.WriteFile(config, []byte("log-level: debug\n"), 0o600); err != nil {

@@ -59,6 +59,9 @@ func New(t testing.TB, coordinators int) *Group {
 	for i := range coordinators {
 		g.IDs = append(g.IDs, fmt.Sprintf("c%d", i+1))
 	}
+	if coordinators == 1 {
+		g.PermitBootstrap("c1")
+	}
 	t.Cleanup(func() {
 		g.Heal()
 		for _, id := range g.IDs {
@@ -130,6 +133,15 @@ func Logger(t testing.TB) *slog.Logger {
 
 // DataDir returns the data directory of a coordinator.
 func (g *Group) DataDir(id string) string { return filepath.Join(g.dir, id) }
+
+// PermitBootstrap calls coordinator.PermitBootstrap for a coordinator's data directory. New does that for
+// a single coordinator.
+func (g *Group) PermitBootstrap(id string) {
+	g.t.Helper()
+	if err := coordinator.PermitBootstrap(g.DataDir(id)); err != nil {
+		g.t.Fatal(err)
+	}
+}
 
 // RemoveDataDir deletes the data directory of a stopped coordinator.
 func (g *Group) RemoveDataDir(id string) {

@@ -21,6 +21,9 @@ const (
 	Dev         Kind = "dev.json"
 )
 
+// PermitFile permits a coordinator to bootstrap a cluster. It may be the first file in a data directory.
+const PermitFile = "bootstrap"
+
 // owners names the server of each kind in errors.
 var owners = map[Kind]string{Node: "a node", Coordinator: "a coordinator", Dev: "holdfast dev"}
 

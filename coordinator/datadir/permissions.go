@@ -15,7 +15,9 @@ func Restrict(dir string, log *slog.Logger) {
 		return // the mode is right, or the server reports the error when it opens the directory
 	}
 	entries, err := os.ReadDir(dir)
-	entries = slices.DeleteFunc(entries, func(e fs.DirEntry) bool { return e.Name() == "lost+found" }) // every new ext4 has this entry
+	entries = slices.DeleteFunc(entries, func(e fs.DirEntry) bool {
+		return e.Name() == PermitFile || e.Name() == "lost+found" // every new ext4 has lost+found
+	})
 	isOurs := slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return owners[Kind(e.Name())] != "" })
 	if err != nil || len(entries) > 0 && !isOurs {
 		return

@@ -3,6 +3,7 @@ package mapclient
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"net"
 	"time"
 
@@ -24,6 +25,7 @@ const (
 // replicas.
 func (c *Client) registerLoop() {
 	first, reported := true, noRollback
+	logged := "" // the last reason of a coordinator that was logged as a warning
 	for c.ctx.Err() == nil && c.refusedForGood() == nil {
 		changed := c.Changed()
 		m, back := c.Map(), c.stream.rollback()
@@ -54,7 +56,12 @@ func (c *Client) registerLoop() {
 				c.pause(refusedRetry, changed)
 			}
 		case err != nil:
-			c.log.Debug("registration failed; retrying", "node", c.config.NodeID, "err", err)
+			level := slog.LevelDebug
+			if reply.Text != "" && reply.Text != logged {
+				level = slog.LevelWarn
+				logged = reply.Text
+			}
+			c.log.Log(c.ctx, level, "registration failed; retrying", "node", c.config.NodeID, "err", err)
 			c.registerError.Store(&err)
 			c.pause(registerRetry, nil)
 		default:

@@ -26,6 +26,15 @@ func (d *diagnosis) coordinatorsIn(state string) (names []string) {
 // checkLeader tells of a group without a leader in one fault, with the coordinators that are missing.
 func (d *diagnosis) checkLeader() {
 	c := &d.out.Cluster
+	if c.BootstrapBlocked != "" && len(c.ForeignNodes) == 0 {
+		d.add(Fault{
+			Code: "no-leader", Level: Critical, Title: "The coordinators have empty data directories, and create no cluster.",
+			Detail: "Reason: " + c.BootstrapBlocked, Runbook: "A coordinator waits with an empty directory",
+			ToDo: "Find out whether the cluster exists on other machines. Run `holdfast coordinators bootstrap` only if it has no other coordinators.",
+			Wait: "Nothing changes.",
+		})
+		return
+	}
 	if c.BootstrapBlocked != "" {
 		d.add(Fault{
 			Code: "no-leader", Level: Critical, Title: "The coordinators have empty data directories, but nodes of a cluster call them.",

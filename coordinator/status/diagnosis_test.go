@@ -162,6 +162,10 @@ var faultCases = map[string]struct {
 	"cut off from the leader": {func(s *scene) { s.local.Cluster.Leader = "" }, "warning no-leader", []string{"n1 does not hear the leading coordinator, c1"}},
 	"coordinator that has started alone": {func(s *scene) { s.killCoordinators(); *s.m, s.local.Cluster.ID = partition.Map{}, "" },
 		"critical no-leader", []string{"does not know the cluster's state"}},
+	"not bootstrapped": {func(s *scene) {
+		s.local.Cluster.Leader = ""
+		*s.leader = CoordinatorReport{ID: "c1", Cluster: mapjson.Cluster{BootstrapBlocked: "c1 waits."}}
+	}, "critical no-leader", []string{"c1 waits.", "`holdfast coordinators bootstrap`"}},
 	"emptied coordinators": {func(s *scene) {
 		s.local.Cluster.Leader = ""
 		*s.leader = CoordinatorReport{ID: "c1", Cluster: mapjson.Cluster{BootstrapBlocked: "Put the directories back", ForeignNodes: []mapjson.ForeignNode{{Node: "n1"}}}}

@@ -24,7 +24,7 @@ func embeddedCoordinator(t *testing.T) (coordinator.Config, *powerfs.Faults) {
 	t.Cleanup(func() { debug.SetGCPercent(percent) })
 	disks := powerfs.MountForTest(t)
 	dir := filepath.Join(disks.Dir(), "c1")
-	must(t, os.Mkdir(dir, 0o700))
+	must(t, os.Mkdir(dir, 0o700), coordinator.PermitBootstrap(filepath.Join(dir, "data")))
 	return coordinator.Config{
 		ID: "c1", DataDir: filepath.Join(dir, "data"), PeerAddr: "127.0.0.1:0", InitialCluster: map[string]string{"c1": "127.0.0.1:1"},
 		Timings: coordinator.Timings{FoundingDelay: time.Millisecond, LeaderTimeout: coordinator.DedicatedLeaderTimeout},

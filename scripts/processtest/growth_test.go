@@ -89,7 +89,7 @@ func TestLowerMinInSyncEndsOutage(t *testing.T) {
 	coordinator := c.Coordinators[0]
 	killAll(t, coordinator, left[0])
 	coordinator.Args = append(coordinator.Args, "--cluster-id", settings.ID)
-	must(t, os.RemoveAll(coordinator.Data), coordinator.Start(), left[0].Start())
+	must(t, os.RemoveAll(coordinator.Data), c.Bootstrap(), coordinator.Start(), left[0].Start())
 	waitForExitCode(t, c.Coordinators, 0, []string{"min-in-sync 1 (set by hand)"}, "recover-map", "--lost", "n2", "--lost", "n3", "--yes")
 	waitForExitCode(t, left, 0, nil, "put", "alone", "still")
 }

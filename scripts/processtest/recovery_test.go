@@ -275,6 +275,8 @@ func TestEmptyCoordinatorsCreateNoNewCluster(t *testing.T) {
 		must(t, m.Wipe())
 	}
 	must(t, c.Start())
+	checkNotReady(t, c.Coordinators[0], "holdfast coordinators bootstrap")
+	must(t, c.Bootstrap())
 	waitForExitCode(t, c.Coordinators, 0, nil, "recover-map", "--yes")
 	waitForReplicas(t, c)
 	checkKeys(t, c, append(written, writeKeys(t, c, "new-coordinators")...))
@@ -311,13 +313,14 @@ func TestForkedCopyIsClusterOfItsOwn(t *testing.T) {
 	for _, m := range copied.Coordinators {
 		m.Args = append(m.Args, "--partitions", "4")
 	}
-	must(t, copied.Start())
+	must(t, copied.Bootstrap(), copied.Start())
 	waitForExitCode(t, copied.Coordinators, 3, []string{"--partitions 8"}, "recover-map", "--yes")
 	killAll(t, copied.Coordinators...)
 	for _, m := range copied.Coordinators {
 		m.Args = m.Args[:len(m.Args)-2]
 		must(t, m.Wipe(), m.Start())
 	}
+	must(t, copied.Bootstrap())
 	waitForExitCode(t, copied.Coordinators, 0, nil, "recover-map", "--yes")
 	waitForReplicas(t, copied)
 	checkKeys(t, copied, slices.Concat(written, writeKeys(t, copied, "copy")))

@@ -159,8 +159,8 @@ func (d *Discovery) errForeignCallers(list []protocol.ForeignNode) error {
 			"Correct the flag, or stop the node. If the node's directory is a copy: holdfast fork --cluster-id %[1]s DIR", given, first, list[0].ClusterID)
 	}
 	return fmt.Errorf("the coordinators' data directories are empty, but %s belongs to cluster %s, so no new cluster is created. "+
-		"Put the coordinators' directories back. If they are lost: start all coordinators with empty directories and --cluster-id %s, "+
-		"then run holdfast recover-map", first, list[0].ClusterID, list[0].ClusterID)
+		"Put the coordinators' directories back. If those of all coordinators are lost: start all coordinators with empty directories and --cluster-id %s, "+
+		"run holdfast coordinators bootstrap for one of them, then run holdfast recover-map", first, list[0].ClusterID, list[0].ClusterID)
 }
 
 // canCreateCluster reports whether this leader may create the cluster. It asks the other members
@@ -195,7 +195,8 @@ func (d *Discovery) setBootstrapBlockers(list []protocol.ForeignNode) {
 
 // BootstrapBlocked returns why no cluster is created, or nil.
 func (d *Discovery) BootstrapBlocked() error {
-	if waiting := d.waiting.Load(); d.ClusterID() != "" || d.dir.record().isAdded() || waiting != nil && waiting.awaitsOperator {
+	waiting := d.waiting.Load()
+	if d.ClusterID() != "" || d.dir.record().isAdded() || (waiting != nil && waiting.awaitsOperator) {
 		return nil
 	}
 	if list := d.ForeignCallers(); len(list) > 0 {
@@ -203,6 +204,9 @@ func (d *Discovery) BootstrapBlocked() error {
 	}
 	if list := d.blockers.Load(); list != nil && len(*list) > 0 {
 		return d.errForeignCallers(*list)
+	}
+	if waiting != nil && waiting.awaitsPermit {
+		return d.dir.errNoPermit()
 	}
 	return nil
 }

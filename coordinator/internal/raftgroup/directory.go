@@ -131,10 +131,8 @@ func loadRecord(dir, id string) (*memberRecord, error) {
 	m, err := readRecord(dir)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		for _, name := range []string{raftFile, progressFile} {
-			if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
-				return nil, errDamaged(filepath.Join(dir, memberFile), fmt.Errorf("it is missing, but %s exists", name))
-			}
+		if name := findRaftFile(dir); name != "" {
+			return nil, errDamaged(filepath.Join(dir, memberFile), fmt.Errorf("it is missing, but %s exists", name))
 		}
 		m := &memberRecord{LevelMark: partition.FirstLevel.Mark(), ID: id, Store: newStoreID()}
 		err := m.save(dir)
@@ -145,6 +143,16 @@ func loadRecord(dir, id string) (*memberRecord, error) {
 		return nil, fmt.Errorf("open %s: the directory belongs to coordinator %q, not to %q", dir, m.ID, id)
 	}
 	return m, nil
+}
+
+// findRaftFile returns the name of a file that only a member of a group has, or "" if the directory has none.
+func findRaftFile(dir string) string {
+	for _, name := range []string{raftFile, progressFile} {
+		if _, err := os.Stat(filepath.Join(dir, name)); err == nil {
+			return name
+		}
+	}
+	return ""
 }
 
 // checkProgress loads the progress, and returns an error if member.json is older. It accepts an unreadable

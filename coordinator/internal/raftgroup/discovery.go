@@ -62,6 +62,8 @@ func (d *Discovery) waitReason(id string) error {
 		return errGroupIncomplete
 	case waiting.awaitsOperator:
 		return fmt.Errorf("coordinator %s is no member of the group: to add it, run %s", id, AddCoordinatorCommand(id, d.config.AdvertisePeerAddr))
+	case waiting.awaitsPermit:
+		return d.dir.errNoPermit()
 	case len(waiting.missing) == 0:
 		return fmt.Errorf("%w: waiting for nodes of an existing cluster to connect", errGroupIncomplete)
 	default:
@@ -82,7 +84,8 @@ func (d *Discovery) discover(ctx context.Context, timeout time.Duration) error {
 		defer cancel()
 	}
 	own := d.dir.record()
-	began, lastWarning := time.Now(), time.Now()
+	began := time.Now()
+	nextWarning := began.Add(2 * time.Second) // a first start that goes well has ended by then
 	for {
 		d.updatePeers()
 		if _, err := d.peersRefusing(tooOldText); err != nil {
@@ -90,6 +93,11 @@ func (d *Discovery) discover(ctx context.Context, timeout time.Duration) error {
 		}
 		answers := d.askPeers() // earlier answers do not count: a member may have restarted with another directory
 		d.requests.addMissing(answers)
+		if anyInGroup(answers) {
+			if err := d.dir.removePermit(); err != nil {
+				return err
+			}
+		}
 		decision, err := decideGroup(own.identity(), d.config.InitialCluster, d.candidates(), answers)
 		if errors.Is(err, ErrDataDirEmptied) && time.Since(began) < removalDelay && ctx.Err() == nil {
 			select {
@@ -101,8 +109,8 @@ func (d *Discovery) discover(ctx context.Context, timeout time.Duration) error {
 		if err != nil {
 			return err
 		}
-		if decision.founders != nil && !anyInGroup(answers) && !d.canFoundCluster(answers) {
-			decision.founders = nil // these founders would begin a new group
+		if decision.founders != nil && !anyInGroup(answers) {
+			decision = d.checkNewGroup(decision, answers)
 		}
 		if decision.founders != nil {
 			defer d.waiting.Store(nil)
@@ -114,8 +122,8 @@ func (d *Discovery) discover(ctx context.Context, timeout time.Duration) error {
 		if timeout != noTimeout && d.allUnreachable(decision) || ctx.Err() != nil {
 			return fmt.Errorf("%w: missing are %v", errGroupIncomplete, decision.missing)
 		}
-		if time.Since(lastWarning) > 5*time.Second {
-			lastWarning = time.Now()
+		if time.Now().After(nextWarning) {
+			nextWarning = time.Now().Add(5 * time.Second)
 			d.log.Warn("waiting to found or join the group of coordinators", "reason", d.waitReason(own.ID).Error())
 		}
 		select {
@@ -124,6 +132,18 @@ func (d *Discovery) discover(ctx context.Context, timeout time.Duration) error {
 		case <-time.After(discoveryInterval):
 		}
 	}
+}
+
+// checkNewGroup returns the decision to found a new group if nothing forbids it, and otherwise a decision to wait.
+// The permit comes last, so a coordinator asks for it only if it has found no sign of an existing cluster.
+func (d *Discovery) checkNewGroup(found groupDecision, answers map[string]protocol.DiscoveryResponse) groupDecision {
+	switch {
+	case !d.canFoundCluster(answers):
+		return groupDecision{}
+	case d.dir.lacksPermit():
+		return groupDecision{awaitsPermit: true}
+	}
+	return found
 }
 
 // candidates returns the peer addresses of the coordinators that one without a group asks: those of

@@ -36,6 +36,7 @@ type groupDecision struct {
 	members        Group    // the members of that group, this coordinator among them
 	missing        []string // the coordinators to wait for, sorted
 	awaitsOperator bool     // the coordinator waits for an operator to add it
+	awaitsPermit   bool     // the coordinator would found the group, but lacks permitFile
 }
 
 // decideGroup decides what a coordinator without Raft state does, from the answers of the others. asked are

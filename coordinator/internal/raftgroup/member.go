@@ -154,6 +154,9 @@ func (mb *Member) Join(ctx context.Context) error {
 
 // startGroup starts Raft. The group must be founded.
 func (mb *Member) startGroup() error {
+	if err := mb.dir.removePermit(); err != nil {
+		return err
+	}
 	if mb.dir.record().isAdded() {
 		mb.leases.Init(false) // the coordinators that it joins may just have been restored
 	}

@@ -75,6 +75,9 @@ func startCluster() (address string, stop func() error, err error) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	log := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelError}))
+	if err := coordinator.PermitBootstrap(filepath.Join(dir, "c1")); err != nil {
+		return "", stop, err
+	}
 	c, err := coordinator.Start(ctx, coordinator.Config{
 		ID: "c1", DataDir: filepath.Join(dir, "c1"), PeerAddr: peer, InitialCluster: map[string]string{"c1": peer}, Logger: log,
 		Settings: partition.Settings{Partitions: 8, ReplicationFactor: 1, ExpectNodes: 1},

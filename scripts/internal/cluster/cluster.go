@@ -11,6 +11,7 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -71,6 +72,7 @@ type Cluster struct {
 	Coordinators []*Member
 	Nodes        []*Member
 	created      int // number in the name of the newest node
+	hasStarted   bool
 
 	// With Options.Secure: who signs the certificates, and those of a client named admin.
 	Authority   *authority.Authority
@@ -255,8 +257,25 @@ func (c *Cluster) HTTPAddresses() []string {
 	return out
 }
 
-// Start starts every process that is not running.
+// Bootstrap permits the first coordinator to create a cluster.
+func (c *Cluster) Bootstrap() error {
+	out, err := exec.Command(c.Options.Binary, "coordinators", "bootstrap", "--data-dir", c.Coordinators[0].Data).CombinedOutput()
+	if err != nil {
+		return fmt.Errorf("holdfast coordinators bootstrap: %w: %s", err, out)
+	}
+	return nil
+}
+
+// Start starts every process that is not running. The first call bootstraps a single coordinator without data.
 func (c *Cluster) Start() error {
+	if !c.hasStarted && len(c.Coordinators) == 1 {
+		if files, _ := os.ReadDir(c.Coordinators[0].Data); len(files) == 0 {
+			if err := c.Bootstrap(); err != nil {
+				return err
+			}
+		}
+	}
+	c.hasStarted = true
 	for _, m := range c.Members() {
 		if m.Running() {
 			continue

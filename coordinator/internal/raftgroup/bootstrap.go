@@ -1,0 +1,101 @@
+package raftgroup
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"github.com/holdfast-io/holdfast/coordinator/datadir"
+	"github.com/holdfast-io/holdfast/partition"
+	"github.com/holdfast-io/holdfast/transport"
+)
+
+// permitFile is an empty file that permits a data directory to found a group. Unlike a flag, it is lost
+// with the disk. It is no field of member.json, because an operator may create it while the coordinator runs.
+const permitFile = datadir.PermitFile
+
+// needsPermit reports whether these flags found a group only with permitFile.
+//
+// Founders on several machines protect each other: one that still has its directory stops the others. Founders
+// on one machine lose their directories together. Several founders on loopback addresses are exempt, because
+// other machines cannot join them. With a cluster ID, the cluster's own nodes do not stop the founders.
+func needsPermit(initial map[string]string, clusterID string) bool {
+	if len(initial) == 1 || clusterID != "" {
+		return true
+	}
+	founders := map[string]int{}
+	for _, addr := range initial {
+		if transport.IsLoopback(addr) {
+			continue
+		}
+		host, _, _ := net.SplitHostPort(strings.ToLower(addr)) // the configuration is valid
+		founders[host]++
+		if founders[host] >= partition.Majority(len(initial)) {
+			return true
+		}
+	}
+	return false
+}
+
+// PermitBootstrap creates permitFile: see coordinator.PermitBootstrap.
+func PermitBootstrap(dir string) error {
+	if err := permitBootstrap(dir); err != nil {
+		return fmt.Errorf("bootstrap %s: %w", dir, err)
+	}
+	return nil
+}
+
+func permitBootstrap(dir string) error {
+	m, err := readRecord(dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	hasGroup := err == nil && len(m.Founders) > 0
+	if hasGroup || findRaftFile(dir) != "" {
+		return errors.New("the directory already belongs to a group of coordinators: a cluster is bootstrapped only once, in an empty directory")
+	}
+	if err := mkdirAllSynced(dir); err != nil {
+		return err
+	}
+	return datadir.WriteFileAtomic(filepath.Join(dir, permitFile), nil)
+}
+
+// lacksPermit reports whether the directory needs permitFile to found a group, and does not have it.
+func (d *directory) lacksPermit() bool {
+	if !needsPermit(d.config.InitialCluster, d.config.ClusterID) {
+		return false
+	}
+	_, err := os.Stat(filepath.Join(d.config.DataDir, permitFile))
+	return err != nil
+}
+
+// removePermit removes permitFile, if it exists. A coordinator calls it as soon as it knows of a group.
+func (d *directory) removePermit() error {
+	return d.scope.Step("remove the bootstrap permit", func() error {
+		err := os.Remove(filepath.Join(d.config.DataDir, permitFile))
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		return datadir.SyncDir(d.config.DataDir)
+	})
+}
+
+// errNoPermit says what an operator does about a coordinator that lacks permitFile. The harmless way comes first.
+func (d *directory) errNoPermit() error {
+	id := d.config.ID
+	purpose := "to create a new, empty cluster"
+	if d.config.ClusterID != "" {
+		purpose = "if all coordinators of the cluster are lost"
+	}
+	return fmt.Errorf("coordinator %[1]s has an empty data directory, and waits for an operator. "+
+		"If its cluster has other coordinators, put the directory back, or run holdfast coordinators remove %[1]s and then %[2]s, with --server at one of them. "+
+		"Only %[3]s, run once on the machine of %[1]s: holdfast coordinators bootstrap --data-dir %[4]s",
+		id, AddCoordinatorCommand(id, d.config.AdvertisePeerAddr), purpose, d.config.DataDir)
+}
