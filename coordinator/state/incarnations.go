@@ -8,6 +8,9 @@ import (
 	"github.com/holdfast-io/holdfast/partition"
 )
 
+// keepOldDirectory follows each advice to start a node with an empty data directory.
+const keepOldDirectory = ". Keep the old directory: it may have the last copy of some keys"
+
 // UnsettledIncarnation is an incarnation that could not register, because its data directory
 // and the map disagree, or because an earlier incarnation may still run at another address. An
 // operator can approve the directory with AcceptIncarnation.
@@ -75,7 +78,7 @@ func (t *txn) checkIncarnation(c *RegisterNode) error {
 	case last.IsZero() && c.AcceptedIncarnation.IsZero(), last == n.Incarnation():
 		return nil
 	case last.Number < c.AcceptedIncarnation.Number && c.AcceptedMapVersion != 0 && c.AcceptedMapVersion < t.bookkeeping.RecoveredVersion:
-		return fmt.Errorf("%w: incarnation %v was accepted in map version %d, and recover-map continued without it in version %d; start the node with an empty data directory",
+		return fmt.Errorf("%w: incarnation %v was accepted in map version %d, and recover-map continued without it in version %d; start the node with an empty data directory"+keepOldDirectory,
 			ErrStoreAbandoned, c.AcceptedIncarnation, c.AcceptedMapVersion, t.bookkeeping.RecoveredVersion)
 	case last.IsZero():
 		return fmt.Errorf("%w: it does not have store %v, whose incarnation %v was accepted",
@@ -86,12 +89,12 @@ func (t *txn) checkIncarnation(c *RegisterNode) error {
 		return t.checkAboveConflict(n)
 	case last.Number > c.AcceptedIncarnation.Number:
 		return fmt.Errorf("%w: %v, and the last one that the data directory knows is %v. The directory was restored from an earlier copy, or another copy of it was started since. "+
-			"Start the node with its newest data directory, or with an empty one", ErrOldIncarnation, last, c.AcceptedIncarnation)
+			"Start the node with its newest data directory, or with an empty one"+keepOldDirectory, ErrOldIncarnation, last, c.AcceptedIncarnation)
 	case last.Number < c.AcceptedIncarnation.Number:
 		return fmt.Errorf("%w: it has incarnation %v, and the data directory has the later accepted incarnation %v",
 			ErrMapFrozen, last, c.AcceptedIncarnation)
 	}
-	return fmt.Errorf("%w: %v and %v. To use this directory: holdfast accept-start %s --store %v. To use the map: start the node with an empty data directory",
+	return fmt.Errorf("%w: %v and %v. To use this directory: holdfast accept-start %s --store %v. To use the map: start the node with an empty data directory"+keepOldDirectory,
 		ErrConflictingIncarnations, last, c.AcceptedIncarnation, n.ID, n.Store)
 }
 

@@ -24,7 +24,7 @@ func (t *txn) registerNode(c RegisterNode) Result {
 	}
 	incarnationErr := t.checkIncarnation(&c)
 	if slices.ContainsFunc(t.bookkeeping.RemovedStores, func(r partition.Replica) bool { return r.Store == n.Store }) {
-		return Result{Err: fmt.Errorf("%w; to add it again, start it with an empty data directory", ErrStoreRemoved)}
+		return Result{Err: fmt.Errorf("%w; to add it again, start it with an empty data directory"+keepOldDirectory, ErrStoreRemoved)}
 	}
 	if !t.bookkeeping.Frozen.IsFrozen() {
 		if err := t.checkNotTaken(&n, &c); err != nil {
