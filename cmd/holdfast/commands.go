@@ -56,6 +56,7 @@ type commandLine struct {
 
 	Recover       recoverCommand       `cmd:"" group:"recovery" help:"Promote an eligible replica of a partition without a primary. Loses no data."`
 	UnsafeRecover unsafeRecoverCommand `cmd:"" group:"recovery" help:"Promote the best replica left of a partition. May lose acknowledged writes."`
+	Salvage       salvageCommand       `cmd:"" group:"recovery" help:"Print the keys that remain in damaged data directories, for holdfast import."`
 	RecoverMap    recoverMapCommand    `cmd:"" group:"recovery" help:"Rebuild the partition map from the nodes after coordinators were restored from a backup."`
 	NewLineage    newLineageCommand    `cmd:"" group:"recovery" help:"Make earlier ETags and cursors invalid, after all data directories were restored from copies."`
 	Fork          forkCommand          `cmd:"" group:"recovery" help:"Make copied data directories a cluster of their own, which the original refuses."`

@@ -34,7 +34,7 @@ var exitCodes = []struct {
 	{exitPrecondition, "writes, admin commands", "the condition does not hold, or the coordinators refuse the command"},
 	{exitNotApplied, "clients", "no answer, or not applied: repeat it"},
 	{exitOutcomeUnknown, "writes, admin commands", "the outcome is unknown: repeat it with the same ID"},
-	{exitDegraded, "status", "the cluster has a fault"},
+	{exitDegraded, "status, salvage", "the cluster has a fault, or salvaged data is uncertain"},
 	{exitIncarnationRefused, "node, dev", "the coordinators refuse this node: do not restart it automatically"},
 	{exitNodeRemoved, "node, coordinator", "the server was removed from the cluster: do not restart it"},
 }

@@ -37,17 +37,32 @@ type exportCommand struct {
 
 // Run prints keys with their values, one on each line. Keys that change meanwhile may be old or new.
 func (c *exportCommand) Run(ctx context.Context, t *terminal, server *client.Client) error {
-	out := bufio.NewWriter(t.out)
+	w := exportWriter{out: bufio.NewWriter(t.out)}
 	for i, err := range server.List(ctx, c.Prefix, client.WithValues()) {
 		if err == nil {
-			err = printJSONLine(out, newExportLine(&i))
+			err = w.write(&i)
 		}
 		if err != nil {
-			return errors.Join(dataError(err), out.Flush())
+			return errors.Join(dataError(err), w.out.Flush())
 		}
 	}
-	_, err := out.WriteString(exportEnd + "\n")
-	return errors.Join(err, out.Flush())
+	return w.finish()
+}
+
+// exportWriter writes the lines of an export, and counts its keys.
+type exportWriter struct {
+	out  *bufio.Writer
+	keys int
+}
+
+func (w *exportWriter) write(i *client.Item) error {
+	w.keys++
+	return printJSONLine(w.out, newExportLine(i))
+}
+
+func (w *exportWriter) finish() error {
+	_, err := w.out.WriteString(exportEnd + "\n")
+	return errors.Join(err, w.out.Flush())
 }
 
 // errExpired says that the value of a line has ended since the export. That is no failure.

@@ -328,9 +328,11 @@ func (f *identityFile) repair() (read int64, corruption error) {
 	return int64(len(b)), errors.Join(corruption, disk.WriteFileAtomic(f.path, want))
 }
 
+const lockFile = "lock"
+
 // lockDir takes the data directory's lock. It does not wait.
 func lockDir(dir string) (*flock.Flock, error) {
-	lock := flock.New(filepath.Join(dir, "lock"))
+	lock := flock.New(filepath.Join(dir, lockFile))
 	locked, err := lock.TryLock()
 	if err != nil {
 		return nil, fmt.Errorf("lock data directory %s: %w", dir, err)

@@ -89,7 +89,7 @@ func wantOpenRefused(t *testing.T, dir, file string) {
 		}
 		return
 	}
-	if !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), file) || !strings.Contains(err.Error(), "start the node with an empty one") {
+	if !errors.Is(err, ErrCorrupt) || !strings.Contains(err.Error(), file) || !strings.Contains(err.Error(), "holdfast salvage") {
 		t.Errorf("open returns %v, want ErrCorrupt with %s and what to do", err, file)
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/holdfast-io/holdfast/dataplane/storage/internal/disk"
+	"github.com/holdfast-io/holdfast/dataplane/storage/sharedlog"
 	"github.com/holdfast-io/holdfast/partition"
 )
 
@@ -18,6 +19,31 @@ const QuarantineDir = "quarantine"
 
 // quarantineName is the format of a file's name in the quarantine: its partition, and its generation.
 const quarantineName = "%05d.%d.db"
+
+// quarantineLogName is the same for a file of the log: the lost partition, and the file's first batch.
+const quarantineLogName = "%05d.%d.log"
+
+// parseQuarantineName returns the two numbers of a name, if the name has the format.
+func parseQuarantineName(format, name string) (id partition.ID, number uint64, ok bool) {
+	_, err := fmt.Sscanf(name, format, &id, &number)
+	return id, number, err == nil
+}
+
+// quarantineLog links the files of the log to the quarantine, because a truncation would remove the
+// unflushed entries of a lost replica. An error does not stop the node: a salvage notices the gap.
+func (e *Engine) quarantineLog(id partition.ID) {
+	dir := filepath.Join(e.options.Dir, QuarantineDir)
+	paths, err := sharedlog.Paths(e.options.logOptions(0))
+	for first, path := range paths {
+		linkErr := os.Link(path, filepath.Join(dir, fmt.Sprintf(quarantineLogName, uint32(id), first)))
+		if linkErr != nil && !errors.Is(linkErr, os.ErrExist) {
+			err = linkErr
+		}
+	}
+	if err := errors.Join(err, disk.SyncDir(dir)); err != nil {
+		e.options.Logger.Warn("log of a lost replica not kept in the quarantine; a later salvage may lack its last writes", "partition", id.String(), "err", err)
+	}
+}
 
 // quarantine links the partition's file to the quarantine, durably. The file may be missing, or be there already.
 func (e *Engine) quarantine(id partition.ID, generation uint64) error {
@@ -80,10 +106,12 @@ func (e *Engine) QuarantinedFiles() ([]QuarantinedFile, error) {
 	}
 	var files []QuarantinedFile
 	for _, n := range names {
-		var id partition.ID
-		_, nameErr := fmt.Sscanf(n.Name(), quarantineName, &id, new(uint64))
+		id, _, ok := parseQuarantineName(quarantineName, n.Name())
+		if !ok {
+			id, _, ok = parseQuarantineName(quarantineLogName, n.Name())
+		}
 		info, err := n.Info()
-		if nameErr != nil || err != nil { // the file is no partition's, or was removed meanwhile
+		if !ok || err != nil { // the file is no partition's, or was removed meanwhile
 			continue
 		}
 		files = append(files, QuarantinedFile{Partition: id, Path: filepath.Join(QuarantineDir, n.Name()), Bytes: info.Size(), Modified: info.ModTime()})

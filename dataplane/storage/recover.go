@@ -11,8 +11,9 @@ import (
 )
 
 // corruptLogHelp ends the errors about a corrupt log. The text tells the operator what to do.
-const corruptLogHelp = "acknowledged records may be lost, so this data directory must not be used: " +
-	"move it away and start the node with an empty one, and its replicas are rebuilt from the other nodes"
+const corruptLogHelp = "acknowledged records may be lost, so the node cannot use this data directory. Keep it: it may have the last copy of some keys. " +
+	"If holdfast status shows a primary on another node for every partition, rename the directory and start the node again. " +
+	"Otherwise start the other nodes, or save the data with holdfast salvage"
 
 // recoverReplicas reads the partition files and replays the log.
 func (e *Engine) recoverReplicas() (err error) {
@@ -67,7 +68,11 @@ func (e *Engine) recoverPartition(meta replicaMeta, h *partitionHandle, l *recov
 		e.lost = append(e.lost, LostReplica{Partition: meta.partition, Lineage: meta.lineage, Reason: lost})
 		e.retention.forget(meta.partition)
 		files.retain(meta.partition, meta.generation)
-		return e.quarantine(meta.partition, meta.generation)
+		err := e.quarantine(meta.partition, meta.generation)
+		if err == nil && (l.hasGap || len(l.entries) > 0) {
+			e.quarantineLog(meta.partition)
+		}
+		return err
 	}
 	e.retention.flushed(meta.partition, meta.generation, p.applied.Sequence)
 	h.current = p

@@ -210,8 +210,10 @@ func (e *Engine) removeDropped(h *partitionHandle, id partition.ID, generation u
 	return nil
 }
 
+const partitionsDirName = "partitions"
+
 // partitionsDir returns the directory of the partitions' files.
-func (e *Engine) partitionsDir() string { return filepath.Join(e.options.Dir, "partitions") }
+func (e *Engine) partitionsDir() string { return filepath.Join(e.options.Dir, partitionsDirName) }
 
 // syncPartitions makes the names in partitions/ durable.
 func (e *Engine) syncPartitions() error { return e.options.syncPartitionsDir(e.partitionsDir()) }

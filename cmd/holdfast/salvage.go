@@ -1,0 +1,107 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+
+	"github.com/holdfast-io/holdfast/dataplane/client"
+	"github.com/holdfast-io/holdfast/dataplane/storage/salvage"
+	"github.com/holdfast-io/holdfast/partition"
+)
+
+type salvageCommand struct {
+	Dirs      []directory `arg:"" name:"dir" help:"Data directories of all nodes, which must not run. The command changes nothing in them."`
+	Partition []string    `env:"-" placeholder:"N" computed:"all" help:"Salvage only these partitions: 5 or partition-5."`
+	Uncertain string      `env:"-" placeholder:"FILE" computed:"none" help:"New file for the values that may be stale, deleted or uncommitted, in the same format."`
+}
+
+// Run prints the certain values as an export, and lists what is uncertain on standard error. It asks no server.
+func (c *salvageCommand) Run(ctx context.Context, t *terminal) (err error) {
+	var dirs []string
+	for _, dir := range c.Dirs {
+		dirs = append(dirs, string(dir))
+	}
+	source, err := salvage.Open(dirs)
+	if err != nil {
+		return usageError(err)
+	}
+	defer source.Close() //nolint:errcheck // the locks end with the process at the latest
+	only, err := c.partitions(source.Partitions)
+	if err != nil {
+		return usageError(err)
+	}
+	out := salvageOutput{certain: exportWriter{out: bufio.NewWriter(t.out)}, uncertain: exportWriter{out: bufio.NewWriter(io.Discard)}, report: t.err}
+	if c.Uncertain != "" {
+		file, openErr := os.OpenFile(c.Uncertain, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+		if openErr != nil {
+			return usageError(fmt.Errorf("--uncertain: want a new file: %w", openErr))
+		}
+		defer func() {
+			if closeErr := file.Close(); closeErr != nil {
+				err = closeErr
+			}
+		}()
+		out.uncertain.out.Reset(file)
+	}
+	if err := source.Run(ctx, only, &out); err != nil {
+		return err
+	}
+	if err := errors.Join(out.certain.finish(), out.uncertain.finish()); err != nil {
+		return err
+	}
+	fmt.Fprintf(t.err, "%s, %d uncertain.\n", plural(out.certain.keys, "value is certain", "values are certain"), out.uncertain.keys)
+	if out.uncertain.keys > 0 && c.Uncertain == "" {
+		fmt.Fprintln(t.err, "The output lacks the uncertain values. To save them, add --uncertain FILE.")
+	}
+	if out.hasDoubt {
+		return exitCode(exitDegraded)
+	}
+	return nil
+}
+
+// partitions parses --partition. count is the cluster's number of partitions, or 0 if it is unknown.
+func (c *salvageCommand) partitions(count int) (ids []partition.ID, err error) {
+	for _, text := range c.Partition {
+		id, err := partition.ParseID(text)
+		if err != nil {
+			return nil, fmt.Errorf("--partition: %w", err)
+		}
+		if count > 0 && int(id) >= count {
+			return nil, fmt.Errorf("--partition %s: want 0 to %d", text, count-1)
+		}
+		ids = append(ids, id)
+	}
+	return ids, nil
+}
+
+type salvageOutput struct {
+	certain, uncertain exportWriter
+	report             io.Writer
+	hasDoubt           bool
+}
+
+// Item implements salvage.Output.
+func (o *salvageOutput) Item(i salvage.Item) error {
+	to := &o.uncertain
+	if i.IsCertain {
+		to = &o.certain
+	}
+	return to.write(&client.Item{
+		Key: i.Key, Value: i.Value, Size: len(i.Value), HasTTL: i.TimeLeft > 0, ExpiresIn: i.TimeLeft,
+		ContentType: i.Format.ContentType(), ContentEncoding: i.Format.ContentEncoding(),
+	})
+}
+
+// Doubt implements salvage.Output.
+func (o *salvageOutput) Doubt(d salvage.Doubt) {
+	o.hasDoubt = true
+	if d.Key == "" {
+		fmt.Fprintf(o.report, "%v: %s\n", d.Partition, d.Reason)
+		return
+	}
+	fmt.Fprintf(o.report, "%v: key %q: %s\n", d.Partition, d.Key, d.Reason)
+}
