@@ -92,6 +92,8 @@ func (g *randomCommands) command(forms, keys []string) []string {
 	switch n := g.IntN(40); {
 	case args[0] == "INCRBYFLOAT" && runtime.GOARCH != "amd64": // Redis's precision depends on the processor
 		return g.command(forms, keys)
+	case args[0] == "SELECT": // after a failed SELECT, only Holdfast rejects commands
+		return args
 	case n == 0 && len(args) > 1:
 		return args[:len(args)-1]
 	case n == 1:

@@ -254,7 +254,7 @@ func testCorruptReplica(t *testing.T) {
 	// The node repairs the replica by itself. A note stays for an hour, because the cause is still there.
 	s := i.waitForStatus("only a note is left", func(s *status.Status) bool { return !s.IsDegraded() && slices.ContainsFunc(s.Faults, i.matches) })
 	i.fault = s.Faults[slices.IndexFunc(s.Faults, i.matches)]
-	if listed := i.runAdvice("holdfast quarantine"); !strings.Contains(listed, filepath.Base(file)) {
+	if listed := i.runAdvice("holdfast quarantine"); !strings.Contains(listed, strings.TrimSuffix(filepath.Base(file), ".db")+".1.db") {
 		t.Errorf("the quarantine does not list %s", file)
 	}
 	i.waitForEndOfAlerts()
