@@ -261,6 +261,11 @@ var faultCases = map[string]struct {
 		p.Replicas, p.Eligible = p.Replicas[:1], p.Replicas[1:]
 		s.node(2).CorruptReplicas = []partition.ID{0}
 	}, "critical corrupt-replica", []string{"1 partition serves nothing"}},
+	"restarted primary without another replica": {func(s *scene) {
+		p := &s.m.Partitions[0]
+		p.Replicas, p.Eligible = p.Replicas[:1], p.Replicas[1:]
+		s.node(2).UnverifiedReplicas = []partition.ID{0}
+	}, "critical unverified-replica", []string{"Node n2 has restarted, and waits", "partition-0", "`holdfast unsafe-recover --all-lost`"}},
 	"corrupt replica that was replaced": {func(s *scene) {
 		s.happened(corruptionMemory, mapjson.Event{Subject: "n2", Code: "corrupt-replica"})
 		s.happened(5*time.Minute, mapjson.Event{Subject: "n3", Code: "corrupt-replica", Partitions: []partition.ID{1}})

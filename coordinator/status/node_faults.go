@@ -253,12 +253,12 @@ func (d *diagnosis) checkCorruptReplicas() {
 		}
 	}
 	if len(past) > 0 {
-		f.Level, f.Title = Info, fmt.Sprintf(choose(len(f.Nodes), "Node %s", "Nodes %s"), list(f.Nodes))+" had corrupt data in the last hour. New copies replace it."
+		f.Level, f.Title = Info, fmt.Sprintf(choose(len(f.Nodes), "Node %s", "Nodes %s"), list(f.Nodes))+" had corrupt data in the last hour."
 		f.Detail = each(past, func(e *mapjson.Event) string {
 			return fmt.Sprintf("%s found it %s, in %s.", e.Subject, d.ago(e.Time), list(e.Partitions))
 		})
 		f.ToDo = fmt.Sprintf(cause+" To see the damaged files: `holdfast quarantine list --server %s`.", d.listWithHosts(f.Nodes), d.byID[f.Nodes[0]].HTTPAddr)
-		f.Wait = "The damaged replicas are no longer in use. This note ends after an hour."
+		f.Wait = "The damaged replicas have been removed, unless `unsafe-recover` has accepted them. This note ends after an hour."
 		d.addCause(f)
 	}
 }
