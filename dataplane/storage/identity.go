@@ -214,10 +214,14 @@ func (s *storeState) nextIncarnation() {
 // encode returns the content of store.json, with its checksum.
 func (s storeState) encode() ([]byte, error) { return datadir.EncodeJSON(s) }
 
-// decodeStoreState accepts only what encode writes. It checks the level first, because
+// decodeStoreState accepts only what encode writes. It checks the level before the other fields, because
 // another level may have other fields.
 func decodeStoreState(b []byte) (storeState, error) {
 	var s storeState
+	errDecode := datadir.DecodeJSON(b, &s)
+	if errors.Is(errDecode, datadir.ErrWrongChecksum) { // the damage may have changed the level
+		return s, fmt.Errorf("%w: %w", ErrCorrupt, errDecode)
+	}
 	if err := json.Unmarshal(b, &s.LevelMark); err != nil {
 		return s, fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
@@ -226,8 +230,8 @@ func decodeStoreState(b []byte) (storeState, error) {
 	} else if err != nil {
 		return s, fmt.Errorf("%w: %w", ErrUnsupportedFormat, err)
 	}
-	if err := datadir.DecodeJSON(b, &s); err != nil {
-		return s, fmt.Errorf("%w: %w", ErrCorrupt, err)
+	if errDecode != nil {
+		return s, fmt.Errorf("%w: %w", ErrCorrupt, errDecode)
 	}
 	if s.NodeID == "" || s.StoreID == 0 || s.Incarnation.Number == 0 || s.Incarnation.ID == 0 || len(s.LaterIncarnations) > maxIncarnations || s.HeldPromise < 0 {
 		return s, fmt.Errorf("%w: a field is missing or out of range", ErrCorrupt)

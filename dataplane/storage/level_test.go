@@ -62,6 +62,20 @@ func TestDirectoryOfOtherLevelIsRejectedUnchanged(t *testing.T) {
 	}
 }
 
+func TestDamagedLevelIsCorruption(t *testing.T) {
+	t.Parallel()
+	o := smallOptions(t.TempDir())
+	open(t, o).close()
+	intact, err := os.ReadFile(filepath.Join(o.Dir, storeFile))
+	if err != nil {
+		t.Fatal(err)
+	}
+	damaged := strings.Replace(string(intact), `": 2,`, `": 6,`, 1)
+	if _, err := decodeStoreState([]byte(damaged)); !errors.Is(err, ErrCorrupt) {
+		t.Errorf("%s: got %v, want ErrCorrupt", damaged, err)
+	}
+}
+
 func contentsByPath(t *testing.T, dir string) map[string]string {
 	t.Helper()
 	contents := map[string]string{}
