@@ -101,7 +101,7 @@ func (c *damageCommand) runSeries(ctx context.Context, template *trial, dir stri
 	return errors.Join(err, report.verdict())
 }
 
-// outcome is what became of a process with a damaged file.
+// outcome says how a process with a damaged file has recovered.
 type outcome string
 
 const (

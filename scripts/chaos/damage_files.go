@@ -38,7 +38,7 @@ const (
 
 // fileWeights says how often a kind of file is damaged. Other kinds have the weight 1, so a new file needs no entry.
 var fileWeights = map[string]int{
-	logTail: 12, "node partitions/N.db": 12, "node log/N.log": 3, "node store.json": 2, "node directory": 3,
+	logTail: 6, "node partitions/N.db": 12, "node log/N.log": 3, "node store.json": 2, "node directory": 3,
 	"coordinator raft.db": 8, "coordinator member.json": 2,
 }
 

@@ -34,6 +34,10 @@ type damageTest struct {
 	damages           []damage
 	outcomes          map[*cluster.Member]outcome // only damaged processes have one
 	acknowledged      int
+
+	// isLastStanding aims the trial at rule T4, which chance alone rarely reaches: the node dies last, the end of
+	// its log is damaged, and it returns first.
+	isLastStanding bool
 }
 
 // runIn runs the trial in a new directory.
@@ -79,6 +83,10 @@ func (t *damageTest) run(ctx context.Context) error {
 	machine := t.random.IntN(len(t.cluster.Nodes))
 	t.node = t.cluster.Nodes[machine]
 	t.coordinator = t.cluster.Coordinators[machine]
+	if t.random.IntN(4) == 0 && t.flags.Only == "" {
+		t.flags.Only = logTail
+	}
+	t.isLastStanding = t.flags.Only == logTail
 	// No client writes these keys after the damage, so no later write hides a loss.
 	t.workload = &workload.Workload{Nodes: t.cluster.Nodes, Start: t.start, History: t.history, Pause: 50 * time.Millisecond}
 	for i := range witnessKeys {
@@ -145,7 +153,7 @@ func (t *damageTest) fill(ctx context.Context) error {
 	if err := t.insist("/v1/rebalance", fmt.Sprintf(`{"throttle": %d}`, witnessThrottle)); err != nil {
 		return err
 	}
-	return t.putAll(ctx, keys[:len(keys)/8], 100)
+	return t.putAll(ctx, keys[:len(keys)/4], 100)
 }
 
 func (t *damageTest) machine() []*cluster.Member { return []*cluster.Member{t.node, t.coordinator} }
@@ -179,6 +187,13 @@ func (t *damageTest) keepImages(ctx context.Context) error {
 
 // stopProcesses stops the machine, and mostly other processes too.
 func (t *damageTest) stopProcesses(ctx context.Context) (stopped []*cluster.Member, err error) {
+	if t.isLastStanding {
+		others := without(t.cluster.Nodes, t.node)
+		t.log("kill -9 %s, then %s", namesOf(others), t.node.Name)
+		err = forEach(others, (*cluster.Member).Kill)
+		t.linger(ctx, 0, 400*time.Millisecond)
+		return t.cluster.Nodes, errors.Join(err, t.node.Kill())
+	}
 	nodes := append(slices.Clone(t.cluster.Nodes), t.coordinator)
 	two := append(t.machine(), t.anyOf(without(t.cluster.Nodes, t.node)))
 	stopped = t.shuffled(pick(t.random, [][]*cluster.Member{t.machine(), two, nodes, nodes, nodes, t.cluster.Members(), t.cluster.Members()}))
@@ -249,7 +264,7 @@ func (t *damageTest) damageMachine() error {
 	return nil
 }
 
-// startProcesses starts processes in a random order, with gaps. In half of the trials, the damaged node is alone
+// startProcesses starts processes in a random order, with gaps. In most trials, the damaged node is alone
 // with the coordinators for long enough to become the primary of all partitions.
 func (t *damageTest) startProcesses(ctx context.Context, stopped []*cluster.Member) error {
 	stopped = t.shuffled(stopped)
@@ -258,7 +273,7 @@ func (t *damageTest) startProcesses(ctx context.Context, stopped []*cluster.Memb
 		t.log("start %s", m.Name)
 		return m.Start()
 	}
-	if t.random.IntN(2) == 0 {
+	if t.random.IntN(2) == 0 || t.isLastStanding {
 		isLate := func(m *cluster.Member) bool { return m.Node && m != t.node }
 		if err := forEach(slices.DeleteFunc(slices.Clone(stopped), isLate), start); err != nil {
 			return err
